@@ -86,6 +86,8 @@ programs: git tutorial
 	@.ci/ensure-program docker-registry docker-registry
 	@.ci/ensure-program /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio
 	@.ci/ensure-program restic restic
+	@.ci/ensure-program age age
+	@.ci/ensure-program jq jq
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko

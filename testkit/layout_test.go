@@ -63,7 +63,7 @@ var layers = slices.Concat([]string{
 	"roles/store", "roles/internal", "roles/events", "roles/artifact", "roles/internal/sourcebase", "roles/module", "roles/runner", "roles/service",
 	"roles/internal/outcome",
 }, coordinators, []string{
-	"roles/secret", "roles/client", "cmd/forgeyard/", "migrations/mutant", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
+	"roles/secret", "roles/fleetbackup", "roles/client", "cmd/forgeyard/", "migrations/mutant", "testkit", "cmd/forgeyard/dev", "cmd/forgeyard",
 })
 
 func within(path, folder string) bool {

@@ -35,6 +35,9 @@ func Build(in Input) ClusterStatus {
 	}
 	s.PostgreSQL = postgres(s.Members)
 	s.Roles = countRoles(s.RoleRows)
+	if !in.LastBackup.IsZero() {
+		s.BackupAge = max(1, in.Now.Sub(in.LastBackup).Milliseconds())
+	}
 	var why []string
 	s.Quorum, why = quorum(in, s.Members)
 	symptoms := in.symptoms()

@@ -36,6 +36,8 @@ type Input struct {
 	Found []Finding
 	// RoleNames are the names of embedders' roles.
 	RoleNames map[fsm.Role]string
+	// LastBackup is when the fleet has last backed itself up; zero if that is unknown.
+	LastBackup time.Time
 }
 
 // Facts are what only the leader knows, in a form that travels: ages, not times.

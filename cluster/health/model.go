@@ -92,6 +92,8 @@ type ClusterStatus struct {
 	Maintenance MaintenanceStatus `json:"maintenance"`
 	Members     []MemberRow       `json:"members"`
 	RoleRows    []RoleRow         `json:"role_rows"`
+	// BackupAge is the age of the fleet's own last backup. It is absent if none is known.
+	BackupAge int64 `json:"backup_age_ms,omitempty"`
 }
 
 // QuorumStatus puts configured and healthy voters, quorum and tolerance side by side.

@@ -297,7 +297,7 @@ func collectSchema(t *testing.T, p *plane) {
 		columns = append(columns, c)
 	}
 	require.NoError(t, rows.Err())
-	noBlob := []string{"deploy_targets.manifest", "leases.output_tail", "promotions.request_digest", "runs.request_digest", "secret_versions.ciphertext"}
+	noBlob := []string{"deploy_targets.manifest", "fleet_backup.folder", "leases.output_tail", "promotions.request_digest", "runs.request_digest", "secret_versions.ciphertext"}
 	marked := []string{"artifacts.digest", "log_chunks.digest", "runs.source", "source_bases.digest", "source_bases.listing", "source_changes.whole"}
 	want := slices.Concat(noBlob, marked, []string{"source_changes.digest", "image_blobs.image"}) // a run and an output keep those blobs
 	slices.Sort(want)

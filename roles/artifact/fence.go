@@ -1,14 +1,16 @@
-// The fence of garbage collection: PostgreSQL stops a collector that a successor has overtaken.
+// The fence of garbage collection: PostgreSQL stops a collector that a successor has overtaken, and makes it wait for a backup.
 
 package artifact
 
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // fence orders collections. The generation is compared before the epoch.
@@ -21,7 +23,8 @@ const (
 	raiseFenceSQL = `
 INSERT INTO forge.collection_fence AS f (generation, epoch) VALUES ($1, $2)
 ON CONFLICT (singleton) DO UPDATE SET (generation, epoch) = ($1, $2) WHERE (f.generation, f.epoch) < ($1, $2)`
-	fenceStandsSQL = `SELECT EXISTS (SELECT FROM forge.collection_fence WHERE (generation, epoch) = ($1, $2))`
+	fenceStandsSQL = `SELECT EXISTS (SELECT FROM forge.collection_fence WHERE (generation, epoch) = ($1, $2)),
+       EXISTS (SELECT FROM forge.fleet_backup WHERE lease_until > coordination.clock())`
 )
 
 // raiseFence stops every earlier collection. A dry run deletes nothing, and writes nothing either.
@@ -29,35 +32,44 @@ func (c *collection) raiseFence(ctx context.Context) error {
 	if c.report.DryRun {
 		return nil
 	}
-	return c.askFence(ctx, raiseFenceSQL)
+	_, err := c.askFence(ctx, raiseFenceSQL)
+	return err
 }
 
-// checkFence returns nil if the collection may delete now.
+// checkFence returns nil once the collection may delete. It waits while the fleet is backed up, because the backup's dump may
+// name a blob that has become garbage since.
 func (c *collection) checkFence(ctx context.Context) error {
-	if err := c.scope.Check(); err != nil {
-		return err
+	for {
+		if err := c.scope.Check(); err != nil {
+			return err
+		}
+		if backingUp, err := c.askFence(ctx); err != nil || !backingUp {
+			return err
+		}
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return fmt.Errorf("wait for the fleet's backup: %w", err)
+		}
 	}
-	return c.askFence(ctx)
 }
 
 // askFence runs statements with the collection's fence as their arguments, and then requires that the fence stands.
-func (c *collection) askFence(ctx context.Context, statements ...string) error {
+func (c *collection) askFence(ctx context.Context, statements ...string) (backingUp bool, err error) {
 	scope, ok := c.scope.(fenced)
 	if !ok {
-		return nil
+		return false, nil
 	}
 	own, stands := scope.fence(), false
-	err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
+	err = c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
 		for _, sql := range statements {
 			b.Queue(sql, own.generation, own.epoch)
 		}
-		b.Queue(fenceStandsSQL, own.generation, own.epoch).QueryRow(func(row pgx.Row) error { return row.Scan(&stands) })
+		b.Queue(fenceStandsSQL, own.generation, own.epoch).QueryRow(func(row pgx.Row) error { return row.Scan(&stands, &backingUp) })
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("check the collection's fence: %w", err)
+		return false, fmt.Errorf("check the collection's fence: %w", err)
 	case !stands:
-		return cluster.ErrFenced.Because("the database is not at this collection's generation %d and epoch %d", own.generation, own.epoch)
+		return false, cluster.ErrFenced.Because("the database is not at this collection's generation %d and epoch %d", own.generation, own.epoch)
 	}
-	return nil
+	return backingUp, nil
 }

@@ -76,6 +76,19 @@ func New(t testing.TB, modify func(*http.Response) error) Bucket {
 	return Bucket{name, "s3://" + name + "/some/prefix?insecure=true&region=us-east-1&endpoint=" + endpoint, client}
 }
 
+// Copy copies the objects with one prefix to another.
+func (b Bucket) Copy(t testing.TB, from, to string) {
+	t.Helper()
+	for listed := range b.Client.ListObjects(t.Context(), b.Name, minio.ListObjectsOptions{Prefix: from, Recursive: true}) {
+		require.NoError(t, listed.Err)
+		object, err := b.Client.GetObject(t.Context(), b.Name, listed.Key, minio.GetObjectOptions{})
+		require.NoError(t, err)
+		_, err = b.Client.PutObject(t.Context(), b.Name, to+listed.Key[len(from):], object, listed.Size, minio.PutObjectOptions{SendContentMd5: true})
+		require.NoError(t, err)
+		require.NoError(t, object.Close())
+	}
+}
+
 // start returns the address of the server, which it starts at the first call.
 func start(t testing.TB) string {
 	t.Helper()

@@ -46,27 +46,34 @@ func (a *app) fleetCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "fleet", Short: "Install, change, upgrade and remove the machines of a fleet",
 		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
-			"as root or with sudo without a password. " +
+			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"A command that was interrupted goes on when you repeat it.",
 	})
 	c.PersistentFlags().StringVar(&f.dir, "dir", defaultFleetDir, "the `folder` that forgeyard init wrote")
 	c.PersistentFlags().DurationVar(&f.jobWait, "job-wait", time.Hour, "how long to wait for an agent's jobs before giving up")
-	c.AddCommand(f.planCommand(), f.applyCommand(), f.addCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
+	c.AddCommand(f.applyCommand(), f.addCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
+	a.backUpFolderAfter(c, "dir", ".")
+	c.AddCommand(f.planCommand(), f.backupCommand(), f.restoreCommand())
 	return c
 }
 
-// open reads the folder, and checks the machines that were named; none means all.
-func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string, err error) {
-	dir, err := filepath.Abs(userinput.Path(f.dir))
-	if err != nil {
-		return in, nil, err
-	}
+// installer returns an installer that has not read its folder yet.
+func (f *fleetApp) installer() (in installer.Installer, err error) {
 	in = installer.Installer{Note: f.Note, JobWait: f.jobWait, Show: func(text string) {
 		for line := range strings.Lines(text) {
 			fmt.Fprintln(f.IO.Err, "  | "+shell.Clean(strings.TrimRight(line, "\r\n")))
 		}
 	}}
-	if in.Fleet, err = setup.Open(dir); err != nil {
+	in.Dir, err = filepath.Abs(userinput.Path(f.dir))
+	return in, err
+}
+
+// open reads the folder, and checks the machines that were named; none means all.
+func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string, err error) {
+	if in, err = f.installer(); err != nil {
+		return in, nil, err
+	}
+	if in.Fleet, err = setup.Open(in.Dir); err != nil {
 		return in, nil, err
 	}
 	hosts, err = in.Select(named)

@@ -41,8 +41,11 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if err != nil {
 		return err
 	}
-	return f.done(in.Hosts, fmt.Sprintf("every secret is encrypted under the key %s. Back up %s now; its older keys are for older backups",
-		keys.Keys[0].ID, in.SecretKeys()))
+	text := "every secret is encrypted under the key " + keys.Keys[0].ID
+	if !in.HasRecoveryFile() {
+		text += fmt.Sprintf(". Back up %s now; its older keys are for older backups", in.SecretKeys())
+	}
+	return f.done(in.Hosts, text)
 }
 
 // trustedAgent returns a command that runs standalone's second agent. It has the daemon trust the agent first, so the

@@ -113,6 +113,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags.StringVar(&f.Binary, "binary", "", "`file` with the Linux binary for the machines (default: this one)")
 	flags.BoolVar(&f.Adopt, "adopt", false, "take over the database of a stopped standalone daemon")
 	flags.BoolVar(&printSQL, "print-sql", false, "print the statements for a DBA and stop")
+	a.backUpFolderAfter(c, "out", ".")
 	return c
 }
 
@@ -170,9 +171,9 @@ func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 	p.Line("cluster %s: the database is ready", r.Cluster.String())
 	p.Line("  %s/fleet.yaml    the machines", dir)
 	p.Line("  %s/settings.ron  the daemons' settings", dir)
-	p.Line("  %s/pki           the authority; keep it private, and keep a backup", dir)
+	p.Line("  %s/pki           the authority; keep it private", dir)
 	if _, err := os.Stat(setup.Fleet{Dir: r.Dir}.SecretKeys()); err == nil {
-		p.Line("  %s/secret.keys   the key of stored secrets; keep a backup", dir)
+		p.Line("  %s/secret.keys   the key of stored secrets", dir)
 	}
 	p.Line("  %s/ci.token      submits and reads runs for 12 hours", dir)
 	if len(r.Waiting) > 0 {
@@ -190,4 +191,5 @@ func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 	} else {
 		p.Line("  forgeyard run exec -- uname -a")
 	}
+	p.Prose("Then back up the fleet with this folder; see: forgeyard fleet backup --help")
 }

@@ -22,6 +22,7 @@ func (a *app) pkiCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{Use: "pki", Short: "Issue, renew and revoke the cluster's certificates"})
 	c.AddCommand(a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiExtendCommand(),
 		a.pkiRevokeCommand(), a.pkiRotateCommand(), a.pkiStatusCommand())
+	a.backUpFolderAfter(c, "dir", "..")
 	return c
 }
 

@@ -99,7 +99,9 @@ func closeAPI(ctx context.Context, api *server.Server, log *slog.Logger) error {
 
 // bindExaminer gives doctor the parts that were made after it.
 func (in *apiInputs) bindExaminer(checks *server.Checks) {
-	parts := doctor.Parts{Observer: in.roles.status.observer, Actors: in.roles.system, ConfigWarnings: in.modules.configWarnings}
+	parts := doctor.Parts{
+		Observer: in.roles.status.observer, Actors: in.roles.system, ConfigWarnings: in.modules.configWarnings, LastBackup: in.modules.lastBackup,
+	}
 	for _, m := range in.modules.all {
 		if m.Findings != nil {
 			parts.Findings = append(parts.Findings, m.Findings)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
@@ -26,6 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -56,6 +59,7 @@ type builtins struct {
 	operations     *operations.Node
 	deploys        *deploy.System
 	configWarnings []string // for doctor
+	lastBackup     func() time.Time
 }
 
 // moduleBuilder makes the built-in modules. A module's name with a hyphen cannot be one that an embedder uses.
@@ -85,6 +89,7 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	m, secrets := secret.Module(host, b.cfg.Secrets.Keys)
 	b.set.add(m)
 	b.addRecovery(host, secrets)
+	lastBackup := b.addBackup(host)
 	node := b.addOperations(host)
 	deploys, err := b.addRoles(ctx, host, secrets, node.Operator, examiner)
 	if err != nil {
@@ -95,6 +100,7 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	}
 	return builtins{
 		all: b.set.modules, serviceTokens: tokens, examiner: examiner, console: pages, operations: node, deploys: deploys, configWarnings: b.warnings,
+		lastBackup: lastBackup,
 	}, nil
 }
 
@@ -249,6 +255,22 @@ func (b *moduleBuilder) addRecovery(host Host, secrets *secret.Secrets) {
 	}))
 	b.set.add(Module{Name: "store-site", Routes: b.site.keeper.Routes()})
 	b.set.add(raftrecovery.Module(host, raftrecovery.Config{Files: raftrecovery.FilesOf(b.cfg, b.self), Node: b.consensus.raft}))
+}
+
+// addBackup adds the fleet's own backup.
+func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
+	settings := doctor.SettingsOf(b.cfg)
+	cfg := fleetbackup.Config{
+		Owner: b.cfg.Postgres.Owner, Keys: b.cfg.Secrets.Keys, StoreDir: settings.StoreDir, Installed: settings.Installed, Build: b.out.Version.Version,
+	}
+	if node := b.consensus.raft; node != nil {
+		cfg.Export = func(ctx context.Context) (clustermodel.SnapshotExport, error) {
+			return raftrecovery.Export(ctx, node, host.Now)
+		}
+	}
+	m, lastBackup := fleetbackup.Module(host, cfg)
+	b.set.add(m)
+	return lastBackup
 }
 
 // warnOfConfig logs a warning, and keeps it for doctor.

@@ -29,6 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/hangup"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/watchdog"
 	"github.com/forgeyard/forgeyard/transport/echo"
@@ -146,6 +147,10 @@ func run(told context.Context, tell func(), cfg config.Config, start Start, out 
 		return err
 	}
 	defer stopTracing()
+	out.Phase("importing a restored state")
+	if err := raftrecovery.UseTicket(told, cfg); err != nil {
+		return err
+	}
 	out.Phase("opening sockets and files")
 	if err := open(&out, cfg); err != nil {
 		return errors.Join(err, out.close())

@@ -50,6 +50,8 @@ type Client struct {
 	Run func(context.Context, Call) error
 	// Hostname is the name in the locks that Run leaves, if no other client has that name. Otherwise it is "".
 	Hostname string
+	// LockPatience is how long a command waits for the locks of others. By default it waits until a stale lock has expired.
+	LockPatience time.Duration
 }
 
 // Init implements Repository.
@@ -220,7 +222,15 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 
 // Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.
 func (c Client) Restore(ctx context.Context, id, dir string) error {
+	return c.RestoreFolder(ctx, id, "", dir)
+}
+
+// RestoreFolder is Restore for one of the snapshot's folders, such as /volumes. "" stands for all.
+func (c Client) RestoreFolder(ctx context.Context, id, folder, dir string) error {
 	args := []string{"restore", id, "--no-lock"}
+	if folder != "" {
+		args = append(args, "--include", folder)
+	}
 	if c.Version.has(sparseRestores) {
 		args = append(args, "--sparse")
 	}

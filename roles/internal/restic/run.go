@@ -62,7 +62,7 @@ func (c Client) run(ctx context.Context, call Call) (messages, error) {
 	pause, began := backoff.Pause{First: 100 * time.Millisecond, Limit: 30 * time.Second}, time.Now()
 	for {
 		said, err := c.once(ctx, call)
-		if !errors.Is(err, ErrLocked) || time.Since(began) > lockPatience || pause.Sleep(ctx) != nil {
+		if !errors.Is(err, ErrLocked) || time.Since(began) > cmp.Or(c.LockPatience, lockPatience) || pause.Sleep(ctx) != nil {
 			return said, err
 		}
 		c.removeStaleLocks(ctx)

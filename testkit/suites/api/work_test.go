@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
@@ -51,6 +52,15 @@ func askRuns(w *world) {
 
 	w.ok(c.Collect(ctx, artifact.CollectRequest{}))
 	w.ok(c.LastCollection(ctx))
+
+	w.ok(c.FleetBackup(ctx))
+	w.ok(w.admin.LostReleases(ctx))
+	_, notSetUp := w.admin.RequestFleetBackup(ctx, clustermodel.FleetBackupRequest{})
+	require.ErrorContains(w.t, notSetUp, "no backup of itself")
+	_, local := w.admin.SetUpFleetBackup(ctx, clustermodel.FleetBackupSettings{Repository: "/backups"})
+	require.ErrorContains(w.t, local, "would be lost")
+	_, empty := w.admin.StoreFolder(ctx, clustermodel.FolderArchive{})
+	require.ErrorContains(w.t, empty, "needs content")
 }
 
 func askAgents(w *world) {

@@ -47,7 +47,7 @@ var standIns = map[string]string{
 }
 
 type site struct {
-	t      *testing.T
+	t      testing.TB
 	dir    string
 	subnet string // stands for 10.0.0.
 	pg     *postgres.Server
@@ -57,14 +57,14 @@ type site struct {
 	running map[string]*process // by host directory and unit
 }
 
-func freePort(t *testing.T) int {
+func freePort(t testing.TB) int {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-func newSite(t *testing.T) *site {
+func newSite(t testing.TB) *site {
 	dir, err := os.MkdirTemp("", "fyin") // short, because unix sockets live below it
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(dir)) })
@@ -144,9 +144,9 @@ func (s *site) await(script string) {
 }
 
 // manual returns the commands under a heading of the install page.
-func manual(t *testing.T, heading string) string { return manualPage(t, "install", heading) }
+func manual(t testing.TB, heading string) string { return manualPage(t, "install", heading) }
 
-func manualPage(t *testing.T, name, heading string) string {
+func manualPage(t testing.TB, name, heading string) string {
 	page, err := os.ReadFile("../../../docs/" + name + ".md")
 	require.NoError(t, err)
 	m := regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(page)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
 const (
@@ -38,6 +39,7 @@ const (
 type backupBench struct {
 	backupTeam
 	b       *testing.B
+	bucket  miniotest.Bucket
 	files   int
 	random  *rand.ChaCha8
 	changes int
@@ -48,13 +50,15 @@ type backupBench struct {
 func BenchmarkBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, _ *runtimes.Runtime) {
 		m := newBackupBench(b)
+		m.byHand("restic init")
+		m.bucket.Copy(b, "hand/", "fleet/") // restic chooses the cost of a new key by a measurement, so both sides get the same one
 		m.run("env", "backup", production, "--init")
 		m.rollout("restore", "--yes")
 		b.ReportMetric(m.keeperMiB(), "keeper-empty-MiB")
 
 		m.writeUploads(0, 1, 24*time.Hour)
 		m.run("env", "backup", production)
-		m.byHand("restic init; restic backup " + m.uploads(0))
+		m.byHand("restic backup " + m.uploads(0))
 		m.measureBackups()
 		m.measureMove()
 		m.measureRestores()
@@ -80,7 +84,8 @@ func newBackupBench(b *testing.B) *backupBench {
 	m := &backupBench{b: b, files: files, random: rand.NewChaCha8([32]byte{}), seconds: map[string][]float64{}}
 	m.team = newTeam(b, fleet.Options{Nodes: 1, Hosts: 2, Fsync: true, Unrelayed: true, Secrets: true, KeeperFlags: []string{"--users"}}, "")
 	m.sh("chmod 711 . host-1 host-2") // so that the service's user reaches its volume
-	m.repository = "s3:" + m.newBucket()
+	m.bucket = miniotest.New(b, nil)
+	m.repository = "s3:" + m.useBucket(m.bucket)
 	m.run("env", "set", m.write("production.yaml", m.sh("cat production.yaml")+fmt.Sprintf(
 		"rollout: {watch: 0s}\nbackup: {repository: '%s/fleet', keep: {last: 3}, cron: '0 0 1 1 *',\n"+
 			"  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}", m.repository)))

@@ -30,9 +30,10 @@ import (
 const exampleBucket = "https://s3.example.org/backups"
 
 // newBucket writes the file backup.env of the manual, and returns what takes the place of exampleBucket.
-func (m *team) newBucket() string {
+func (m *team) newBucket() string { return m.useBucket(miniotest.New(m.t, nil)) }
+
+func (m *team) useBucket(bucket miniotest.Bucket) string {
 	m.t.Cleanup(miniotest.Stop)
-	bucket := miniotest.New(m.t, nil)
 	address, err := url.Parse(bucket.URL)
 	require.NoError(m.t, err)
 	m.write("backup.env", fmt.Sprintf("RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", miniotest.AccessKey, miniotest.SecretKey))

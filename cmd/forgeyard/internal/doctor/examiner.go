@@ -85,7 +85,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	wg.Wait()
 	// The view is read after the database, or a fence that was raised meanwhile would seem to be ahead of it.
 	observed := e.parts().Observer.Observe(ctx)
-	observed.Found = found
+	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
 	slices.SortFunc(in.Nodes, func(a, b diagnosis.NodeFacts) int { return strings.Compare(a.Name, b.Name) })

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -40,6 +41,7 @@ type Parts struct {
 	Unready        func(context.Context) []diagnosis.Unready // the readiness checks that fail
 	Findings       []func(context.Context) []health.Finding  // of the modules; each returns by its deadline
 	ConfigWarnings []string
+	LastBackup     func() time.Time // of the fleet itself, as of the last call of Findings
 }
 
 // Examiner is the Source of a daemon.

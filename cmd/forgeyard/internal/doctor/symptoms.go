@@ -70,7 +70,7 @@ func (e *Examiner) watchSymptoms() {
 func (e *Examiner) Observe(ctx context.Context) health.Input {
 	found := e.symptoms(statusPatience)
 	in := e.parts().Observer.Observe(ctx)
-	in.Found = found
+	in.Found, in.LastBackup = found, e.parts().LastBackup()
 	return in
 }
 

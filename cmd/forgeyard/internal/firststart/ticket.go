@@ -17,10 +17,18 @@ import (
 // File is the ticket's name in the data directory.
 const File = "first-start.json"
 
-// Ticket has either Found or Join.
+// Ticket has one of its fields.
 type Ticket struct {
-	Found *Founding `json:"found,omitempty"`
-	Join  *Joining  `json:"join,omitempty"`
+	Found   *Founding  `json:"found,omitempty"`
+	Join    *Joining   `json:"join,omitempty"`
+	Restore *Restoring `json:"restore,omitempty"`
+}
+
+// Restoring lets a node without Raft state become the only voter of a cluster that forgeyard fleet restore brings back.
+type Restoring struct {
+	State  []byte         `json:"state"`  // an exported snapshot
+	Above  fsm.Generation `json:"above"`  // the new generation must be higher
+	Detail string         `json:"detail"` // for the audit log
 }
 
 // Founding lets a node create the cluster while the database is at this generation and epoch.

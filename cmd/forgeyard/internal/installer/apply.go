@@ -10,10 +10,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -114,13 +116,18 @@ func (in Installer) prepareTickets(ctx context.Context, p Plan) error {
 		return nil
 	}
 	waiting, err := in.WriteTickets(ctx)
-	if err != nil {
+	if refusal := (*cluster.Error)(nil); errors.As(err, &refusal) && len(empty) == len(in.Hosts) && in.Restoring == nil {
+		return refusal.Hinted("check PostgreSQL and the URLs in %s; %s", filepath.Join(in.Dir, "postgres"), recoveryAdvice)
+	} else if err != nil {
 		return err
 	}
 	for _, h := range empty {
-		if !slices.Contains(waiting, h.Host) && h.state.files["/var/lib/forgeyard/identity/node.key"] == "" {
-			return errBlocked.Because("%s has been a member, and has lost its data; no machine was changed", h.Host).
-				Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", h.Host)
+		if !slices.Contains(waiting, h.Host) && h.state.files[nodeKeyPath] == "" {
+			refusal := errBlocked.Because("%s has been a member, and has lost its data; no machine was changed", h.Host)
+			if 2*(len(empty)-len(waiting)) >= len(in.Hosts)-len(waiting) { // no quorum is left that could remove the member
+				return refusal.Hinted(recoveryAdvice)
+			}
+			return refusal.Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", h.Host)
 		}
 	}
 	return nil

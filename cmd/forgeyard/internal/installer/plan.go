@@ -53,6 +53,9 @@ type HostPlan struct {
 	renewalUnfinished bool // the folder has a certificate that an interrupted command has not installed
 }
 
+// reached reports whether the machine could be inspected.
+func (h HostPlan) reached() bool { return h.state.facts != nil }
+
 // writes reports whether apply must copy files to the host.
 func (h HostPlan) writes() bool {
 	return len(h.Start) > 0 || slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Action != Keep })
@@ -141,6 +144,9 @@ func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (P
 	for _, host := range in.Dropped() {
 		p.Problems = append(p.Problems, fmt.Sprintf("%s has lost a role in fleet.yaml; put it back, or run: forgeyard fleet remove %[1]s", host))
 	}
+	if len(hosts) > 0 && !slices.ContainsFunc(p.Hosts, HostPlan.reached) && in.HasRecoveryFile() {
+		p.Problems = append(p.Problems, recoveryAdvice)
+	}
 	live := in.liveImage(p)
 	for i, h := range p.Hosts {
 		if h.Problem != "" {
@@ -225,6 +231,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 			h.planUnits(r.Units(), changed)
 		}
 	}
+	h.Notes = append(h.Notes, in.backupNotes(ctx, h)...)
 	err = in.planRenewals(&h)
 	return h, err
 }

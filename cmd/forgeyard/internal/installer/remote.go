@@ -11,6 +11,7 @@ import (
 	"embed"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"time"
@@ -56,8 +57,14 @@ func remote(ctx context.Context, host, script string, args ...string) (*exec.Cmd
 	for _, arg := range args {
 		command += " " + quote(arg)
 	}
+	command = `if [ "$(id -u)" = 0 ]; then ` + command + `; else sudo -n ` + command + `; fi`
+	if needsNoLogin(ctx, host) {
+		cmd := exec.CommandContext(ctx, "sh", "-c", command)
+		cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH")}
+		return cmd, nil
+	}
 	// The user's login shell may be any shell, and starts only sh.
-	command = "sh -c " + quote(`if [ "$(id -u)" = 0 ]; then `+command+`; else sudo -n `+command+`; fi`)
+	command = "sh -c " + quote(command)
 	return exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command), nil
 }
 

@@ -5,17 +5,14 @@ package installer
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // forgetWithin is longer than the time after which the fleet counts a silent agent as absent.
@@ -37,7 +34,7 @@ func (in Installer) Remove(ctx context.Context, host string, lost bool) error {
 	if len(roles) == 0 {
 		return errBlocked.Because("the fleet has no machine %q", host).Hinted("see fleet.yaml")
 	} else if len(in.Hosts) == 0 {
-		return errBlocked.Because("%s is the last daemon", host).Hinted("to end the fleet: forgeyard fleet remove --all")
+		return errBlocked.Because("%s is the last daemon", host).Hinted("%s. To end the fleet: forgeyard fleet remove --all", recoveryAdvice)
 	}
 	if !lost {
 		if _, err := run(ctx, host, "inspect", nil); err != nil {
@@ -100,7 +97,7 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 	in.Note("%s: leaving the cluster", host)
 	// Retry, because a daemon that has just died still counts as healthy, and a leader that has just stopped has no successor
 	// yet.
-	return poll(ctx, spareWithin, func() (bool, error) {
+	err := poll(ctx, spareWithin, func() (bool, error) {
 		row, _, err := in.member(ctx, host, in.Hosts)
 		if err == nil && !row.Node.IsZero() {
 			id := row.Node.String()
@@ -108,22 +105,14 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 		}
 		return false, err
 	})
+	if err != nil && lost {
+		in.Note("removing a daemon needs a quorum; %s", recoveryAdvice)
+	}
+	return err
 }
 
 func (in Installer) revoke(ctx context.Context, host string, r setup.Role) error {
-	subject, err := in.Subject(host, r)
-	if err == nil {
-		err = in.Record(in.Certificate(host, r))
-	}
-	if err != nil {
-		return err
-	}
-	request := model.RevokeRequest{Holder: string(r.Kind()) + " " + host, Reason: "forgeyard fleet remove"}
-	for _, cert := range pki.IssuedTo(filepath.Join(in.Dir, "pki"), subject.Kind, subject.ID) {
-		if time.Now().Before(cert.NotAfter) {
-			request.Certificates = append(request.Certificates, fsm.Revocation{ID: pki.SerialOf(cert), Expires: fsm.UnixMilli(cert.NotAfter.UnixMilli())})
-		}
-	}
+	request, err := in.Revocation(host, r, "forgeyard fleet remove")
 	if len(request.Certificates) > 0 {
 		_, err = call1(ctx, in, (*client.Client).Revoke, request)
 	}

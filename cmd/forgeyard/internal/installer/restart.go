@@ -32,7 +32,14 @@ const (
 )
 
 // call asks the daemons on these hosts, in turn, as the folder's admin.
-func call[T any](ctx context.Context, in Installer, hosts []string, method func(*client.Client, context.Context) (T, error)) (answer T, err error) {
+func call[T any](ctx context.Context, in Installer, hosts []string, method func(*client.Client, context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return callPatiently(ctx, in, hosts, method)
+}
+
+// callPatiently is call without a time limit.
+func callPatiently[T any](ctx context.Context, in Installer, hosts []string, method func(*client.Client, context.Context) (T, error)) (answer T, err error) {
 	admin := filepath.Join(in.Dir, "admin")
 	authorities, err := os.ReadFile(filepath.Join(admin, pki.CAFile))
 	if err != nil {
@@ -55,8 +62,6 @@ func call[T any](ctx context.Context, in Installer, hosts []string, method func(
 		return answer, err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	return method(c, ctx)
 }
 

@@ -4,8 +4,10 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -75,4 +77,14 @@ func (f Fleet) AddressNotes() []string {
 		return nil
 	}
 	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}
+}
+
+// IsThisMachine reports whether a name or an address leads to the machine on which this program runs.
+func IsThisMachine(ctx context.Context, host string) bool {
+	addresses, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // ssh reports an unknown name
+	own, _ := net.InterfaceAddrs()
+	// All addresses must be this machine's, because a name with several may also lead to another one.
+	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(ip net.IP) bool {
+		return !ip.IsLoopback() && !slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), ip.String()+"/") })
+	})
 }

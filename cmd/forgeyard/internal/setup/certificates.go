@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -142,4 +144,19 @@ func (f Fleet) AuthorityNotes() []string {
 	}
 	return []string{fmt.Sprintf("the authority and all its certificates end on %s; run forgeyard pki extend --dir %s, and then forgeyard fleet renew",
 		ca.Expires().Format(time.DateOnly), pkiDir(f.Dir))}
+}
+
+// Revocation returns the request that revokes all valid certificates which a machine has had for a role.
+func (f Fleet) Revocation(host string, r Role, reason string) (model.RevokeRequest, error) {
+	request := model.RevokeRequest{Holder: string(r.Kind()) + " " + host, Reason: reason}
+	subject, err := f.Subject(host, r)
+	if err := cmp.Or(err, f.Record(f.Certificate(host, r))); err != nil {
+		return request, err
+	}
+	for _, cert := range pki.IssuedTo(pkiDir(f.Dir), subject.Kind, subject.ID) {
+		if time.Now().Before(cert.NotAfter) {
+			request.Certificates = append(request.Certificates, fsm.Revocation{ID: pki.SerialOf(cert), Expires: fsm.UnixMilli(cert.NotAfter.UnixMilli())})
+		}
+	}
+	return request, nil
 }

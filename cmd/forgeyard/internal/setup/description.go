@@ -91,8 +91,17 @@ func CheckHosts(hosts []string) error {
 
 // Open reads the folder that init wrote, and brings the hosts' folders in it up to date. dir is an absolute path.
 func Open(dir string) (Fleet, error) {
+	if err := refuseHalfRestored(dir); err != nil {
+		return Fleet{}, err
+	}
+	return OpenRestored(dir)
+}
+
+// OpenRestored is Open for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet.
+func OpenRestored(dir string) (Fleet, error) {
 	if !exists(filepath.Join(dir, "hosts")) {
-		return Fleet{}, errFolder.Because("%s is not a folder of forgeyard init", dir)
+		return Fleet{}, errFolder.Because("%s is not a folder of forgeyard init", dir).
+			Hinted("name the folder with --dir; if it is lost, add --folder-only to: forgeyard fleet restore RECOVERY-FILE")
 	}
 	f := Fleet{Dir: dir}
 	if err := convertReleased(dir); err != nil {

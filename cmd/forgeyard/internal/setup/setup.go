@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -52,6 +53,9 @@ type Fleet struct {
 
 	TrustedAgents []string // machines that run a second agent for stored secrets
 
+	// Restoring is the first daemon's ticket while forgeyard fleet restore installs that daemon.
+	Restoring *firststart.Restoring
+
 	// These are secrets, so the settings name files that hold them.
 	ChatURL, HeartbeatURL string
 
@@ -84,6 +88,9 @@ func (f Fleet) Voters() int { return min(maxVoters, (len(f.Hosts)-1)/2*2+1) }
 
 // Write prepares the database and writes the directory.
 func (f Fleet) Write(ctx context.Context) (Result, error) {
+	if err := refuseHalfRestored(f.Dir); err != nil {
+		return Result{}, err
+	}
 	if err := convertReleased(f.Dir); err != nil {
 		return Result{}, errFolder.Wrap(err, "%s cannot be converted", f.Dir)
 	}
@@ -120,7 +127,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	}
 	r := Result{
 		Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), DeployHosts: f.DeployHosts,
-		Voters: f.Voters(), Warnings: f.warnings(db, again),
+		Voters: f.Voters(), Warnings: f.warnings(ctx, db, again),
 	}
 	r.Waiting, err = f.writeTickets(ctx, db, first)
 	return r, err
@@ -136,7 +143,7 @@ func (f Fleet) Machines() (all []string) {
 	return all
 }
 
-func (f Fleet) warnings(db *database, again bool) []string {
+func (f Fleet) warnings(ctx context.Context, db *database, again bool) []string {
 	w := append([]string{}, f.AddressNotes()...)
 	if f.Voters() < 3 {
 		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
@@ -156,7 +163,8 @@ func (f Fleet) warnings(db *database, again bool) []string {
 	if f.CAS == "" && !again {
 		w = append(w, "without --cas, sources and outputs are refused and only the tail of a log is kept")
 	}
-	if isLocal(db.conn.Config().Host) && !isLocal(f.Hosts[0]) {
+	daemonsElsewhere := func() bool { return !isLocal(f.Hosts[0]) && (len(f.Hosts) > 1 || !IsThisMachine(ctx, f.Hosts[0])) }
+	if isLocal(db.conn.Config().Host) && daemonsElsewhere() {
 		w = append(w, "the database URL names this machine; unless PostgreSQL runs beside the only daemon, "+
 			"correct it in postgres/owner.url and postgres/app.url")
 	}

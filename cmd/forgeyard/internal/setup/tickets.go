@@ -112,7 +112,7 @@ func (f Fleet) Subject(host string, r Role) (pki.Subject, error) {
 // Founds reports whether the host's ticket creates the cluster.
 func (f Fleet) Founds(host string) bool {
 	ticket, err := firststart.Read(filepath.Join(f.HostDir(host), "daemon"))
-	return err == nil && ticket.Found != nil
+	return err == nil && (ticket.Found != nil || ticket.Restore != nil)
 }
 
 func (f Fleet) writeTickets(ctx context.Context, db *database, first founder) ([]string, error) {
@@ -136,7 +136,9 @@ func (f Fleet) writeTickets(ctx context.Context, db *database, first founder) ([
 // writeTicket gives a host that is no member yet a fresh ticket, and takes the ticket of one that is.
 func (f Fleet) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
 	var ticket firststart.Ticket
-	if host == first.Host {
+	if host == first.Host && f.Restoring != nil {
+		ticket.Restore = f.Restoring
+	} else if host == first.Host {
 		at, err := db.store.Inspect(ctx)
 		if err != nil {
 			return false, err

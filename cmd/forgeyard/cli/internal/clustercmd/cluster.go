@@ -91,6 +91,9 @@ func statusResult(s health.ClusterStatus) shell.Result {
 			{"postgres", postgresText(s.PostgreSQL)},
 			{"maintenance", s.Maintenance.State.String()},
 		}
+		if s.BackupAge > 0 {
+			facts = append(facts, [2]string{"last backup", shell.Ago(s.BackupAge)})
+		}
 		for _, f := range facts {
 			p.Hanging(15, "  %-12s %s", f[0], f[1])
 		}

@@ -3,7 +3,6 @@
 package clustercmd
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"math"
@@ -210,7 +209,7 @@ func (a *app) removeCommand() *cobra.Command {
 	}
 	f.confirm = func(ctx context.Context, plan admin.Change, req *admin.Request) (err error) {
 		if req.Confirm == "" {
-			req.Confirm, err = a.askForName(ctx, consequence(f.doing, plan)+"; a removed node can never return", plan.Name)
+			req.Confirm, err = a.AskForName(ctx, consequence(f.doing, plan)+"; a removed node can never return", plan.Name)
 		}
 		return err
 	}
@@ -225,24 +224,6 @@ func (a *app) removeCommand() *cobra.Command {
 	c.Flags().StringVar(&f.req.Confirm, "confirm", "", "the node's `name`, instead of typing it")
 	c.Flags().Bool("yes", false, "not enough for a removal: use --confirm")
 	return c
-}
-
-// askForName is the confirmation of a severe act. Without a terminal it refuses, with exit code 5.
-func (a *app) askForName(ctx context.Context, danger, name string) (string, error) {
-	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
-		return "", &shell.Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}
-	}
-	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", shell.Clean(danger), shell.Clean(name)); err != nil {
-		return "", err
-	}
-	answer, _ := shell.UntilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.IO.In).ReadString('\n') })
-	if ctx.Err() != nil {
-		return "", ctx.Err()
-	}
-	if strings.TrimSpace(answer) != name {
-		return "", &shell.Refusal{Message: "not confirmed; nothing was changed"}
-	}
-	return name, nil
 }
 
 func (a *app) completeMember(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {

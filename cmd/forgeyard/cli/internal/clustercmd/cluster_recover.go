@@ -47,7 +47,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 				if err := storesite.Refusal(plan.Store, choices); err != nil || dryRun {
 					return err
 				}
-				if confirm, err = a.askForName(ctx, "a recovery cannot be undone", plan.ClusterID.String()); err != nil {
+				if confirm, err = a.AskForName(ctx, "a recovery cannot be undone", plan.ClusterID.String()); err != nil {
 					return err
 				}
 			}

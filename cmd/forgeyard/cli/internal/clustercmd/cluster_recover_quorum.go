@@ -76,7 +76,7 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 				storesite.Refusal(plan.Store, from.StoreChoices)); err != nil || flags.dryRun {
 				return err
 			}
-			if flags.confirm, err = a.askForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped",
+			if flags.confirm, err = a.AskForName(ctx, "a recovery cannot be undone, and the old voters must stay stopped",
 				plan.ClusterID.String()); err != nil {
 				return err
 			}

@@ -46,7 +46,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 				if err := storesite.Refusal(plan.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil || dryRun {
 					return err
 				}
-				if req.Confirm, err = a.askForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {
+				if req.Confirm, err = a.AskForName(ctx, "blobs that this site's database does not name will be deleted", plan.ClusterID.String()); err != nil {
 					return err
 				}
 			}

@@ -23,7 +23,7 @@ func (a *app) nodeCommand() *cobra.Command {
 					if err := a.Print(resetResult(plan)); err != nil || flags.dryRun {
 						return err
 					}
-					if flags.confirm, err = a.askForName(c.Context(), "the node loses its place in the cluster", plan.Node); err != nil {
+					if flags.confirm, err = a.AskForName(c.Context(), "the node loses its place in the cluster", plan.Node); err != nil {
 						return err
 					}
 				}

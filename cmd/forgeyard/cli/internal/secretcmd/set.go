@@ -94,19 +94,11 @@ func (a *app) importCommand() *cobra.Command {
 			if err := s.check(); err != nil {
 				return err
 			}
-			raw, err := a.read(c.Context(), given[0])
+			values, err := ReadVariables(c.Context(), a.App, given[0])
 			if err != nil {
 				return err
 			}
-			env, err := parseDotenv(given[0], raw)
-			if err != nil {
-				return err
-			}
-			a.warn(append(env.warnings, shellWarnings(raw, env.values)...))
-			if len(env.values) == 0 {
-				return model.ErrInvalid.Because("%s sets no variable", given[0]).Hinted("write one NAME=value on each line")
-			}
-			return a.store(c, s, env.values)
+			return a.store(c, s, values)
 		},
 	})
 }
@@ -237,4 +229,22 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
 	}
 	return err
+}
+
+// ReadVariables reads a .env file as secret import does.
+func ReadVariables(ctx context.Context, invocation *shell.App, file string) (map[string]string, error) {
+	a := &app{invocation}
+	raw, err := a.read(ctx, file)
+	if err != nil {
+		return nil, err
+	}
+	env, err := parseDotenv(file, raw)
+	if err != nil {
+		return nil, err
+	}
+	a.warn(append(env.warnings, shellWarnings(raw, env.values)...))
+	if len(env.values) == 0 {
+		return nil, model.ErrInvalid.Because("%s sets no variable", file).Hinted("write one NAME=value on each line")
+	}
+	return env.values, nil
 }

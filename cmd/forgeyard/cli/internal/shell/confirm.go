@@ -51,3 +51,21 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	}
 	return &Refusal{Message: "not confirmed; nothing was changed"}
 }
+
+// AskForName is the confirmation of a severe act. Without a terminal it refuses, with exit code 5.
+func (a *App) AskForName(ctx context.Context, danger, name string) (string, error) {
+	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
+		return "", &Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}
+	}
+	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", Clean(danger), Clean(name)); err != nil {
+		return "", err
+	}
+	answer, _ := UntilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.IO.In).ReadString('\n') })
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	if strings.TrimSpace(answer) != name {
+		return "", &Refusal{Message: "not confirmed; nothing was changed"}
+	}
+	return name, nil
+}

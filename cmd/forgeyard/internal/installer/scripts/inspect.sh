@@ -15,6 +15,9 @@ for path; do
 	echo "file $(sha256sum <"$root$path" | cut -d ' ' -f 1) $path"
 	case $path in *.ron | *.service) echo "text $(base64 -w 0 <"$root$path")- $path" ;; esac
 done
+echo "platform linux/$(uname -m | sed "s/x86_64/amd64/; s/aarch64/arm64/")"
+command -v restic >/dev/null || echo "lacks restic"
+command -v pg_dump >/dev/null || ls /usr/pgsql-*/bin/pg_dump >/dev/null 2>&1 || echo "lacks pg_dump"
 getent passwd $(seq 700 799) | awk -F : '$1 != "forgeyard" { print "taken " $3 }'
 for unit in forgeyard.service forgeyard-agent.service forgeyard-trusted.service forgeyard-keeper.service forgeyard-host.service; do
 	[ -e "$root/etc/systemd/system/$unit" ] || continue

@@ -103,7 +103,7 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 		}
 	}
 	for _, m := range members {
-		if m.Node != self.Node {
+		if m.Node != self.Node && string(m.Endpoint) != s.cfg.Cluster.Advertise { // this node may have the address of a lost one
 			add(m.Name, string(m.Endpoint))
 		}
 	}

@@ -34,6 +34,8 @@ type Source struct {
 	SHA256   string // of that file
 	Database bool   // PostgreSQL alone
 	model.StoreChoices
+
+	used fsm.Generation // the highest one in the backups of a restored fleet
 }
 
 // Plan is the inventory, and what a recovery does or has done.
@@ -96,7 +98,7 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 	if err != nil {
 		return p, err
 	}
-	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation)
+	p.From = max(v.Generation, own.Generation, p.Database.Generation, p.Database.HighestFence.Generation, from.used)
 	p.Epoch = max(v.Epoch, own.Epoch, highest) + epochMargin
 	if p.To, err = storesite.NextGeneration(p.Store, p.From, from.StoreChoices); err != nil {
 		return p, err

@@ -90,9 +90,11 @@ if [ -z "$root$certificates" ] && ! writable 2>/dev/null; then
 {{- if gt (len .Hosts) 1}}
 	[ "$(findmnt -n -o TARGET -T "$above" | tail -1)" != / ] || fail "the artifact store $store is on this host's own disk; mount the share that all daemons use, and add it to /etc/fstab"
 {{- end}}
-	# A store that is new, or that was copied from a standalone daemon, is handed over. Any other keeps its owner.
+	# A store that is new, or that was copied from a standalone daemon or a backup, is handed over. Any other keeps its owner.
 	new=
 	if [ ! -e "$store" ] || grep -qs '"adopt":true' daemon/first-start.json || [ "$(stat -c %u "$store")$(ls -A "$store" 2>/dev/null)" = 0 ]; then
+		new=yes
+	elif [ "$(stat -c %u "$store")" = 0 ] && grep -qs '"restore":' daemon/first-start.json; then
 		new=yes
 	else
 		uid=$(stat -c %u "$store")

@@ -1,0 +1,190 @@
+// forgeyard fleet restore.
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+type restoreFlags struct {
+	installer.RestoreOptions
+	replace                      []string
+	repository, secrets, confirm string
+	dryRun, folderOnly           bool
+}
+
+type restorePlanDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	installer.RestorePlan
+}
+
+type restoredDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	installer.Restored
+}
+
+func (f *fleetApp) restoreCommand() *cobra.Command {
+	var o restoreFlags
+	c := &cobra.Command{
+		Use: "restore RECOVERY-FILE", Short: "Bring a lost fleet back from its backup", Args: shell.Args(1, 1, "RECOVERY-FILE"),
+		Long: "Restore the folder, the database and the artifact store, install the machines that are empty, and connect those that have survived. " +
+			"It refuses a database that is not empty, and a fleet that still runs. This machine needs restic, pg_restore, and room for the snapshot.",
+		Example: "  forgeyard fleet restore shop.recovery --dry-run\n" +
+			"  forgeyard fleet restore shop.recovery \\\n      --postgres postgres://admin:PASSWORD@localhost/postgres",
+		RunE: func(c *cobra.Command, given []string) error {
+			in, err := f.installer()
+			if err := cmp.Or(err, f.checkRestore(c.Context(), &o, userinput.Path(given[0]))); err != nil {
+				return err
+			}
+			r, err := installer.NewRestore(in, o.RestoreOptions)
+			if err != nil {
+				return err
+			}
+			return cmp.Or(f.restore(c.Context(), r, o), r.Close())
+		},
+	}
+	flags := c.Flags()
+	databaseFlags(flags, &o.Database)
+	name := flags.Lookup("database")
+	o.Database.Name, name.DefValue, name.Usage = "", "", name.Usage+" (default: its old name)"
+	flags.StringArrayVar(&o.replace, "replace", nil, "give a machine another name or address, as `OLD=NEW`; OLD= leaves it out")
+	flags.StringVar(&o.Snapshot, "snapshot", "", "`id` of the snapshot (default: the newest)")
+	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
+	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
+	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines (default: that of the snapshot)")
+	flags.StringVar(&o.confirm, "confirm", "", "the cluster's `name`, instead of typing it")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "read and verify the whole snapshot, and change nothing")
+	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
+	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
+	return f.overwriteFlag(c)
+}
+
+func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file string) (err error) {
+	o.Overwrite = f.overwrite
+	if o.Recovery, err = shell.UntilInterrupted(ctx, func() (setup.Recovery, error) { return setup.ReadRecovery(file) }); err != nil {
+		return err
+	}
+	if o.Replace, err = parseReplacements(o.replace); err != nil {
+		return shell.Usagef("for example --replace 10.0.0.11=10.0.0.14", "--replace: %s", err.Error())
+	}
+	if o.Binary != "" {
+		_, err = readImage(o.Binary)
+	}
+	if err := cmp.Or(err, f.checkDatabaseFlags(&o.Database), f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets)); err != nil {
+		return err
+	}
+	if o.Database.Admin+o.Database.Owner == "" && !o.dryRun && !o.folderOnly {
+		return shell.Usagef("for example --postgres postgres://admin:PASSWORD@localhost/postgres; for a drill, add --dry-run", "--postgres is needed")
+	}
+	return nil
+}
+
+func parseReplacements(pairs []string) (map[string]string, error) {
+	replaced := map[string]string{}
+	var all []string
+	for _, pair := range pairs {
+		old, name, found := strings.Cut(pair, "=")
+		if !found {
+			return nil, errors.New("write OLD=NEW")
+		}
+		replaced[strings.Trim(old, " []")], all = strings.Trim(name, " []"), append(all, old)
+		if name != "" {
+			all = append(all, name)
+		}
+	}
+	return replaced, setup.CheckHosts(all)
+}
+
+func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreFlags) error {
+	if o.dryRun || o.folderOnly {
+		read, headline := r.Verify, "the whole snapshot is read and verified; nothing was changed"
+		if o.folderOnly {
+			read, headline = r.FolderOnly, "wrote "+f.dir+"; compare it with the machines: forgeyard fleet plan"
+		}
+		plan, err := read(ctx)
+		if err != nil {
+			return err
+		}
+		return f.printRestorePlan(plan, headline)
+	}
+	if !r.Continues() {
+		if err := f.confirmRestore(ctx, r, o.confirm); err != nil {
+			return err
+		}
+	}
+	return r.Run(ctx, func(done installer.Restored) error {
+		if o.secrets+o.repository != "" {
+			done.Notes = append(done.Notes, "replace the recovery file in your password manager with "+setup.Fleet{Dir: f.dir}.RecoveryFile())
+		}
+		return f.printRestored(done)
+	})
+}
+
+func (f *fleetApp) confirmRestore(ctx context.Context, r *installer.Restore, name string) error {
+	plan, err := r.Plan(ctx)
+	if err == nil && (name == "" || !f.Structured()) { // a script gets one document
+		err = f.printRestorePlan(plan, "plan: restore the fleet "+plan.Name)
+	}
+	if err == nil && name == "" {
+		name, err = f.AskForName(ctx, "the restored fleet takes over the hosts and the backups, so the old daemons must stay stopped", plan.Name)
+	}
+	if err == nil && name != plan.Name {
+		return &shell.Refusal{Message: fmt.Sprintf("the cluster's name is %s; nothing was changed", plan.Name), Hint: "give that name with --confirm"}
+	}
+	return err
+}
+
+func takenText(s model.FleetSnapshot) string {
+	return fmt.Sprintf("%s (%s)", shell.Stamp(s.Time), shell.Ago(max(0, time.Since(s.Time).Milliseconds())))
+}
+
+func (f *fleetApp) printRestorePlan(plan installer.RestorePlan, headline string) error {
+	s, doc := plan.Snapshot, restorePlanDocument{shell.APIVersion, "FleetRestorePlan", plan}
+	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + s.ID}, Draw: func(p *shell.Painter) {
+		row := func(name, format string, args ...any) { p.Hanging(12, "  %-9s %s", name, fmt.Sprintf(format, args...)) }
+		p.Prose("%s", headline)
+		row("snapshot", "%s of %s, %s", s.ID, takenText(s), shell.BytesText(s.Bytes))
+		row("versions", "Forgeyard %s for %s, PostgreSQL %d", s.Build, plan.Platform, plan.PostgreSQL)
+		if plan.Database != "" {
+			row("database", "%s", plan.Database)
+		}
+		for _, host := range slices.Sorted(maps.Keys(plan.Machines)) {
+			row("machine", "%s %s", host, plan.Machines[host])
+		}
+		for _, note := range plan.Notes {
+			row("note", "%s", note)
+		}
+	}})
+}
+
+func (f *fleetApp) printRestored(done installer.Restored) error {
+	doc := restoredDocument{shell.APIVersion, "FleetRestore", done}
+	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + done.Snapshot.ID}, Draw: func(p *shell.Painter) {
+		p.Prose("%s: the fleet runs again, from the snapshot %s", p.Good("restored"), done.Snapshot.ID)
+		p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
+		for _, note := range done.Notes {
+			p.Prose("note: %s", note)
+		}
+		p.Line("next:")
+		for _, command := range append([]string{". " + f.dir + "/env"}, done.Commands...) {
+			p.Line("  %s", command)
+		}
+	}})
+}

@@ -1,0 +1,147 @@
+// The operator's side of the fleet's own backup: setting it up, giving the folder to the daemons, and waiting for a snapshot.
+
+package installer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+var errBackup = &cluster.Error{
+	Kind: cluster.StorageFailure, Code: "FY-FLEET-010", Message: "the fleet's backup has failed", Hint: "fix the cause, and run: forgeyard fleet backup",
+}
+
+// Backups works on the backup of an installer's fleet.
+type Backups struct {
+	Installer
+	Overwrite bool // this folder replaces the daemons' copy, even if that came from another folder
+}
+
+// State returns the state of the backup.
+func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
+	state, err := call(ctx, b.Installer, b.Hosts, (*client.Client).FleetBackup)
+	if isMissing(err) {
+		err = errBlocked.Because("the daemons are too old to back the fleet up").Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
+	}
+	return state, err
+}
+
+// archive refuses a folder that may lack changes which the daemons' copy has.
+func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
+	folder, err := b.Archive(r)
+	if err == nil && state.Repository != "" && !b.Overwrite && !b.Descends(state.FolderDigest) {
+		err = errBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Dir).
+			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
+	}
+	return folder, err
+}
+
+// SetUp gives the daemons the repository and the folder. They then begin a backup, which Await waits for.
+func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (model.FleetBackup, error) {
+	state, err := b.State(ctx)
+	if err != nil {
+		return state, err
+	}
+	// The key and the password must be saved before anything is encrypted with them.
+	if state.Repository == "" || !b.HasRecoveryFile() {
+		err = r.Write(b.RecoveryFile())
+	}
+	folder, outdated := b.archive(r, state)
+	if err := cmp.Or(err, outdated); err != nil {
+		return state, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*readyWithin)
+	defer cancel()
+	state, err = callPatiently(ctx, b.Installer, b.Hosts, func(c *client.Client, ctx context.Context) (model.FleetBackup, error) {
+		return c.SetUpFleetBackup(ctx, model.FleetBackupSettings{Repository: r.Address, Secrets: r.Secrets, KeepAll: keepAll, Folder: folder})
+	})
+	if err != nil {
+		return state, err
+	}
+	return state, r.Write(b.RecoveryFile())
+}
+
+// StoreFolder gives the folder to the daemons if the fleet has a backup and the folder has changed. They then begin a backup.
+func (b Backups) StoreFolder(ctx context.Context) error {
+	state, err := b.State(ctx)
+	switch {
+	case err != nil && !b.HasRecoveryFile(), err == nil && state.Repository == "":
+		return nil
+	case err != nil:
+		return err
+	case !b.HasRecoveryFile():
+		return errBlocked.Because("%s is a copy from before the backup was set up", b.Dir).
+			Hinted("work with the newer copy, or save the recovery file as %s", b.RecoveryFile())
+	}
+	r, err := setup.ReadRecovery(b.RecoveryFile())
+	if err != nil {
+		return err
+	}
+	folder, err := b.archive(r, state)
+	if err == nil && folder.Digest != state.FolderDigest {
+		_, err = call1(ctx, b.Installer, (*client.Client).StoreFolder, folder)
+	}
+	return err
+}
+
+// Request asks for a backup with the folder as it is now.
+func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) (model.FleetBackup, error) {
+	if err := b.StoreFolder(ctx); err != nil {
+		return model.FleetBackup{}, err
+	}
+	return call1(ctx, b.Installer, (*client.Client).RequestFleetBackup, request)
+}
+
+// Await waits for the backup that an answer has announced, and fails unless that backup has succeeded.
+func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
+	return callPatiently(ctx, b.Installer, b.Hosts, func(c *client.Client, ctx context.Context) (model.FleetBackup, error) {
+		began, seen, runner := time.Now(), time.Now(), ""
+		for request := state.Requested; state.Served < request; {
+			if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/100, time.Second)); err != nil {
+				return state, err
+			}
+			asking, cancel := context.WithTimeout(ctx, callTimeout)
+			next, err := c.FleetBackup(asking)
+			cancel()
+			if state = next; state.RunningOn != "" {
+				if seen = time.Now(); runner != state.RunningOn {
+					runner = state.RunningOn
+					b.Note("%s: taking a backup", runner)
+				}
+			} else if state.Served < request && time.Since(seen) > readyWithin {
+				return state, errBackup.Wrap(cmp.Or(err, errors.New("no daemon is taking it")), "").Hinted("see: forgeyard cluster doctor")
+			}
+		}
+		if state.Problem != "" || len(state.Snapshots) == 0 {
+			return state, errBackup.Because("the fleet's backup has failed: %s", cmp.Or(state.Problem, "its repository was changed meanwhile"))
+		}
+		return state, nil
+	})
+}
+
+// backupNotes says what a daemon's machine lacks in order to take the fleet's backup.
+func (in Installer) backupNotes(ctx context.Context, h HostPlan) (notes []string) {
+	if !in.Has(h.Host, setup.Daemon) || !in.HasRecoveryFile() {
+		return nil
+	}
+	const unable = "it cannot take the fleet's backup: "
+	if h.state.is("running", setup.DaemonUnit) { // the daemon also knows the versions
+		if state, _ := call(ctx, in, []string{h.Host}, (*client.Client).FleetBackup); state.Unable != "" {
+			return []string{unable + state.Unable}
+		}
+	}
+	for _, program := range []string{"restic", "pg_dump"} {
+		if h.state.facts["lacks "+program] {
+			notes = append(notes, unable+"install "+program)
+		}
+	}
+	return notes
+}

@@ -1,0 +1,37 @@
+// Recognising the machine on which the installer itself runs.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// needsNoLogin reports whether a host is this machine, and this user can become root without ssh.
+func needsNoLogin(ctx context.Context, host string) bool {
+	if runtime.GOOS != "linux" {
+		return false
+	}
+	// The configuration of ssh can give a name such as localhost another meaning, for example that of a virtual machine.
+	settings, err := exec.CommandContext(ctx, "ssh", "-G", host).Output()
+	if !errors.Is(err, exec.ErrNotFound) && !connectsDirectly(string(settings), host) {
+		return false
+	}
+	return setup.IsThisMachine(ctx, host) && (os.Geteuid() == 0 || exec.CommandContext(ctx, "sudo", "-n", "true").Run() == nil)
+}
+
+// connectsDirectly reads the output of ssh -G.
+func connectsDirectly(settings, host string) bool {
+	values := map[string]string{}
+	for line := range strings.Lines(settings) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		values[name] = value
+	}
+	return strings.EqualFold(values["hostname"], host) && values["port"] == "22" && values["proxyjump"]+values["proxycommand"] == ""
+}

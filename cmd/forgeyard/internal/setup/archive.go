@@ -1,0 +1,144 @@
+// The folder as an encrypted archive, which the daemons put into each backup.
+
+package setup
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"filippo.io/age"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
+)
+
+// historyName has the digest of each archive that was made of this folder, or of the one from which it was copied.
+const historyName = "backup.sums"
+
+// maxArchive fits into one request to a daemon.
+const maxArchive = 10 << 20
+
+// archived reports whether a path belongs into the archive. The folder of a former standalone daemon also has that daemon's data.
+func archived(name string, info fs.FileInfo) bool {
+	if path.Dir(name) == "." && info.IsDir() {
+		return slices.Contains([]string{"admin", "files", "hosts", "pki", "postgres", "token"}, name)
+	}
+	if path.Dir(name) == "." && info.Size() > 1<<20 { // such as a binary that somebody has left here
+		return false
+	}
+	omitted := []string{"env", recoveryName, historyName, progressName, "hosts/*/forgeyard", "hosts/*/daemon/" + firststart.File}
+	return !slices.ContainsFunc(omitted, func(pattern string) bool { found, _ := path.Match(pattern, name); return found })
+}
+
+// archivedFiles follows links, because the folder pki or a file of secrets may be kept on another disk.
+func archivedFiles(folder fs.FS, dir string) (names []string, err error) {
+	entries, err := fs.ReadDir(folder, dir)
+	for _, entry := range entries {
+		name := path.Join(dir, entry.Name())
+		switch info, err := fs.Stat(folder, name); {
+		case errors.Is(err, fs.ErrNotExist): // such as an editor's lock; Open has read the files that the fleet needs
+		case err != nil:
+			return nil, err
+		case !archived(name, info):
+		case info.IsDir():
+			below, err := archivedFiles(folder, name)
+			if err != nil {
+				return nil, err
+			}
+			names = append(names, below...)
+		case info.Mode().IsRegular():
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// Archive packs the folder as a .tar.gz, and encrypts it with age.
+func (f Fleet) Archive(r Recovery) (a model.FolderArchive, err error) {
+	key, wrongKey := age.ParseX25519Identity(r.Key)
+	names, err := archivedFiles(os.DirFS(f.Dir), ".")
+	if err := cmp.Or(wrongKey, err); err != nil {
+		return a, errFolder.Wrap(err, "")
+	}
+	var content bytes.Buffer
+	encrypted, err := age.Encrypt(&content, key.Recipient())
+	if err != nil {
+		return a, err
+	}
+	compressed, digest := gzip.NewWriter(encrypted), sha256.New()
+	files := tar.NewWriter(io.MultiWriter(compressed, digest))
+	add := func(name string) error {
+		text, err := os.ReadFile(filepath.Join(f.Dir, name))
+		if err := cmp.Or(err, files.WriteHeader(&tar.Header{Name: name, Mode: modeOf(name), Size: int64(len(text))})); err != nil {
+			return err
+		}
+		_, err = files.Write(text)
+		return err
+	}
+	for _, name := range names {
+		err = cmp.Or(err, add(name))
+	}
+	a.Key, a.Digest = r.keyID(), fmt.Sprintf("%.8x", digest.Sum(nil))
+	history := readDigests(filepath.Join(f.Dir, historyName))
+	history[a.Digest] = a.Digest
+	err = cmp.Or(err, history.write(filepath.Join(f.Dir, historyName)), add(historyName))
+	if err := cmp.Or(err, files.Close(), compressed.Close(), encrypted.Close()); err != nil {
+		return a, errFolder.Wrap(err, "")
+	}
+	if a.Content = content.Bytes(); len(a.Content) > maxArchive {
+		return a, errFolder.Because("the archive of %s has %d MiB; the limit is %d", f.Dir, len(a.Content)>>20, maxArchive>>20).Hinted("move large files out")
+	}
+	return a, nil
+}
+
+func modeOf(name string) int64 {
+	if path.Ext(name) == ".sh" {
+		return 0o700
+	}
+	return 0o600
+}
+
+// Descends reports whether the folder has once had the files with this digest. If not, it may be an outdated copy.
+func (f Fleet) Descends(digest string) bool {
+	return readDigests(filepath.Join(f.Dir, historyName))[digest] != ""
+}
+
+// unpack writes an archive's files and the recovery file into dir.
+func (r Recovery) unpack(archive []byte, dir string) error {
+	key, err := age.ParseX25519Identity(r.Key)
+	var content io.Reader
+	if err == nil {
+		content, err = age.Decrypt(bytes.NewReader(archive), key)
+	}
+	if err == nil {
+		content, err = gzip.NewReader(content)
+	}
+	if err != nil {
+		return errRecoveryFile.Wrap(err, "the key of the recovery file does not open the snapshot's copy of the folder").
+			Hinted("use the recovery file from the time of this snapshot")
+	}
+	for files := tar.NewReader(content); ; {
+		header, err := files.Next()
+		if errors.Is(err, io.EOF) {
+			return r.Write(filepath.Join(dir, recoveryName))
+		}
+		text, unread := io.ReadAll(files)
+		if err := cmp.Or(err, unread); err != nil || !filepath.IsLocal(header.Name) {
+			return errFolder.Wrap(err, "the snapshot's copy of the folder is damaged").Hinted("choose another snapshot with --snapshot")
+		}
+		if err := replace(filepath.Join(dir, header.Name), text, fs.FileMode(modeOf(header.Name))); err != nil {
+			return err
+		}
+	}
+}

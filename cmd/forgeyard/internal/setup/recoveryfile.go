@@ -1,0 +1,126 @@
+// The recovery file, which opens the fleet's backups. Its format is stored in people's password managers.
+
+package setup
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"filippo.io/age"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
+)
+
+var errRecoveryFile = &cluster.Error{
+	Kind: cluster.StorageFailure, Code: "FY-FLEET-005", Message: "the recovery file cannot be used",
+	Hint: "copy its whole text again; forgeyard fleet backup --init wrote it, and the fleet's folder has it as " + recoveryName,
+}
+
+// recoveryName is the folder's copy of the recovery file.
+const recoveryName = "backup.recovery"
+
+// Recovery is the content of a recovery file.
+type Recovery struct {
+	Cluster fsm.ClusterID `json:"cluster"`
+	fleetbackup.Repository
+	// Key is the identity of age that encrypts the folder. Its recipient is as secret, so that a daemon cannot forge a folder either.
+	Key string `json:"folder_key"`
+}
+
+func (r Recovery) keyID() string { return Digest([]byte("folder key " + r.Key))[:16] }
+
+// text has only base64 between its two markers, so that no change of white space or of quotes can alter a value.
+func (r Recovery) text() []byte {
+	payload, _ := json.MarshalIndent(r, "", " ") // it has only strings
+	text := fmt.Appendf(nil, "This file opens all data and keys of the Forgeyard fleet that is backed up in\n%s\n"+
+		"Keep it secret, and away from the fleet's machines. To use it:\nforgeyard fleet restore FILE\n\nBEGIN FORGEYARD RECOVERY:\n", r.Address)
+	for line := range slices.Chunk(base64.StdEncoding.AppendEncode(nil, payload), 64) {
+		text = fmt.Appendf(text, "%s\n", line)
+	}
+	return fmt.Appendf(text, ":END %.8s\n", Digest(payload))
+}
+
+var recoveryBlock = regexp.MustCompile(`BEGINFORGEYARDRECOVERY:([^:]*)(?::END([0-9a-f]{8}))?`)
+
+func parseRecovery(text []byte) (r Recovery, err error) {
+	invisible := func(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
+	blocks := recoveryBlock.FindAllStringSubmatch(strings.Join(strings.FieldsFunc(string(userinput.Text(text)), invisible), ""), 2)
+	switch {
+	case len(blocks) == 0:
+		return r, errors.New("it is no recovery file, or its line BEGIN FORGEYARD RECOVERY is missing")
+	case len(blocks) > 1:
+		return r, errors.New("it holds more than one recovery file")
+	case blocks[0][2] == "":
+		return r, errors.New("it is cut off: its last line must be :END and eight digits")
+	}
+	payload, err := base64.StdEncoding.DecodeString(blocks[0][1])
+	if err != nil || !strings.HasPrefix(Digest(payload), blocks[0][2]) || json.Unmarshal(payload, &r) != nil {
+		return Recovery{}, errors.New("its checksum is wrong, so a part is missing or has been changed")
+	}
+	return r, r.Check()
+}
+
+// ReadRecovery reads a recovery file.
+func ReadRecovery(path string) (r Recovery, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return r, errRecoveryFile.Wrap(err, "")
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, 1<<20))
+	if err == nil {
+		r, err = parseRecovery(text)
+	}
+	if err != nil {
+		return r, errRecoveryFile.Because("%s: %v", path, err)
+	}
+	return r, nil
+}
+
+// CheckTarget refuses a path at which Write would destroy something that the new file does not replace.
+func (r Recovery) CheckTarget(path string) error {
+	old, err := ReadRecovery(path)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && old.Key == r.Key && old.Address == r.Address {
+		return nil
+	}
+	return errRecoveryFile.Because("%s exists, and is not this fleet's recovery file for this repository", path).Hinted("name a new file")
+}
+
+// Write writes the recovery file.
+func (r Recovery) Write(path string) error { return replace(path, r.text(), 0o600) }
+
+// RecoveryFile is the path of the folder's own copy.
+func (f Fleet) RecoveryFile() string { return filepath.Join(f.Dir, recoveryName) }
+
+// HasRecoveryFile reports whether a backup was set up from this folder.
+func (f Fleet) HasRecoveryFile() bool {
+	_, err := os.Stat(f.RecoveryFile())
+	return err == nil
+}
+
+// NewRecovery returns the folder's recovery file, or a new one without a repository.
+func (f Fleet) NewRecovery() (Recovery, error) {
+	if f.HasRecoveryFile() {
+		return ReadRecovery(f.RecoveryFile())
+	}
+	node, unread := f.Subject(f.Hosts[0], Daemon)
+	key, err := age.GenerateX25519Identity()
+	if err := cmp.Or(unread, err); err != nil {
+		return Recovery{}, err
+	}
+	return Recovery{Cluster: node.Cluster, Key: key.String()}, nil
+}

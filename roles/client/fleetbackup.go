@@ -1,0 +1,34 @@
+// The routes of the fleet's own backup.
+
+package client
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+)
+
+// FleetBackup returns the state of the fleet's own backup.
+func (c *Client) FleetBackup(ctx context.Context) (model.FleetBackup, error) {
+	return get[model.FleetBackup](ctx, c, v1("fleet-backup"), nil)
+}
+
+// RequestFleetBackup asks for a backup, and does not wait for it.
+func (c *Client) RequestFleetBackup(ctx context.Context, in model.FleetBackupRequest) (model.FleetBackup, error) {
+	return post[model.FleetBackup](ctx, c, v1("fleet-backup"), "", in)
+}
+
+// SetUpFleetBackup creates or opens the repository, stores the settings, and asks for a backup.
+func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
+	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "settings"), "", in)
+}
+
+// StoreFolder replaces the daemons' copy of the fleet's folder, and asks for a backup.
+func (c *Client) StoreFolder(ctx context.Context, in model.FolderArchive) (model.FleetBackup, error) {
+	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "folder"), "", in)
+}
+
+// LostReleases looks for the files of all releases in the artifact store.
+func (c *Client) LostReleases(ctx context.Context) (model.LostReleases, error) {
+	return get[model.LostReleases](ctx, c, v1("fleet-backup", "lost-releases"), nil)
+}

@@ -1,0 +1,187 @@
+// Package fleetbackup writes and reads the snapshots from which `forgeyard fleet restore` brings a whole fleet back.
+//
+// Each hour one daemon dumps PostgreSQL, exports Raft's state, and lets restic copy both with the artifact store. A snapshot
+// has the host name "fleet" and these files, which are a stored format:
+//
+//	state/manifest.json  the digests of the other files in state, and what a restore checks
+//	state/database.dump  pg_dump's custom format
+//	state/raft.snapshot  as from `cluster snapshot export`
+//	state/folder.age     the operator's folder, under the key of the recovery file
+//	state/secret.keys    the daemon's keys of stored secrets
+//	state/forgeyard      the daemon's binary
+//	store/               the artifact store, if it is a directory
+//
+// A lease in PostgreSQL excludes other backups, and the deletions of garbage collection. An exclusive scope of Raft would
+// stay with a daemon that has died until a person removed that daemon, and the fleet would take no backup meanwhile.
+//
+// This file: the module, and the loop that takes the lease.
+package fleetbackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	interval      = time.Hour
+	retryInterval = 10 * time.Minute
+	timeLimit     = 12 * time.Hour
+	pollInterval  = 10 * time.Second
+	leaseTime     = 30 * time.Second
+	// handicap lets other daemons go first if this one is likely to fail.
+	handicap = 2 * pollInterval
+)
+
+var errLeaseLost = errors.New("the backup's lease in PostgreSQL could not be renewed")
+
+// Config is what the module uses besides its host.
+type Config struct {
+	Owner     config.DSN         // the setting postgres.owner
+	Keys      []config.SecretRef // the setting secrets.keys
+	StoreDir  string             // "" unless the artifact store is a directory
+	Build     string
+	Installed bool // by forgeyard init; other fleets get no advice to set up a backup
+	// Export returns Raft's state. It is nil in standalone mode.
+	Export func(context.Context) (model.SnapshotExport, error)
+}
+
+// service is one daemon's part in the backup.
+type service struct {
+	host   module.Host
+	cfg    Config
+	table  table
+	vault  *vault.Vault
+	wake   chan struct{}
+	restic restic.Program
+	tools  toolFinder
+
+	last   atomic.Pointer[time.Time] // of the newest snapshot, as read last
+	binary fileInfo                  // of the copy in the work folder; only the loop uses it
+}
+
+// Module makes the module. lastBackup returns the time of the newest snapshot, or the zero time, without waiting.
+func Module(host module.Host, cfg Config) (m module.Module, lastBackup func() time.Time) {
+	s := &service{host: host, cfg: cfg, table: table{host.Store}, vault: &vault.Vault{Store: host.Store, Refs: cfg.Keys}, wake: make(chan struct{}, 1)}
+	s.last.Store(new(time.Time))
+	m = module.Module{Name: "fleet-backup", Routes: s.routes()}
+	if cfg.Export != nil {
+		m.Findings, m.Services = s.findings, []actors.Service{{Name: "fleet-backup", Run: s.loop}}
+	}
+	return m, func() time.Time { return *s.last.Load() }
+}
+
+func (s *service) loop(ctx context.Context) error {
+	for {
+		view := s.host.Coordination.View()
+		if writable, _ := s.host.Store.Writable(); writable && view.Feature >= fsm.Feature7 && !view.Stale(s.host.Now()) {
+			actors.Report(ctx, s.backUpIfDue(ctx, len(view.Members) > 1))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wake:
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+func (s *service) wakeUp() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// read returns the zero row if no backup is set up.
+func (s *service) read(ctx context.Context) (row, error) {
+	r, err := s.table.read(ctx)
+	if err == nil {
+		s.last.Store(new(r.Results.lastTime()))
+	}
+	return r, err
+}
+
+// backUpIfDue returns only errors that it cannot record. The failure of a backup is stored, and becomes a finding.
+func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
+	r, err := s.read(ctx)
+	if err != nil || !r.due() {
+		return err
+	}
+	var delay time.Duration
+	retriesOwnFailure := r.Node == s.host.Self.Name && r.Results.Problem != "" && r.Requested == r.Served
+	if hasPeers && (retriesOwnFailure || s.unable(r) != "") {
+		delay = handicap
+	}
+	if r, err = s.table.claim(ctx, s.host.Self.Name, delay); err != nil || r.Repository == "" {
+		return err
+	}
+	a := attempt{service: s, row: r, results: r.Results.before(r.Options)}
+	failure := s.underLease(ctx, r.Attempt, a.run)
+
+	storing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if ctx.Err() != nil { // the daemon is stopping, so the backup stays due
+		return s.table.extend(storing, r.Attempt, 0)
+	}
+	next := interval
+	if failure != nil {
+		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
+	}
+	if a.results.Problem != "" {
+		s.host.Logger.Warn("the fleet's backup has failed", "error", a.results.Problem)
+	}
+	defer s.wakeUp() // another daemon may have received a request meanwhile
+	return s.table.finish(storing, r, a.results, next)
+}
+
+// underLease runs work, and cancels it before the lease can have expired.
+func (s *service) underLease(ctx context.Context, attempt int64, work func(context.Context) error) error {
+	var renewing tasks.Children
+	defer renewing.Wait()
+	ctx, stop := context.WithTimeoutCause(ctx, timeLimit, fmt.Errorf("the backup has not ended within %s", timeLimit))
+	defer stop()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	const renewal, trusted = leaseTime / 10, leaseTime * 2 / 3
+	renewing.Go(func() {
+		expiry := time.AfterFunc(trusted, func() { cancel(errLeaseLost) })
+		defer expiry.Stop()
+		for backoff.Sleep(ctx, renewal) == nil {
+			sent := time.Now()
+			if err := s.table.extend(ctx, attempt, leaseTime); err == nil {
+				expiry.Reset(trusted - time.Since(sent))
+			} else if errors.Is(err, errLeaseLost) {
+				cancel(err)
+			}
+		}
+	})
+	return work(ctx)
+}
+
+// unable says why this daemon cannot take a backup, or returns "".
+func (s *service) unable(r row) string {
+	if s.cfg.Owner.IsZero() {
+		return "this daemon lacks the setting postgres.owner, which pg_dump needs"
+	}
+	_, _, err := s.restic.Find()
+	if err == nil {
+		_, err = s.tools.find(r.Server, r.Server)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}

@@ -1,0 +1,209 @@
+// pg_dump and pg_restore: finding a version that fits, and running it.
+
+package fleetbackup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// clientTools is a folder with pg_dump and pg_restore.
+type clientTools struct {
+	dir   string
+	major int
+}
+
+// toolFinder remembers the version of the pg_dump on the PATH. It is safe for concurrent use.
+type toolFinder struct {
+	mu    sync.Mutex
+	file  fs.FileInfo
+	major int
+}
+
+var firstNumber = regexp.MustCompile(`\d+`)
+
+func majorIn(text string) int {
+	major, _ := strconv.Atoi(firstNumber.FindString(text)) // 0 fits no server
+	return major
+}
+
+// find looks on the PATH and in the folders of Debian's and Red Hat's packages.
+func (f *toolFinder) find(least, server int) (clientTools, error) {
+	installed := f.onPath()
+	for _, pattern := range []string{"/usr/lib/postgresql/*/bin/pg_dump", "/usr/pgsql-*/bin/pg_dump"} {
+		paths, _ := filepath.Glob(pattern) // the pattern is well-formed
+		for _, path := range paths {
+			installed = append(installed, clientTools{filepath.Dir(path), majorIn(path)})
+		}
+	}
+	return chooseTools(installed, least, server)
+}
+
+// chooseTools returns the version closest to the server's, because newer programs write statements that the server may not know.
+func chooseTools(installed []clientTools, least, server int) (clientTools, error) {
+	usable := slices.DeleteFunc(slices.Clone(installed), func(t clientTools) bool { return t.major < least })
+	if len(usable) > 0 {
+		distance := func(t clientTools) int { return max(t.major-server, server-t.major) }
+		return slices.MinFunc(usable, func(a, b clientTools) int { return distance(a) - distance(b) }), nil
+	}
+	have := "no pg_dump and pg_restore"
+	if len(installed) > 0 {
+		have = fmt.Sprint("pg_dump and pg_restore ", installed[0].major)
+	}
+	return clientTools{}, fmt.Errorf("this machine has %s; install version %d or later, for example with: apt install postgresql-client-%[2]d", have, least)
+}
+
+func (f *toolFinder) onPath() []clientTools {
+	path, missing := exec.LookPath("pg_dump")
+	target, _ := filepath.EvalSymlinks(path) // Stat reports a failure
+	file, err := os.Stat(target)
+	if cmp.Or(missing, err) != nil || file.Name() == "pg_wrapper" { // Debian's wrapper chooses a version by its arguments
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !os.SameFile(file, f.file) || !file.ModTime().Equal(f.file.ModTime()) {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		answer, err := exec.CommandContext(ctx, path, "--version").Output()
+		if err != nil {
+			return nil
+		}
+		f.file, f.major = file, majorIn(string(answer))
+	}
+	return []clientTools{{filepath.Dir(path), f.major}}
+}
+
+var libpqOption = regexp.MustCompile(`(?:[?&\s]|^)(sslmode|sslrootcert|sslcert|sslkey|sslsni|channel_binding|options)\s*=\s*('[^']*'|[^\s&]+)`)
+
+// libpqVariables translates a connection string. As an argument it would show its password in the list of processes, and
+// libpq would refuse the options that only pgx knows.
+func libpqVariables(dsn string) (map[string]string, error) {
+	cfg, err := pgconn.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	hosts, ports := []string{cfg.Host}, []string{fmt.Sprint(cfg.Port)}
+	for _, other := range cfg.Fallbacks {
+		if port := fmt.Sprint(other.Port); other.Host != hosts[len(hosts)-1] || port != ports[len(ports)-1] {
+			hosts, ports = append(hosts, other.Host), append(ports, port)
+		}
+	}
+	env := map[string]string{
+		"PGHOST": strings.Join(hosts, ","), "PGPORT": strings.Join(ports, ","), "PGUSER": cfg.User, "PGPASSWORD": cfg.Password, "PGDATABASE": cfg.Database,
+		"PGTARGETSESSIONATTRS": "read-write", "PGCONNECT_TIMEOUT": "15",
+	}
+	for _, m := range libpqOption.FindAllStringSubmatch(dsn, -1) {
+		value := strings.Trim(m[2], "'")
+		if unescaped, err := url.QueryUnescape(value); err == nil && strings.HasPrefix(dsn, "postgres") {
+			value = unescaped
+		}
+		env["PG"+strings.ToUpper(strings.ReplaceAll(m[1], "_", ""))] = value
+	}
+	// pgx trusts the system's authorities by default, and libpq before version 16 needs their file.
+	if root := cmp.Or(env["PGSSLROOTCERT"], os.Getenv("PGSSLROOTCERT")); root == "system" || root == "" && strings.HasPrefix(env["PGSSLMODE"], "verify") {
+		env["PGSSLMODE"] = cmp.Or(env["PGSSLMODE"], "verify-full")
+		for _, bundle := range []string{"/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/certs/ca-certificates.crt"} {
+			if _, err := os.Stat(bundle); err == nil {
+				env["PGSSLROOTCERT"] = bundle
+			}
+		}
+	}
+	return env, nil
+}
+
+// run runs one of the programs. Its error has the program's own words.
+func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.Writer, name string, args ...string) error {
+	env, err := libpqVariables(dsn)
+	if err != nil {
+		return err
+	}
+	var said bytes.Buffer
+	cmd := exec.CommandContext(ctx, filepath.Join(t.dir, name), args...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, &said
+	if err := runProgram(cmd, env); err != nil {
+		return fmt.Errorf("%s has failed (%w): %.1000s", name, cmp.Or(context.Cause(ctx), err), strings.Join(strings.Fields(said.String()), " "))
+	}
+	return nil
+}
+
+// dump writes an uncompressed dump, so that restic stores only what has changed. pg_restore reads the dump at the same time, and
+// must find the attempt's token in it. That proves that the dump is whole, new, and of the right database.
+func (t clientTools) dump(ctx context.Context, dsn, token string, w io.Writer) error {
+	copied, copying := io.Pipe()
+	script := &finder{want: []byte(token)}
+	read := tasks.Async(func() error {
+		defer copied.Close()
+		err := t.run(ctx, dsn, copied, script, "pg_restore", "--file=-")
+		_, _ = io.Copy(io.Discard, copied) // pg_dump must be able to finish
+		return err
+	})
+	err := t.run(ctx, dsn, nil, io.MultiWriter(w, copying), "pg_dump", "--format=custom", "--compress=0", "--no-password", "--lock-wait-timeout=5min")
+	_ = copying.Close() // it never fails
+	switch unreadable := <-read; {
+	case err != nil:
+		return err
+	case unreadable != nil:
+		return fmt.Errorf("pg_dump has succeeded, but its dump cannot be read: %w", unreadable)
+	case !script.found:
+		return errors.New("pg_dump has succeeded, but its dump lacks the fleet's newest rows; does postgres.owner name the right database?")
+	}
+	return nil
+}
+
+// finder is a writer that looks for some bytes.
+type finder struct {
+	want, window []byte
+	found        bool
+}
+
+func (f *finder) Write(p []byte) (int, error) {
+	if !f.found {
+		overlap := f.window[max(0, len(f.window)-len(f.want)):]
+		f.window = append(append(f.window[:0], overlap...), p...)
+		f.found = bytes.Contains(f.window, f.want)
+	}
+	return len(p), nil
+}
+
+// load leaves out what an administrator has added to the old server, such as an extension for monitoring, because restoring that
+// would need a superuser.
+func (t clientTools) load(ctx context.Context, dsn, dump string) error {
+	var entries, own bytes.Buffer
+	if err := t.run(ctx, dsn, nil, &entries, "pg_restore", "--list", dump); err != nil {
+		return err
+	}
+	for entry := range strings.Lines(entries.String()) {
+		if strings.HasSuffix(entry, " "+migrations.OwnerRole+"\n") || !serverEntry.MatchString(entry) {
+			own.WriteString(entry)
+		}
+	}
+	list := dump + ".list"
+	if err := os.WriteFile(list, own.Bytes(), 0o600); err != nil {
+		return err
+	}
+	// An empty name stands for PGDATABASE.
+	return t.run(ctx, dsn, nil, nil, "pg_restore", "--dbname=", "--single-transaction", "--no-owner", "--no-tablespaces", "--no-password", "-L", list, dump)
+}
+
+var serverEntry = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|COMMENT|ACL|DEFAULT ACL|EVENT TRIGGER|PUBLICATION) `)

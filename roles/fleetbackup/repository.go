@@ -1,0 +1,77 @@
+// The repository, and how programs are run for it.
+
+package fleetbackup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	services "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// snapshotHost cannot be the name of an environment, which has a slash.
+const snapshotHost = "fleet"
+
+// lockPatience is short, because a waiting backup holds up garbage collection, and the next one comes soon.
+const lockPatience = 10 * time.Second
+
+// Repository is a repository of restic.
+type Repository struct {
+	Address string            `json:"repository"`
+	Secrets map[string]string `json:"secrets"` // restic's variables, such as RESTIC_PASSWORD
+}
+
+// Check applies the rules for an environment's repository. They keep a caller from making restic run a command on a daemon.
+func (r Repository) Check() error {
+	backup := services.Backup{Repository: r.Address, Secrets: slices.Sorted(maps.Keys(r.Secrets))}
+	if err := (services.Settings{Name: "fleet/backup", Hosts: []string{"any"}, Backup: &backup}).Validate(); err != nil {
+		return errors.New(strings.TrimPrefix(err.Error(), "backup."))
+	}
+	return nil
+}
+
+// client runs restic in dir, which it creates.
+func (r Repository) client(program *restic.Program, dir string) (restic.Client, error) {
+	path, version, err := program.Find()
+	cache, relative := filepath.Abs(filepath.Join(dir, "cache"))
+	run := func(ctx context.Context, call restic.Call) error {
+		if call.Target != "" {
+			call.Args = append(call.Args, "--target", call.Target)
+		}
+		call.Env["RESTIC_CACHE_DIR"], call.Env["TMPDIR"] = cache, cache
+		cmd := exec.CommandContext(ctx, path, call.Args...)
+		cmd.Dir, cmd.Stdout, cmd.Stderr = dir, call.Output, call.Errors
+		return runProgram(cmd, call.Env)
+	}
+	access := restic.Access{Address: r.Address, Secrets: r.Secrets, Of: snapshotHost, InitCommand: setUpCommand, Log: io.Discard}
+	return restic.Client{Access: access, Version: version, Dir: dir, Run: run, LockPatience: lockPatience}, cmp.Or(err, relative, os.MkdirAll(cache, 0o700))
+}
+
+// runProgram passes on only a few variables of this process. Credentials in the others, such as those of the artifact store,
+// would let a backup or a drill succeed although the recovery file alone does not open the repository.
+func runProgram(cmd *exec.Cmd, env map[string]string) error {
+	for _, name := range []string{"PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "PGSSLMODE", "PGSSLROOTCERT", "PGSSLCERT", "PGSSLKEY"} {
+		if value, set := os.LookupEnv(name); set {
+			cmd.Env = append(cmd.Env, name+"="+value)
+		}
+	}
+	for name, value := range env {
+		cmd.Env = append(cmd.Env, name+"="+value)
+	}
+	cmd.SysProcAttr, cmd.WaitDelay = endsWithParent(), 3*time.Second
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	runtime.LockOSThread() // the program gets its parent's signal when the thread that has started it ends
+	defer runtime.UnlockOSThread()
+	return cmd.Run()
+}

@@ -1,0 +1,138 @@
+// What the fleet remembers of its backups, and what it concludes from that.
+
+package fleetbackup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+)
+
+const (
+	codeFailing  = "FY-FLEET-010"
+	codeUnable   = "FY-FLEET-011"
+	codeNoBackup = "FY-FLEET-012"
+)
+
+const (
+	day           = 24 * time.Hour
+	checkInterval = 7 * day
+	overdueAfter  = 3 * interval
+	maxListed     = 100
+	// smallDump is the size below which a dump may halve without a doubt, as it does when old events and runs are pruned.
+	smallDump = 32 << 20
+)
+
+const (
+	setUpCommand = "forgeyard fleet backup --init REPOSITORY --secrets FILE --recovery-file FILE"
+	movedProblem = "the database is on another server or has another name, so it may be a copy for a rehearsal"
+	movedAdvice  = "if this is the real fleet, run: forgeyard fleet backup --accept"
+)
+
+// results is the column of that name.
+type results struct {
+	Snapshots []model.FleetSnapshot `json:"snapshots,omitempty"`
+	Problem   string                `json:"problem,omitempty"`
+	Baseline  *measures             `json:"baseline,omitempty"` // of the last snapshot that was not in doubt
+	CheckedAt time.Time             `json:"checked_at,omitzero"`
+	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
+}
+
+// measures are the figures of a snapshot that can raise a doubt.
+type measures struct {
+	Bytes        int64 `json:"bytes"`
+	DumpBytes    int64 `json:"dump_bytes"`
+	LostReleases int   `json:"lost_releases"`
+}
+
+func (r results) lastTime() time.Time {
+	if len(r.Snapshots) == 0 {
+		return time.Time{}
+	}
+	return r.Snapshots[0].Time
+}
+
+// before returns the results with which an attempt begins.
+func (r results) before(request model.FleetBackupRequest) results {
+	r.Problem = ""
+	if request.Accept {
+		r.Baseline, r.Damage = nil, ""
+	}
+	return r
+}
+
+// checkDue reports whether the repository must be verified. A failed check may have been the network's fault, so it is repeated daily.
+func (r results) checkDue(now time.Time) bool {
+	age := now.Sub(r.CheckedAt)
+	return age < 0 || age >= checkInterval || r.Damage != "" && age >= day
+}
+
+// doubt says why no snapshot may be deleted after one with these measures, or returns "". restic.Conclude compares the whole size.
+func (r results) doubt(now measures) string {
+	switch was := r.Baseline; {
+	case r.Damage != "", was == nil:
+		return r.Damage
+	case was.DumpBytes > smallDump && 2*now.DumpBytes < was.DumpBytes:
+		return fmt.Sprintf("the dump has %s, which is less than half of the %s before it",
+			humanize.IBytes(uint64(now.DumpBytes)), humanize.IBytes(uint64(was.DumpBytes)))
+	case now.LostReleases > was.LostReleases:
+		return fmt.Sprintf("the artifact store has lost files; releases that lack one: %d", now.LostReleases)
+	}
+	return ""
+}
+
+// list replaces the snapshots, and keeps the sizes that old versions of restic do not list.
+func (r *results) list(snapshots []restic.Snapshot) {
+	sizes := map[string]int64{}
+	for _, s := range r.Snapshots {
+		sizes[s.ID] = s.Bytes
+	}
+	r.Snapshots = nil
+	for _, s := range snapshots[:min(len(snapshots), maxListed)] {
+		r.Snapshots = append(r.Snapshots, model.FleetSnapshot{ID: s.ShortID(), Time: s.Time, Build: s.Version, Bytes: cmp.Or(s.Bytes, sizes[s.ShortID()])})
+	}
+}
+
+// finding returns what is wrong with the backups of a fleet that has them.
+func (r row) finding() (f health.Finding, found bool) {
+	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Fix: "fix the cause, and try it: forgeyard fleet backup"}
+	switch age := min(r.Now.Sub(r.Results.lastTime()), r.Now.Sub(r.SetUpAt)); {
+	case r.Moved:
+		f.Summary, f.Evidence, f.Fix = "the fleet's backups are paused", movedProblem, movedAdvice
+	case r.Results.Problem != "":
+		f.Summary, f.Evidence = "the fleet's last backup has failed", r.Results.Problem
+	case age > overdueAfter:
+		f.Summary, f.Evidence = "the fleet's backup is overdue", fmt.Sprintf("none has ended for %d hours", int(age.Hours()))
+		if r.Running {
+			f.Evidence += "; one is running on " + r.Node
+		}
+	}
+	return f, f.Summary != ""
+}
+
+func (s *service) findings(ctx context.Context) (found []health.Finding) {
+	r, err := s.read(ctx)
+	switch {
+	case err != nil, r.Repository == "" && !s.cfg.Installed: // doctor reports PostgreSQL itself
+		return nil
+	case r.Repository == "":
+		return []health.Finding{{Code: codeNoBackup, Severity: health.SeverityNote, Summary: "the fleet has no backup of itself", Fix: setUpCommand}}
+	}
+	if f, failing := r.finding(); failing {
+		found = append(found, f)
+	}
+	if reason := s.unable(r); reason != "" {
+		found = append(found, health.Finding{
+			Code: codeUnable, Severity: health.SeverityWarning, Subject: s.host.Self.Name,
+			Summary: s.host.Self.Name + " cannot take the fleet's backup", Evidence: reason, Fix: "add what is missing on that machine",
+		})
+	}
+	return found
+}

@@ -1,0 +1,176 @@
+// The routes of the backup.
+
+package fleetbackup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"regexp"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+const apiVersion = "forgeyard.dev/v1"
+
+// maxFolderRequest bounds a request with the archive of a folder, in bytes.
+const maxFolderRequest = 16 << 20
+
+var (
+	errRefused = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-FLEET-004", Message: "the fleet's backup was not changed", Hint: "fix the cause, and repeat the command",
+	}
+	errNotSetUp = errRefused.Because("the fleet has no backup of itself").Hinted("set one up: " + setUpCommand)
+	errOtherKey = errRefused.Because("this folder does not have the key of the fleet's recovery file").
+			Hinted("copy the recovery file into the folder as backup.recovery; if it is lost, set up a backup in another repository")
+)
+
+func (s *service) routes() []access.Route {
+	const path = "/v1/fleet-backup"
+	state := access.JSONOf[model.FleetBackup]()
+	return []access.Route{
+		{
+			Method: http.MethodGet, Pattern: path, Permission: access.ClusterRead,
+			Handler: access.JSON(func(_ http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
+				return s.answer(s.read(r.Context()))
+			}),
+			Doc: &access.Doc{Summary: "The state of the fleet's own backup", Response: state},
+		},
+		{
+			Method: http.MethodPost, Pattern: path, Permission: access.ClusterRecover, Audit: "fleet.backup", Handler: changing(s, s.request),
+			Doc: &access.Doc{Summary: "Ask for a backup of the fleet", Request: access.JSONOf[model.FleetBackupRequest](), Response: state},
+		},
+		{
+			// Whoever chooses the repository gets all of the fleet's data.
+			Method: http.MethodPost, Pattern: path + "/settings", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_settings",
+			LargeBody: maxFolderRequest, Stream: true, Handler: changing(s, s.setUp),
+			Doc: &access.Doc{Summary: "Set up the fleet's own backup", Request: access.JSONOf[model.FleetBackupSettings](), Response: state},
+		},
+		{
+			Method: http.MethodPost, Pattern: path + "/folder", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_folder",
+			LargeBody: maxFolderRequest, Handler: changing(s, s.storeFolder),
+			Doc: &access.Doc{Summary: "Replace the encrypted copy of the fleet's folder", Request: access.JSONOf[model.FolderArchive](), Response: state},
+		},
+		{
+			Method: http.MethodGet, Pattern: path + "/lost-releases", Permission: access.ClusterRecover, Stream: true,
+			Handler: access.JSON(func(_ http.ResponseWriter, r *http.Request) (int, model.LostReleases, error) {
+				lost, err := s.lostReleases(r.Context())
+				return http.StatusOK, lost, err
+			}),
+			Doc: &access.Doc{Summary: "List the releases of which the artifact store lacks a file", Response: access.JSONOf[model.LostReleases]()},
+		},
+	}
+}
+
+// changing serves a request after which a backup is due.
+func changing[In any](s *service, change func(context.Context, In) (row, error)) http.Handler {
+	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
+		var in In
+		if err := access.ReadJSON(w, r, &in); err != nil {
+			return s.answer(row{}, err)
+		}
+		defer s.wakeUp()
+		return s.answer(change(r.Context(), in))
+	})
+}
+
+func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
+	doc := model.FleetBackup{
+		APIVersion: apiVersion, Kind: "FleetBackup", Repository: r.Repository, KeepAll: r.KeepAll, Snapshots: r.Results.Snapshots,
+		Problem: r.Results.Problem, Requested: r.Requested, Served: r.Served, FolderKey: r.FolderKey, FolderDigest: r.FolderDigest,
+	}
+	if r.Repository != "" {
+		doc.Unable = s.unable(r)
+	}
+	if r.Running {
+		doc.RunningOn = r.Node
+	}
+	if r.Moved { // nobody must wait for a request
+		doc.Problem, doc.Served = movedProblem+"; "+movedAdvice, r.Requested
+	}
+	return http.StatusOK, doc, err
+}
+
+func (s *service) request(ctx context.Context, in model.FleetBackupRequest) (row, error) {
+	if in.Accept {
+		access.Describe(ctx, "fleet", "the present state is accepted")
+	}
+	r, err := s.table.request(ctx, in)
+	if err == nil && r.Repository == "" {
+		return r, errNotSetUp
+	}
+	return r, err
+}
+
+func checkFolder(f model.FolderArchive) error {
+	if len(f.Content) == 0 || !identifier.MatchString(f.Key) || !identifier.MatchString(f.Digest) {
+		return access.ErrBadRequest.Because("the folder needs content, and a key and a digest in hexadecimal digits")
+	}
+	return nil
+}
+
+var identifier = regexp.MustCompile(`^[0-9a-f]{16,64}$`)
+
+func (s *service) storeFolder(ctx context.Context, in model.FolderArchive) (row, error) {
+	if err := checkFolder(in); err != nil {
+		return row{}, err
+	}
+	r, err := s.table.storeFolder(ctx, in)
+	if err == nil && r.Repository == "" {
+		return r, errOtherKey
+	}
+	return r, err
+}
+
+// setUp replaces the settings only after this daemon has opened the repository with them.
+func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r row, err error) {
+	repo := Repository{in.Repository, in.Secrets}
+	if err := repo.Check(); err != nil {
+		return r, access.ErrBadRequest.Because("%v", err)
+	}
+	access.Describe(ctx, in.Repository, "")
+	if s.cfg.Export == nil {
+		return r, errRefused.Because("a standalone daemon cannot back itself up").Hinted("turn it into a fleet of one machine: forgeyard init --adopt")
+	}
+	err = cmp.Or(checkFolder(in.Folder), cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature7, "the fleet's own backup"), s.vault.CanStore())
+	if err != nil {
+		return r, err
+	}
+	r, err = s.read(ctx)
+	if err := cmp.Or(err, s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server)); err != nil {
+		return r, err
+	}
+	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key { // the recovery file would no longer open the newest snapshot
+		return r, errOtherKey
+	}
+	if reason := s.unable(r); reason != "" {
+		return r, errRefused.Because("%s: %s", s.host.Self.Name, reason)
+	}
+	client, err := repo.client(&s.restic, s.workDir())
+	if err == nil {
+		err = client.Init(ctx)
+	}
+	if err != nil {
+		return r, errRefused.Because("%s: %v", s.host.Self.Name, err)
+	}
+	if err := s.storeSettings(ctx, in, repo); err != nil {
+		return r, err
+	}
+	return s.read(ctx)
+}
+
+func (s *service) storeSettings(ctx context.Context, in model.FleetBackupSettings, repo Repository) error {
+	text, err := json.Marshal(repo)
+	if err != nil {
+		return err
+	}
+	write, err := s.vault.Prepare(ctx, credentialsScope, map[string]string{credentialsName: string(text)}, access.CallerOf(ctx).String())
+	if err != nil {
+		return err
+	}
+	return s.vault.Explain(ctx, s.table.setUp(ctx, in, write))
+}

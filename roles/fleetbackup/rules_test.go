@@ -1,0 +1,191 @@
+// The decisions of the backup. testkit/suites/install runs it with the real programs.
+
+package fleetbackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+)
+
+var noon = time.Date(2030, 1, 9, 12, 0, 0, 0, time.UTC)
+
+func snapshotAt(generation, minute uint64) restic.Snapshot {
+	return restic.Snapshot{
+		ID: fmt.Sprintf("%d%07d", generation, minute), Time: noon.Add(time.Duration(minute) * time.Minute), Bytes: 1000,
+		Origin: restic.Origin{Fleet: "ours", Generation: generation, Number: minute},
+	}
+}
+
+// scripted is a repository that gives fixed answers.
+type scripted struct {
+	restic.Repository
+	snapshots, deleted []restic.Snapshot
+	check, forget      error
+}
+
+func (s *scripted) List(context.Context) (restic.Listing, error) {
+	return restic.Listing{Complete: s.snapshots}, nil
+}
+
+func (s *scripted) Check(context.Context, bool) error { return s.check }
+
+func (s *scripted) Forget(_ context.Context, snapshots []restic.Snapshot) error {
+	if s.forget == nil {
+		s.deleted = snapshots
+	}
+	return s.forget
+}
+
+func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
+	weekOld := results{CheckedAt: noon.Add(-checkInterval)}
+	for name, c := range map[string]struct {
+		was     results
+		row     row
+		repo    scripted
+		lease   error
+		problem string
+		deletes bool
+	}{
+		"ordinary":            {deletes: true},
+		"keep all":            {row: row{KeepAll: true}, was: weekOld, repo: scripted{check: restic.ErrNotFreed}},
+		"shrunk":              {was: results{Baseline: &measures{Bytes: 2001, LostReleases: 1}}, problem: "less than half"},
+		"dump shrunk":         {was: results{Baseline: &measures{DumpBytes: 1 << 30}}, problem: "the dump has"},
+		"small dump shrunk":   {was: results{Baseline: &measures{DumpBytes: 1 << 20, LostReleases: 1}}, deletes: true},
+		"file lost":           {was: results{Baseline: &measures{}}, problem: "has lost files"},
+		"accepted":            {was: results{Baseline: &measures{Bytes: 2001}, Damage: "x"}, row: row{Options: model.FleetBackupRequest{Accept: true}}, deletes: true},
+		"check fails":         {was: weekOld, repo: scripted{check: restic.ErrDamaged}, problem: "check of the repository"},
+		"check failed before": {was: results{Damage: "broken", CheckedAt: noon.Add(-time.Hour)}, problem: "broken"},
+		"repaired":            {was: results{Damage: "broken", CheckedAt: noon.Add(-day)}, deletes: true},
+		"stale lock":          {was: weekOld, repo: scripted{check: restic.ErrLocked, forget: restic.ErrLocked}},
+		"lasting lock":        {was: results{CheckedAt: noon.Add(-9 * day)}, repo: scripted{check: restic.ErrLocked}, problem: "locked"},
+		"append-only":         {repo: scripted{forget: restic.ErrAppendOnly}, problem: "--keep-all"},
+		"lease lost":          {lease: errLeaseLost, problem: "lease"},
+		"restored elsewhere":  {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(2, 0)}}, problem: "has taken over"},
+	} {
+		for minute := range uint64(20) {
+			c.repo.snapshots = append(c.repo.snapshots, snapshotAt(1, minute))
+		}
+		c.row.Now = noon
+		r, taken := c.was.before(c.row.Options), snapshotAt(1, 19)
+		repo := fenced{&c.repo, taken.Origin, func(context.Context) error { return c.lease }}
+		if err := r.conclude(t.Context(), repo, c.row, taken, measures{Bytes: 1000, LostReleases: 1}); err != nil {
+			r.Problem = err.Error()
+		}
+		require.Contains(t, r.Problem, c.problem, name)
+		require.Equal(t, c.problem == "", r.Problem == "", "%s: %s", name, r.Problem)
+		require.Equal(t, c.deletes, len(c.repo.deleted) > 0, name)
+		if c.was.Baseline != nil && !c.deletes {
+			require.Equal(t, c.was.Baseline, r.Baseline, "%s: the doubt must last", name)
+		}
+	}
+}
+
+func TestFindingOfTheBackup(t *testing.T) {
+	taken := func(ago time.Duration) results {
+		return results{Snapshots: []model.FleetSnapshot{{Time: noon.Add(-ago)}}}
+	}
+	for _, c := range []struct {
+		row  row
+		want string
+	}{
+		{row{Results: taken(2 * time.Hour)}, "^$"},
+		{row{SetUpAt: noon.Add(-time.Hour)}, "^$"},
+		{row{SetUpAt: noon.Add(-4 * time.Hour)}, "overdue"},
+		{row{Results: taken(4 * time.Hour), Running: true, Node: "a"}, "overdue.*4 hours; one is running on a"},
+		{row{Results: results{Problem: "no space"}}, "failed.*no space"},
+		{row{Results: taken(0), Moved: true}, "paused"},
+	} {
+		c.row.Now = noon
+		f, _ := c.row.finding()
+		require.Regexp(t, c.want, f.Summary+f.Evidence)
+	}
+}
+
+func TestChoiceOfASnapshot(t *testing.T) {
+	foreign := snapshotAt(9, 9)
+	foreign.Origin.Fleet = "other"
+	listing := func(all ...restic.Snapshot) restic.Listing { return restic.Listing{Complete: all} }
+	for _, c := range []struct {
+		listing  restic.Listing
+		id, want string
+	}{
+		{listing(snapshotAt(1, 1), snapshotAt(1, 2), foreign), "", "10000002 above 1 <nil>"},
+		{listing(snapshotAt(1, 1), snapshotAt(2, 2)), "10000001", "10000001 above 2 <nil>"},
+		{listing(snapshotAt(1, 3), snapshotAt(2, 2)), "", "you must choose"},
+		{listing(foreign), "", "no complete snapshot of the cluster"},
+		{listing(foreign), foreign.ID, "no complete snapshot 9"},
+		{restic.Listing{Complete: []restic.Snapshot{snapshotAt(1, 1)}, Unreadable: "x"}, "", "may be the newest"},
+	} {
+		var s Snapshot
+		err := s.choose(c.listing, "ours", c.id)
+		require.Contains(t, fmt.Sprint(s.ID, " above ", s.Generation, " ", err), c.want)
+	}
+}
+
+func TestRestoreThatLeavesFilesOutIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	blob := filepath.Join(dir, "store/kept/sha256/ab", strings.Repeat("c", 62))
+	s := Snapshot{client: restic.Client{Dir: dir, Access: restic.Access{Log: os.Stderr}, Run: func(context.Context, restic.Call) error {
+		return errors.Join(os.MkdirAll(filepath.Dir(blob), 0o700), os.WriteFile(blob, []byte("x"), 0o600), os.WriteFile(dir+"/store/cluster", nil, 0o600))
+	}}}
+	fetch := func(size storeSize, rehash bool) error {
+		s.manifest.Store = &size
+		_, err := s.FetchStore(t.Context(), rehash)
+		return err
+	}
+	require.NoError(t, fetch(storeSize{1, 1}, false))
+	require.ErrorContains(t, fetch(storeSize{1, 1}, true), "damaged before the backup")
+	require.ErrorContains(t, fetch(storeSize{2, 1}, false), "only 1 of")
+	require.ErrorContains(t, fetch(storeSize{1, 1 << 60}, false), "free")
+}
+
+func TestChoiceOfPostgreSQLPrograms(t *testing.T) {
+	installed := []clientTools{{"a", 18}, {"b", 15}, {"c", 16}}
+	for server, want := range map[int]string{14: "b", 15: "b", 16: "c", 17: "a"} {
+		tools, err := chooseTools(installed, server, server)
+		require.NoError(t, err)
+		require.Equal(t, want, tools.dir)
+	}
+	_, err := chooseTools(installed, 19, 19)
+	require.ErrorContains(t, err, "pg_restore 18; install version 19")
+}
+
+func TestConnectionStringsReachLibpq(t *testing.T) {
+	for _, dsn := range []string{
+		"postgres://owner:p%40ss%20word@a:1,b:2/ci%20db?sslmode=require&pool_max_conns=3&options=endpoint%3Dx",
+		"host=a,b port=1,2 user=owner password='p@ss word' dbname='ci db' sslmode = require options='endpoint=x'",
+	} {
+		env, err := libpqVariables(dsn)
+		require.NoError(t, err)
+		require.Subset(t, env, map[string]string{
+			"PGHOST": "a,b", "PGPORT": "1,2", "PGPASSWORD": "p@ss word", "PGDATABASE": "ci db", "PGSSLMODE": "require", "PGOPTIONS": "endpoint=x",
+		})
+	}
+}
+
+func TestTokenIsFoundAcrossWrites(t *testing.T) {
+	f := finder{want: []byte("token")}
+	for _, part := range []string{"a long line with tok", "e", "n and more"} {
+		require.False(t, f.found)
+		_, _ = f.Write([]byte(part))
+	}
+	require.True(t, f.found)
+}
+
+func TestRepositoryCannotRunCommands(t *testing.T) {
+	password := map[string]string{"RESTIC_PASSWORD": "x"}
+	require.NoError(t, Repository{"s3:https://s3.example.org/b", password}.Check())
+	require.Error(t, Repository{"rclone:remote:b", password}.Check())
+	require.Error(t, Repository{"s3:https://s3.example.org/b", map[string]string{"RESTIC_PASSWORD": "x", "RESTIC_PASSWORD_COMMAND": "id"}}.Check())
+}

@@ -1,0 +1,216 @@
+// Reading a snapshot: choosing it, fetching it into a folder, and verifying it.
+
+package fleetbackup
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+)
+
+// Snapshot is a verified backup in a local folder.
+type Snapshot struct {
+	model.FleetSnapshot
+	Platform   string         // of the binary, such as linux/amd64
+	PostgreSQL int            // the major version of pg_dump
+	Generation fsm.Generation // the highest one in any snapshot of this fleet
+	Others     string         // describes the newest other snapshots
+
+	Raft, Folder, SecretKeys []byte
+	Binary                   string // its path
+
+	client   restic.Client
+	manifest manifest
+}
+
+// Fetch reads all of a snapshot except the artifact store into dir. Without an id it takes the fleet's newest snapshot.
+// It writes nothing to the repository.
+func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir string) (s Snapshot, err error) {
+	if s.client, err = r.client(new(restic.Program), dir); err != nil {
+		return s, err
+	}
+	listing, err := s.client.List(ctx)
+	if err != nil {
+		return s, err
+	}
+	if err := s.choose(listing, fleet.String(), id); err != nil {
+		return s, err
+	}
+	if err = s.fetch(ctx, stateDir); err == nil {
+		err = s.readState()
+	}
+	return s, s.unusable(err)
+}
+
+func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
+	l.Complete = slices.DeleteFunc(l.Complete, func(other restic.Snapshot) bool { return other.Origin.Fleet != fleet })
+	slices.SortFunc(l.Complete, func(a, b restic.Snapshot) int { return b.Time.Compare(a.Time) })
+	chosen, err := l.Choose(restic.Expectation{Restored: true})
+	switch named, found := l.Find(id); {
+	case found:
+		chosen, err = named, nil
+	case id != "":
+		err = fmt.Errorf("the repository has no complete snapshot %s of this fleet", id)
+	case errors.Is(err, restic.ErrNoSnapshot):
+		err = fmt.Errorf("%w of the cluster %s", err, fleet)
+	case err == nil && l.Complete[0].Origin.Generation != chosen.Origin.Generation:
+		err = errors.New("both this fleet and a restored copy of it have taken snapshots, so you must choose one")
+	}
+	var others []string
+	for _, other := range l.Complete {
+		s.Generation = max(s.Generation, fsm.Generation(other.Origin.Generation))
+		if len(others) < 5 && (err != nil || other != chosen) {
+			others = append(others, fmt.Sprintf("%s (%s UTC)", other.ShortID(), other.Time.Format(time.DateTime)))
+		}
+	}
+	s.ID, s.Build, s.Others = chosen.ShortID(), chosen.Version, strings.Join(others, ", ")
+	return err
+}
+
+func (s Snapshot) unusable(err error) error {
+	if err != nil {
+		return fmt.Errorf("the snapshot %s cannot be restored: %w", s.ID, err)
+	}
+	return nil
+}
+
+func (s Snapshot) fetch(ctx context.Context, part string) error {
+	// Files of an earlier try may be incomplete, or be linked into an artifact store.
+	if err := os.RemoveAll(filepath.Join(s.client.Dir, part)); err != nil {
+		return err
+	}
+	return s.client.RestoreFolder(ctx, s.ID, "/"+part, ".")
+}
+
+func (s Snapshot) path(name string) string { return filepath.Join(s.client.Dir, stateDir, name) }
+
+func (s *Snapshot) readState() error {
+	text, err := os.ReadFile(s.path(manifestFile))
+	if err := cmp.Or(err, json.Unmarshal(text, &s.manifest)); err != nil {
+		return err
+	}
+	m := s.manifest
+	if m.Format != manifestFormat {
+		return fmt.Errorf("it has the format %d; use Forgeyard %s or later", m.Format, s.Build)
+	}
+	for _, name := range []string{dumpFile, raftFile, folderFile, keysFile, binaryFile} {
+		if err := verifyFile(s.path(name), m.Files[name].SHA256); err != nil {
+			return err
+		}
+	}
+	for name, content := range map[string]*[]byte{raftFile: &s.Raft, folderFile: &s.Folder, keysFile: &s.SecretKeys} {
+		if *content, err = os.ReadFile(s.path(name)); err != nil {
+			return err
+		}
+	}
+	s.Time, s.Bytes, s.Platform, s.PostgreSQL, s.Binary = m.Time, m.bytes(), m.Platform, m.Dumper, s.path(binaryFile)
+	return nil
+}
+
+var errChanged = errors.New("its content is damaged")
+
+func verifyFile(path, digest string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, f); err != nil {
+		return err
+	}
+	if hex.EncodeToString(hash.Sum(nil)) != digest {
+		return fmt.Errorf("%s: %w", path, errChanged)
+	}
+	return nil
+}
+
+// FetchStore reads the artifact store, and returns its folder, or "" if the snapshot has no store. restic verifies what it has
+// stored. With rehash each blob is also compared with its name, which finds damage from before the backup.
+func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err error) {
+	want, dir := s.manifest.Store, filepath.Join(s.client.Dir, storeDir)
+	if want == nil {
+		return "", nil
+	}
+	if err := cmp.Or(os.RemoveAll(dir), needSpace(s.client.Dir, want.Bytes+reserve)); err != nil {
+		return "", err
+	}
+	if err := s.fetch(ctx, storeDir); err != nil {
+		return "", s.unusable(err)
+	}
+	have, err := walkBlobs(ctx, dir, func(path string) error {
+		if !rehash {
+			return nil
+		}
+		return verifyFile(path, filepath.Base(filepath.Dir(path))+filepath.Base(path))
+	})
+	if errors.Is(err, errChanged) {
+		return "", fmt.Errorf("the snapshot %s can be restored, but a file of the artifact store was damaged before the backup: %w", s.ID, err)
+	}
+	if err == nil && (have.Blobs < want.Blobs || have.Bytes < want.Bytes) {
+		err = fmt.Errorf("it has only %d of the artifact store's %d files, and %d of its %d bytes", have.Blobs, want.Blobs, have.Bytes, want.Bytes)
+	}
+	_, unmarked := os.Stat(filepath.Join(dir, "cluster"))
+	return dir, s.unusable(cmp.Or(err, unmarked))
+}
+
+// transactionTimeouts is the first version of PostgreSQL with a setting that its pg_restore always sends.
+const transactionTimeouts = 17
+
+// CheckServer says why this machine cannot load the dump into a server of the given major version.
+func (s Snapshot) CheckServer(server int) error {
+	_, err := s.loader(server)
+	return err
+}
+
+func (s Snapshot) loader(server int) (clientTools, error) {
+	tools, err := new(toolFinder).find(s.PostgreSQL, server)
+	if err == nil && tools.major >= transactionTimeouts && server < transactionTimeouts {
+		err = fmt.Errorf("pg_restore %d cannot load into PostgreSQL %d; use a server and a pg_restore of version %d", tools.major, server, s.PostgreSQL)
+	}
+	return tools, err
+}
+
+// Load loads the dump in one transaction, unless the database has it already. owner is a connection string of forgeyard_owner.
+// The restored fleet takes no backup until its backup is set up again, with the restored folder.
+func (s Snapshot) Load(ctx context.Context, owner string) error {
+	conn, err := migrations.Connect(ctx, owner)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	var server int
+	var loaded bool
+	if err := conn.QueryRow(ctx, "SELECT "+serverSQL+", to_regclass('forge.fleet_backup') IS NOT NULL").Scan(&server, &loaded); err != nil {
+		return err
+	}
+	if !loaded {
+		tools, err := s.loader(server)
+		if err == nil {
+			err = tools.load(ctx, owner, s.path(dumpFile))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	done, err := conn.Exec(ctx, "UPDATE forge.fleet_backup SET site = '', lease_until = NULL, options = '{}' WHERE token = $1", s.manifest.Token)
+	if err != nil || done.RowsAffected() == 0 {
+		return errors.Join(fmt.Errorf("the database does not hold the rows of the snapshot %s", s.ID), err)
+	}
+	return nil
+}

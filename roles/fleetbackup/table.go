@@ -1,0 +1,118 @@
+// The one row of forge.fleet_backup.
+
+package fleetbackup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// row is the table's row without the folder. The migration explains the columns.
+type row struct {
+	Repository, FolderKey, FolderDigest string
+	KeepAll                             bool
+	Requested, Served, Attempt          int64
+	Token, Node                         string
+	Options                             model.FleetBackupRequest
+	Results                             results
+	SetUpAt, DueAt, Now                 time.Time
+
+	Running bool // the lease is valid
+	Moved   bool // this is not the database for which the backup was set up
+	Server  int  // PostgreSQL's major version
+}
+
+func (r row) due() bool { return r.Repository != "" && !r.Running && !r.Moved && !r.DueAt.After(r.Now) }
+
+const (
+	siteSQL    = `(coordination.system_identifier() || '/' || current_database())`
+	runningSQL = `coalesce(lease_until > coordination.clock(), false)`
+	serverSQL  = `current_setting('server_version_num')::int / 10000`
+	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at, due_at,
+		coordination.clock(), ` + runningSQL + `, site <> ` + siteSQL + `, ` + serverSQL
+	requestSQL = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
+)
+
+type table struct{ db *store.Store }
+
+// query returns the zero row if the statement has no result.
+func (t table) query(ctx context.Context, sql string, args ...any) (row, error) {
+	rows, err := t.db.Query(ctx, sql, args...)
+	if err != nil {
+		return row{}, err
+	}
+	r, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[row])
+	if errors.Is(err, pgx.ErrNoRows) {
+		return row{}, nil
+	}
+	return r, err
+}
+
+func (t table) read(ctx context.Context) (row, error) {
+	return t.query(ctx, `SELECT`+columnsSQL+` FROM forge.fleet_backup`)
+}
+
+// claim begins an attempt if one has been due for the given time.
+func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
+	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
+		WHERE due_at + $4::interval <= coordination.clock() AND NOT `+runningSQL+` RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
+}
+
+// updateHeld changes the row only while the attempt has its lease.
+func (t table) updateHeld(ctx context.Context, attempt int64, assignments string, args ...any) error {
+	done, err := t.db.Exec(ctx, `UPDATE forge.fleet_backup SET `+assignments+` WHERE attempt = $1 AND `+runningSQL, append([]any{attempt}, args...)...)
+	if err == nil && done.RowsAffected() == 0 {
+		return errLeaseLost
+	}
+	return err
+}
+
+func (t table) extend(ctx context.Context, attempt int64, by time.Duration) error {
+	return t.updateHeld(ctx, attempt, `lease_until = coordination.clock() + $2::interval`, by)
+}
+
+// finish stores an attempt's results. A request that has arrived since the claim stays due.
+func (t table) finish(ctx context.Context, claimed row, r results, next time.Duration) error {
+	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
+	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2, results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END,
+		options = CASE WHEN requested = $2 THEN '{}' ELSE options END,
+		due_at = coordination.clock() + CASE WHEN requested = $2 THEN $5::interval ELSE '0' END`, claimed.Requested, claimed.Repository, r, next)
+}
+
+const maxProblem = 2000 // bytes
+
+func (t table) request(ctx context.Context, in model.FleetBackupRequest) (row, error) {
+	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, options = options || $1::jsonb,
+		site = CASE WHEN $2 THEN `+siteSQL+` ELSE site END RETURNING`+columnsSQL, in, in.Accept)
+}
+
+// storeFolder changes nothing if the folder is encrypted under another key than that of the recovery file.
+func (t table) storeFolder(ctx context.Context, f model.FolderArchive) (row, error) {
+	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, folder = $1, folder_digest = $2 WHERE folder_key = $3 RETURNING`+columnsSQL,
+		f.Content, f.Digest, f.Key)
+}
+
+func (t table) folder(ctx context.Context) (content []byte, err error) {
+	err = t.db.QueryRow(ctx, `SELECT folder FROM forge.fleet_backup`).Scan(&content)
+	return content, err
+}
+
+// setUp stores the settings and the credentials in one transaction. A new repository begins without results.
+func (t table) setUp(ctx context.Context, in model.FleetBackupSettings, credentials vault.Write) error {
+	return t.db.Batch(ctx, func(b *pgx.Batch) {
+		credentials.Queue(b)
+		b.Queue(`INSERT INTO forge.fleet_backup AS b (repository, keep_all, folder, folder_key, folder_digest, site, requested)
+			VALUES ($1, $2, $3, $4, $5, `+siteSQL+`, 1) ON CONFLICT (singleton) DO UPDATE
+			SET (repository, keep_all, folder, folder_key, folder_digest, site, set_up_at) = ($1, $2, $3, $4, $5, excluded.site, excluded.set_up_at),
+			    results = CASE WHEN b.repository = $1 THEN b.results ELSE '{}' END, `+requestSQL,
+			in.Repository, in.KeepAll, in.Folder.Content, in.Folder.Key, in.Folder.Digest)
+	})
+}

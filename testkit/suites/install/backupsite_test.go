@@ -1,0 +1,123 @@
+//go:build e2e
+
+// A site whose fleet backs itself up with the real restic and pg_dump, and the faults that the tests apply to it.
+
+package install
+
+import (
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/testkit/programs"
+)
+
+const (
+	asAdmin = ". fleet/env; "
+	restore = "forgeyard fleet restore shop.recovery --confirm shop" + adminURL
+)
+
+func TestMain(m *testing.M) {
+	defer miniotest.Stop()
+	m.Run()
+}
+
+type backupSite struct {
+	*site
+	bucket     miniotest.Bucket
+	repository string
+}
+
+// newBackupSite puts restic, pg_dump, pg_restore and ssh behind scripts that first run the lines of hook.
+func newBackupSite(t testing.TB, restic string) backupSite {
+	s := backupSite{site: newSite(t), bucket: miniotest.New(t, nil)}
+	address, err := url.Parse(s.bucket.URL)
+	require.NoError(t, err)
+	s.repository = "s3:http://" + address.Query().Get("endpoint") + "/" + s.bucket.Name + "/fleet"
+	s.write("backup.env", fmt.Sprintf("RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", miniotest.AccessKey, miniotest.SecretKey))
+	s.run("mv bin/ssh bin/login")
+	paths := map[string]string{"restic": restic, "ssh": filepath.Join(s.dir, "bin/login")}
+	for _, name := range []string{"pg_dump", "pg_restore"} {
+		tool, err := s.pg.Tool(t.Context(), name)
+		require.NoError(t, err)
+		paths[name] = tool.Path
+	}
+	for name, path := range paths {
+		s.hook(name, "")
+		s.write("bin/"+name, fmt.Sprintf("#!/bin/sh\nSITE=%s real=%s\ncase $1 in *version) ;; *) . $SITE/%s.hook ;; esac\nexec $real \"$@\"\n", s.dir, path, name))
+	}
+	return s
+}
+
+func debianRestic(t testing.TB) string { return programs.Find(t, "restic") }
+
+func (s backupSite) write(name, text string) {
+	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o755))
+}
+
+func (s backupSite) hook(program, lines string) { s.write(program+".hook", lines+"\n") }
+
+// hold makes the next calls of a program wait. reached returns when one does.
+func (s backupSite) hold(program, firstArgument string) (reached, release func()) {
+	s.run("rm -f " + program + ".held")
+	s.hook(program, fmt.Sprintf("case $1 in %s) touch $SITE/%s.held; while [ -e $SITE/%[2]s.held ]; do sleep 0.1; done ;; esac", firstArgument, program))
+	return func() { s.await("test -e " + program + ".held") }, func() { s.hook(program, ""); s.run("rm " + program + ".held") }
+}
+
+func (s backupSite) init(machines string) {
+	s.run("forgeyard init --name shop --cas file:///mnt/shared/forgeyard " + machines + adminURL)
+}
+
+// guide returns the commands under a heading of the page about the fleet's backup.
+func (s backupSite) guide(page, heading string) string {
+	return strings.ReplaceAll(manualPage(s.t, page, heading), "s3:https://s3.example.org/backups/fleet", s.repository)
+}
+
+func (s backupSite) setUpBackup() string { return s.run(s.guide("recovery", "Back up the fleet")) }
+
+// backUp returns the id of a new snapshot.
+func (s backupSite) backUp(flags string) string {
+	_, id, _ := strings.Cut(s.run("forgeyard fleet backup -o name "+flags), "snapshot/")
+	return strings.TrimSpace(id)
+}
+
+func (s backupSite) restic(line string) string {
+	return s.run("set -a; . ./backup.env; RESTIC_REPOSITORY=" + s.repository + "; " + line)
+}
+
+func (s backupSite) snapshots() []string {
+	return strings.Fields(s.restic("restic list snapshots --no-lock --quiet"))
+}
+
+// kill ends all processes of a machine at once.
+func (s backupSite) kill(host int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, key := range slices.Collect(maps.Keys(s.running)) {
+		if root, unit, _ := strings.Cut(key, " "); root == s.root(host) {
+			_ = s.running[key].cmd.Process.Kill() // it may have ended
+			<-s.running[key].done
+			delete(s.running, key)
+			require.NoError(s.t, os.RemoveAll(filepath.Join(root, unit+".running")))
+		}
+	}
+}
+
+// lose ends the machines, and deletes the database with its roles, the artifact store and the folder.
+func (s backupSite) lose(hosts ...int) {
+	for _, host := range hosts {
+		s.kill(host)
+	}
+	s.sql(postgres.Superuser, "DROP DATABASE forgeyard WITH (FORCE)")
+	s.sql(postgres.Superuser, "DROP ROLE forgeyard_owner, forgeyard_app")
+	s.run("rm -r fleet /mnt/shared/forgeyard")
+}
