@@ -216,7 +216,7 @@ func (a *app) cancelCommand(ctx context.Context, name, which string) error {
 func (a *app) awaitCommand(ctx context.Context, c model.Command) (model.Command, error) {
 	began := time.Now()
 	err := retry(ctx, func() (bool, error) {
-		if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/50, 2*time.Second)); err != nil {
+		if err := backoff.Sleep(ctx, min(10*time.Millisecond+time.Since(began)/200, 2*time.Second)); err != nil {
 			return false, err
 		}
 		now, err := shell.Call2(ctx, a.App, (*client.Client).Command, c.Environment, c.ID)
