@@ -24,7 +24,7 @@ const (
 INSERT INTO forge.collection_fence AS f (generation, epoch) VALUES ($1, $2)
 ON CONFLICT (singleton) DO UPDATE SET (generation, epoch) = ($1, $2) WHERE (f.generation, f.epoch) < ($1, $2)`
 	fenceStandsSQL = `SELECT EXISTS (SELECT FROM forge.collection_fence WHERE (generation, epoch) = ($1, $2)),
-       EXISTS (SELECT FROM forge.fleet_backup WHERE lease_until > coordination.clock())`
+       EXISTS (SELECT FROM forge.fleet_backup WHERE lease_until - coordination.clock() BETWEEN '0' AND '1 minute')`
 )
 
 // raiseFence stops every earlier collection. A dry run deletes nothing, and writes nothing either.

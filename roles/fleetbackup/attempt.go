@@ -70,7 +70,7 @@ func (a *attempt) run(ctx context.Context) error {
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
 	doubt := r.doubt(size)
-	policy := restic.Retention{Baseline: &cmp.Or(r.Baseline, &size).Bytes, Wait: doubt != "" || unchecked != nil}
+	policy := restic.Retention{Baseline: &cmp.Or(r.Baseline, &size).Bytes, Wait: doubt != "" || unchecked != nil, Fenced: true}
 	if !claimed.KeepAll {
 		policy.Keep = retention
 	}

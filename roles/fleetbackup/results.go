@@ -103,7 +103,7 @@ func (r *results) list(snapshots []restic.Snapshot) {
 // finding returns what is wrong with the backups of a fleet that has them.
 func (r row) finding() (f health.Finding, found bool) {
 	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Fix: "fix the cause, and try it: forgeyard fleet backup"}
-	switch age := min(r.Now.Sub(r.Results.lastTime()), r.Now.Sub(r.SetUpAt)); {
+	switch age := min(r.Now.Sub(r.Results.lastTime()).Abs(), r.Now.Sub(r.SetUpAt).Abs()); {
 	case r.Moved:
 		f.Summary, f.Evidence, f.Fix = "the fleet's backups are paused", movedProblem, movedAdvice
 	case r.Results.Problem != "":

@@ -57,21 +57,22 @@ func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
 		problem string
 		deletes bool
 	}{
-		"ordinary":            {deletes: true},
-		"keep all":            {row: row{KeepAll: true}, was: weekOld, repo: scripted{check: restic.ErrNotFreed}},
-		"shrunk":              {was: results{Baseline: &measures{Bytes: 2001, LostReleases: 1}}, problem: "less than half"},
-		"dump shrunk":         {was: results{Baseline: &measures{DumpBytes: 1 << 30}}, problem: "the dump has"},
-		"small dump shrunk":   {was: results{Baseline: &measures{DumpBytes: 1 << 20, LostReleases: 1}}, deletes: true},
-		"file lost":           {was: results{Baseline: &measures{}}, problem: "has lost files"},
-		"accepted":            {was: results{Baseline: &measures{Bytes: 2001}, Damage: "x"}, row: row{Options: model.FleetBackupRequest{Accept: true}}, deletes: true},
-		"check fails":         {was: weekOld, repo: scripted{check: restic.ErrDamaged}, problem: "check of the repository"},
-		"check failed before": {was: results{Damage: "broken", CheckedAt: noon.Add(-time.Hour)}, problem: "broken"},
-		"repaired":            {was: results{Damage: "broken", CheckedAt: noon.Add(-day)}, deletes: true},
-		"stale lock":          {was: weekOld, repo: scripted{check: restic.ErrLocked, forget: restic.ErrLocked}},
-		"lasting lock":        {was: results{CheckedAt: noon.Add(-9 * day)}, repo: scripted{check: restic.ErrLocked}, problem: "locked"},
-		"append-only":         {repo: scripted{forget: restic.ErrAppendOnly}, problem: "--keep-all"},
-		"lease lost":          {lease: errLeaseLost, problem: "lease"},
-		"restored elsewhere":  {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(2, 0)}}, problem: "has taken over"},
+		"ordinary":                       {deletes: true},
+		"old snapshot with a later time": {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(0, 9999)}}, deletes: true},
+		"keep all":                       {row: row{KeepAll: true}, was: weekOld, repo: scripted{check: restic.ErrNotFreed}},
+		"shrunk":                         {was: results{Baseline: &measures{Bytes: 2001, LostReleases: 1}}, problem: "less than half"},
+		"dump shrunk":                    {was: results{Baseline: &measures{DumpBytes: 1 << 30}}, problem: "the dump has"},
+		"small dump shrunk":              {was: results{Baseline: &measures{DumpBytes: 1 << 20, LostReleases: 1}}, deletes: true},
+		"file lost":                      {was: results{Baseline: &measures{}}, problem: "has lost files"},
+		"accepted":                       {was: results{Baseline: &measures{Bytes: 2001}, Damage: "x"}, row: row{Options: model.FleetBackupRequest{Accept: true}}, deletes: true},
+		"check fails":                    {was: weekOld, repo: scripted{check: restic.ErrDamaged}, problem: "check of the repository"},
+		"check failed before":            {was: results{Damage: "broken", CheckedAt: noon.Add(-time.Hour)}, problem: "broken"},
+		"repaired":                       {was: results{Damage: "broken", CheckedAt: noon.Add(-day)}, deletes: true},
+		"stale lock":                     {was: weekOld, repo: scripted{check: restic.ErrLocked, forget: restic.ErrLocked}},
+		"lasting lock":                   {was: results{CheckedAt: noon.Add(-9 * day)}, repo: scripted{check: restic.ErrLocked}, problem: "locked"},
+		"append-only":                    {repo: scripted{forget: restic.ErrAppendOnly}, problem: "--keep-all"},
+		"lease lost":                     {lease: errLeaseLost, problem: "lease"},
+		"restored elsewhere":             {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(2, 0)}}, problem: "has taken over"},
 	} {
 		for minute := range uint64(20) {
 			c.repo.snapshots = append(c.repo.snapshots, snapshotAt(1, minute))
@@ -122,7 +123,7 @@ func TestChoiceOfASnapshot(t *testing.T) {
 	}{
 		{listing(snapshotAt(1, 1), snapshotAt(1, 2), foreign), "", "10000002 above 1 <nil>"},
 		{listing(snapshotAt(1, 1), snapshotAt(2, 2)), "10000001", "10000001 above 2 <nil>"},
-		{listing(snapshotAt(1, 3), snapshotAt(2, 2)), "", "you must choose"},
+		{listing(snapshotAt(1, 3), snapshotAt(2, 2)), "", "20000002 above 2 <nil>"},
 		{listing(foreign), "", "no complete snapshot of the cluster"},
 		{listing(foreign), foreign.ID, "no complete snapshot 9"},
 		{restic.Listing{Complete: []restic.Snapshot{snapshotAt(1, 1)}, Unreadable: "x"}, "", "may be the newest"},

@@ -59,7 +59,9 @@ func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir stri
 
 func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	l.Complete = slices.DeleteFunc(l.Complete, func(other restic.Snapshot) bool { return other.Origin.Fleet != fleet })
-	slices.SortFunc(l.Complete, func(a, b restic.Snapshot) int { return b.Time.Compare(a.Time) })
+	slices.SortFunc(l.Complete, func(a, b restic.Snapshot) int {
+		return cmp.Or(cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number))
+	})
 	chosen, err := l.Choose(restic.Expectation{Restored: true})
 	switch named, found := l.Find(id); {
 	case found:
@@ -68,8 +70,6 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 		err = fmt.Errorf("the repository has no complete snapshot %s of this fleet", id)
 	case errors.Is(err, restic.ErrNoSnapshot):
 		err = fmt.Errorf("%w of the cluster %s", err, fleet)
-	case err == nil && l.Complete[0].Origin.Generation != chosen.Origin.Generation:
-		err = errors.New("both this fleet and a restored copy of it have taken snapshots, so you must choose one")
 	}
 	var others []string
 	for _, other := range l.Complete {

@@ -23,21 +23,24 @@ type row struct {
 	Token, Node                         string
 	Options                             model.FleetBackupRequest
 	Results                             results
-	SetUpAt, DueAt, Now                 time.Time
+	SetUpAt, Now                        time.Time
 
+	Due     bool
 	Running bool // the lease is valid
 	Moved   bool // this is not the database for which the backup was set up
 	Server  int  // PostgreSQL's major version
 }
 
-func (r row) due() bool { return r.Repository != "" && !r.Running && !r.Moved && !r.DueAt.After(r.Now) }
+func (r row) due() bool { return r.Due && !r.Running && !r.Moved }
 
+// A lease or a schedule that is too far ahead was written before the clock was set back, and does not count.
 const (
 	siteSQL    = `(coordination.system_identifier() || '/' || current_database())`
-	runningSQL = `coalesce(lease_until > coordination.clock(), false)`
+	runningSQL = `coalesce(lease_until - coordination.clock() BETWEEN '1 microsecond' AND '1 minute', false)`
+	dueAtSQL   = `CASE WHEN due_at > coordination.clock() + '2 hours' THEN '-infinity' ELSE due_at END`
 	serverSQL  = `current_setting('server_version_num')::int / 10000`
-	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at, due_at,
-		coordination.clock(), ` + runningSQL + `, site <> ` + siteSQL + `, ` + serverSQL
+	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
+		coordination.clock(), ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `, site <> ` + siteSQL + `, ` + serverSQL
 	requestSQL = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
 
@@ -63,7 +66,7 @@ func (t table) read(ctx context.Context) (row, error) {
 // claim begins an attempt if one has been due for the given time.
 func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
-		WHERE due_at + $4::interval <= coordination.clock() AND NOT `+runningSQL+` RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
+		WHERE `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+` RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
 }
 
 // updateHeld changes the row only while the attempt has its lease.

@@ -177,7 +177,11 @@ func (f *fleetApp) printRestorePlan(plan installer.RestorePlan, headline string)
 func (f *fleetApp) printRestored(done installer.Restored) error {
 	doc := restoredDocument{shell.APIVersion, "FleetRestore", done}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + done.Snapshot.ID}, Draw: func(p *shell.Painter) {
-		p.Prose("%s: the fleet runs again, from the snapshot %s", p.Good("restored"), done.Snapshot.ID)
+		if done.Finished {
+			p.Prose("%s: the fleet runs again from the snapshot %s, and has begun its next backup", p.Good("restored"), done.Snapshot.ID)
+		} else {
+			p.Prose("%s: the daemons run again from the snapshot %s, but a later step has failed", p.Warn("unfinished"), done.Snapshot.ID)
+		}
 		p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
 		for _, note := range done.Notes {
 			p.Prose("note: %s", note)

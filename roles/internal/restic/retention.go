@@ -23,6 +23,8 @@ type Retention struct {
 	// Baseline is the size of the last snapshot that was not in doubt. If it is nil, the previous snapshot is measured.
 	Baseline *int64
 	Wait     bool // something is in doubt already, so nothing is deleted
+	// Fenced says that a fleet takes no snapshot once a restored copy of it has taken one, so no clock need tell whether both run.
+	Fenced bool
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
@@ -43,7 +45,10 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 	}
 	earlier := slices.DeleteFunc(taken.Origin.own(listing.Complete), func(s Snapshot) bool { return s.Is(taken.ID) })
 	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...)}
-	outcome.Shrunk, err = compareSize(ctx, r, taken, earlier, policy.Baseline), checkNoFork(outcome.Snapshots)
+	outcome.Shrunk = compareSize(ctx, r, taken, earlier, policy.Baseline)
+	if !policy.Fenced {
+		err = checkNoFork(outcome.Snapshots)
+	}
 	if listing.Unreadable != "" {
 		err = fmt.Errorf("a snapshot cannot be read (%s)", listing.Unreadable)
 	}

@@ -48,7 +48,9 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.run(`forgeyard fleet restore shop.recovery --folder-only --dir found; mv fleet outdated; mv found fleet; . fleet/env; forgeyard cluster status
 		forgeyard pki issue admin colleague --dir fleet/pki --out colleague`)
 	s.refuses("forgeyard fleet backup --dir outdated", "may be outdated")
+	s.run("cp fleet/fleet.yaml .; sed -i /^trusted_agents/d fleet/fleet.yaml") // fleet apply would refuse this folder
 	good := s.backUp("")
+	s.run("cp fleet.yaml fleet")
 	s.refuses(restore+" --database other", "the fleet is alive")
 	damageNewestSnapshot(s)
 
@@ -61,7 +63,7 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.lose()
 	s.refuses("head -n -2 shop.recovery >cut; forgeyard fleet restore cut"+adminURL, "is cut off")
 	s.refuses("echo RESTIC_PASSWORD=other | cat backup.env - >wrong.env; sed -i 1d wrong.env; "+restore+" --secrets wrong.env", "does not open the repository")
-	s.refuses(restore, "--snapshot: "+good)
+	s.refuses(restore, good)
 	s.refuses("forgeyard fleet restore shop.recovery --snapshot "+good+adminURL, "--confirm shop")
 	s.run("test ! -e fleet -a ! -e fleet.restoring -a ! -e /mnt/shared/forgeyard -a ! -e 10.0.0.11/etc")
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // so no refusal has created it
@@ -98,8 +100,8 @@ func worthlessBackupsFail(s backupSite) {
 	s.refuses("forgeyard fleet backup", "has lost files")
 	s.run("mv lost-shard /mnt/shared/forgeyard/kept/sha256/$(sha256sum file | cut -c 1-2)")
 
-	s.t.Log("the schedule takes the next backup, which ends the finding")
-	s.sqlIn("forgeyard", "UPDATE forge.fleet_backup SET due_at = due_at - interval '1 hour'")
+	s.t.Log("the schedule takes the next backup although the clock was set back, and that ends the finding")
+	s.sqlIn("forgeyard", "UPDATE forge.fleet_backup SET due_at = due_at + interval '1 year', lease_until = now() + interval '1 year'")
 	s.await(asAdmin + "! forgeyard cluster doctor | grep FY-FLEET")
 
 	s.run("mv bin/restic working; echo 'echo restic 0.12.1' | sed '1i#!/bin/sh' >bin/restic; chmod +x bin/restic")
@@ -227,7 +229,15 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	s.sql(postgres.Superuser, "ALTER DATABASE forgeyard RENAME TO old")
 	s.run("rm -r fleet /mnt/shared/forgeyard")
 	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; esac`) // the store goes through ssh, as from a laptop
-	t.Log(s.run(restore + " --replace 10.0.0.11=10.0.0.14 --replace 10.0.0.12=10.0.0.15"))
+	s.hook("pg_restore", "exit 0")
+	s.refuses(restore+" --replace 10.0.0.11=10.0.0.14 --replace 10.0.0.12=10.0.0.15", "does not hold the rows")
+	s.hook("pg_restore", "")
+	s.refuses("touch 10.0.0.13/forgeyard.service.running; "+restore, "the fleet is alive") // as if it had come back meanwhile
+	s.run("rm 10.0.0.13/forgeyard.service.running")
+	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; *.31\ *'# install '*) exit 1 ;; esac`)
+	s.refuses(restore, "unfinished: the daemons run again")
+	s.hook("ssh", "")
+	t.Log(s.run(restore))
 	require.Contains(t, s.run(asAdmin+"forgeyard cluster status -o json"), `"voters_healthy": 3`)
 	s.run("ls -d 10.0.0.13/var/lib/forgeyard/set-aside-*/raft")
 	deploy("2")

@@ -44,18 +44,26 @@ func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.Folde
 	return folder, err
 }
 
+func (b Backups) errNoKey() error {
+	return errBlocked.Because("%s is a copy from before the backup was set up", b.Dir).
+		Hinted("work with the newer copy, or save the recovery file as %s", b.RecoveryFile())
+}
+
 // SetUp gives the daemons the repository and the folder. They then begin a backup, which Await waits for.
 func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (model.FleetBackup, error) {
 	state, err := b.State(ctx)
 	if err != nil {
 		return state, err
 	}
-	// The key and the password must be saved before anything is encrypted with them.
-	if state.Repository == "" || !b.HasRecoveryFile() {
+	if !b.HasRecoveryFile() && state.Repository == r.Address {
+		return state, b.errNoKey()
+	}
+	folder, err := b.archive(r, state)
+	// The key and the password must be saved before the daemons use them.
+	if err == nil && (state.Repository == "" || !b.HasRecoveryFile()) {
 		err = r.Write(b.RecoveryFile())
 	}
-	folder, outdated := b.archive(r, state)
-	if err := cmp.Or(err, outdated); err != nil {
+	if err != nil {
 		return state, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*readyWithin)
@@ -78,8 +86,7 @@ func (b Backups) StoreFolder(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !b.HasRecoveryFile():
-		return errBlocked.Because("%s is a copy from before the backup was set up", b.Dir).
-			Hinted("work with the newer copy, or save the recovery file as %s", b.RecoveryFile())
+		return b.errNoKey()
 	}
 	r, err := setup.ReadRecovery(b.RecoveryFile())
 	if err != nil {

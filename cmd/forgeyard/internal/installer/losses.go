@@ -19,6 +19,7 @@ import (
 // Restored is the outcome of a restore.
 type Restored struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
+	Finished bool                `json:"finished"` // false: the daemons run, but a later step has failed
 	Commands []string            `json:"commands"` // that bring back the data of lost homes, in order
 	Notes    []string            `json:"notes,omitempty"`
 }
@@ -52,7 +53,10 @@ func (o *Restored) addHomes(environments []service.Environment, successors map[s
 		}
 		restore, next := "forgeyard env restore "+e.Name, successors[e.Data.Home]
 		present := slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Name == e.Data.Home && h.Present })
+		troubled := slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Name == e.Data.Home && h.Problem != "" })
 		switch {
+		case next == "" && present && troubled:
+			o.Notes = append(o.Notes, fmt.Sprintf("the home of %s reports a problem; see: forgeyard env status %[1]s", e.Name))
 		case next == "" && present:
 		case next == "":
 			o.Notes = append(o.Notes, fmt.Sprintf("the home of %s, %s, is absent; if it is lost: %s --to HOST", e.Name, e.Data.Home, restore))

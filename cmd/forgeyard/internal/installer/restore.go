@@ -13,6 +13,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +26,8 @@ import (
 )
 
 const nodeKeyPath = "/var/lib/forgeyard/identity/node.key"
+
+const beginAgain = "to begin a new restore, use empty machines, and name a new --dir and an empty --database"
 
 // Run restores the fleet, and passes the outcome to report before it forgets its progress.
 func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
@@ -39,14 +42,14 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 		}
 	}
 	outcome := Restored{Snapshot: r.progress.Snapshot}
-	if err := r.connectMachines(ctx, &outcome); err != nil {
-		return err
+	// Each step runs although an earlier one has failed, because people need the outcome to bring their applications back.
+	err := cmp.Or(
+		r.revokeLost(ctx), r.connectMachines(ctx, &outcome), r.succeedHosts(ctx, &outcome), r.listLosses(ctx, &outcome), r.resumeBackups(ctx),
+	)
+	if outcome.Finished = err == nil; ctx.Err() != nil {
+		return ctx.Err()
 	}
-	if err := r.listLosses(ctx, &outcome); err != nil {
-		return err
-	}
-	unprotected := r.resumeBackups(ctx) // people need the outcome all the same, to bring their applications back
-	if err := cmp.Or(report(outcome), unprotected); err != nil {
+	if err := cmp.Or(report(outcome), err); err != nil {
 		return err
 	}
 	return r.in.EndRestore()
@@ -59,31 +62,42 @@ func (r *Restore) resume(ctx context.Context) error {
 	sameMachines := len(r.opts.Replace) == 0 || maps.Equal(r.opts.Replace, r.progress.Replaced)
 	if !r.opts.Recovery.Holds(r.dir) || !sameSnapshot || !sameMachines {
 		return errRestore.Because("%s has an unfinished restore of the snapshot %s, which began with other arguments", r.dir, id).
-			Hinted("repeat that command; to begin again, name a new --dir and a new --database")
+			Hinted("repeat that command; " + beginAgain)
 	}
 	r.in.Note("continuing the restore of the snapshot %s", id)
-	if !r.progress.Loaded { // the operator may have corrected the database's URL
-		if err := r.redirectAgain(ctx); err != nil {
-			return err
-		}
+	if err := r.reopen(r.dir); err != nil {
+		return err
 	}
-	if err := r.reopen(r.dir); err != nil || r.progress.Ticket == nil {
+	if r.progress.Ticket == nil {
+		if _, err := call(ctx, r.in, r.in.Hosts, (*client.Client).Versions); err != nil {
+			return errRestore.Wrap(err, "the daemons of that restore do not answer").Hinted("start them; " + beginAgain)
+		}
+		return nil
+	}
+	// The old fleet may have come back since the confirmation.
+	_, err := r.oldNodes(ctx)
+	if err := cmp.Or(err, r.refuseAnswers(ctx, slices.Collect(maps.Keys(r.progress.Replaced)))); err != nil {
+		return err
+	}
+	if err := cmp.Or(r.opts.Database.Redirect(ctx, r.dir, r.acceptAgain), r.reopen(r.dir)); err != nil {
 		return err
 	}
 	return r.fetch(ctx, id)
 }
 
-// redirectAgain accepts tables only in the database that was found empty at first, where they come from this restore.
-func (r *Restore) redirectAgain(ctx context.Context) error {
-	db, err := r.opts.Database.Redirect(ctx, r.dir)
-	if err != nil || db.String() == r.progress.Database {
-		return err
-	}
-	if db.Tables > 0 {
+// acceptAgain lets the operator correct the database's URL. It accepts tables only where they come from this restore.
+func (r *Restore) acceptAgain(db setup.Target) error {
+	switch {
+	case db.String() == r.progress.Database, r.progress.Loaded && db.Unchanged:
+		return nil
+	case r.progress.Loaded:
+		return errRestore.Because("the dump is already loaded into %s", r.progress.Database).
+			Hinted("if the daemons need another address for that database, write it into both files in %s", filepath.Join(r.dir, "postgres"))
+	case db.Tables > 0:
 		return errNotEmpty(db)
 	}
 	r.progress.Database = db.String()
-	return setup.Fleet{Dir: r.dir}.SaveProgress(r.progress)
+	return r.in.SaveProgress(r.progress)
 }
 
 // placeFolder moves the folder out of the scratch folder. A folder that has survived may be newer, so it is kept.
@@ -112,7 +126,13 @@ func (r *Restore) restoreDaemons(ctx context.Context) error {
 		return err
 	}
 	r.in.Note("the data is restored")
-	if err := r.setOldNodesAside(ctx); err != nil {
+	survivors, err := r.oldNodes(ctx)
+	for _, host := range survivors {
+		if _, err := r.in.change(ctx, host, "setaside", nil); err != nil {
+			return err
+		}
+	}
+	if err != nil {
 		return err
 	}
 	first := r.in
@@ -180,22 +200,25 @@ func packStore(w io.Writer, dir string) error {
 	return archive.Close()
 }
 
-// setOldNodesAside empties the data directories of the daemons that have survived.
-func (r *Restore) setOldNodesAside(ctx context.Context) error {
+// oldNodes lists the machines that still have a daemon of the lost fleet, and fails if such a daemon runs.
+func (r *Restore) oldNodes(ctx context.Context) (hosts []string, err error) {
 	p, err := r.in.Plan(ctx, r.in.Hosts, true)
 	if err := cmp.Or(err, p.refusal()); err != nil {
-		return err
+		return nil, err
 	}
 	for _, h := range p.Hosts {
 		key, err := os.ReadFile(pki.KeyFileOf(r.in.Certificate(h.Host, setup.Daemon)))
-		if have := h.state.files[nodeKeyPath]; err == nil && have != setup.Digest(key) && (have != "" || h.state.member) {
-			_, err = r.in.change(ctx, h.Host, "setaside", nil)
-		}
-		if err != nil {
-			return err
+		switch have := h.state.files[nodeKeyPath]; {
+		case err != nil:
+			return nil, err
+		case have == setup.Digest(key), have == "" && !h.state.member:
+		case h.state.is("running", setup.DaemonUnit):
+			return nil, errLiving(h.Host)
+		default:
+			hosts = append(hosts, h.Host)
 		}
 	}
-	return nil
+	return hosts, nil
 }
 
 func (r *Restore) apply(ctx context.Context, in Installer, hosts []string) error {
@@ -206,8 +229,8 @@ func (r *Restore) apply(ctx context.Context, in Installer, hosts []string) error
 	return in.Apply(ctx, p, r.opts.Overwrite)
 }
 
-// connectMachines locks the lost machines out, and brings those that answer up to date.
-func (r *Restore) connectMachines(ctx context.Context, outcome *Restored) error {
+// revokeLost locks the lost machines out.
+func (r *Restore) revokeLost(ctx context.Context) error {
 	for _, request := range r.progress.Revocations {
 		err := poll(ctx, spareWithin, func() (bool, error) {
 			_, err := call1(ctx, r.in, (*client.Client).Revoke, request)
@@ -217,23 +240,25 @@ func (r *Restore) connectMachines(ctx context.Context, outcome *Restored) error 
 			return errRestore.Wrap(err, "the old certificate of the %s was not revoked", request.Holder)
 		}
 	}
-	p, err := r.in.Plan(ctx, r.in.Machines(), true)
+	return nil
+}
+
+// connectMachines brings the other machines up to date, the hosts of services first. One that fails does not hold up the rest.
+func (r *Restore) connectMachines(ctx context.Context, outcome *Restored) (failure error) {
+	p, err := r.in.Plan(ctx, r.in.Machines()[len(r.in.Hosts):], true)
 	if err != nil {
 		return err
 	}
-	var reached []string
-	for _, h := range p.Hosts {
-		if h.reached() {
-			reached = append(reached, h.Host)
-		} else {
+	for _, h := range slices.Backward(p.Hosts) {
+		if !h.reached() {
 			outcome.Notes = append(outcome.Notes,
 				fmt.Sprintf("%s does not answer; when it does, run forgeyard fleet apply, or else: forgeyard fleet remove %[1]s --lost", h.Host))
+		} else if err := r.apply(ctx, r.in, []string{h.Host}); err != nil {
+			outcome.Notes = append(outcome.Notes, fmt.Sprintf("%s is not connected: %v", h.Host, err))
+			failure = errHost.Because("%s is not connected", h.Host).Hinted("fix it, or take it out with forgeyard fleet remove; then repeat the command")
 		}
 	}
-	if err := r.apply(ctx, r.in, reached); err != nil {
-		return err
-	}
-	return r.succeedHosts(ctx, outcome)
+	return failure
 }
 
 // succeedHosts gives the labels of each replaced host to its successor, and takes the replaced machines off the fleet's lists.

@@ -186,7 +186,7 @@ func (r *Restore) Plan(ctx context.Context) (p RestorePlan, err error) {
 }
 
 func errLiving(host string) error {
-	return errRestore.Because("the fleet is alive: its daemon on %s is running; nothing was changed", host).
+	return errRestore.Because("the fleet is alive: its daemon on %s is running", host).
 		Hinted("for a drill add --dry-run, and for a lost folder --folder-only; to replace the fleet, first run on each daemon: systemctl stop forgeyard")
 }
 
@@ -197,8 +197,12 @@ func (r *Restore) refuseLiving(ctx context.Context, _ *RestorePlan) error {
 			r.in.Note("the admin's certificate was not renewed: %v", err) // after the confirmation there is a folder in which to fix that
 		}
 	}
+	return r.refuseAnswers(ctx, r.in.Hosts)
+}
+
+func (r *Restore) refuseAnswers(ctx context.Context, hosts []string) error {
 	var asking errgroup.Group
-	for _, host := range r.in.Hosts {
+	for _, host := range hosts {
 		asking.Go(func() error {
 			_, err := call(ctx, r.in, []string{host}, (*client.Client).Versions)
 			if refused := (*client.Error)(nil); err == nil || errors.As(err, &refused) && refused.Status != 0 {
@@ -223,6 +227,9 @@ func (r *Restore) replaceMachines(_ context.Context, p *RestorePlan) error {
 		if !slices.Contains(machines, host) || slices.Contains(machines, name) {
 			return errRestore.Because("--replace %s=%s needs a machine of the fleet and a new name; the fleet has %s", host, name, strings.Join(machines, ", "))
 		}
+		for _, file := range r.in.Overrides(host) {
+			p.Notes = append(p.Notes, fmt.Sprintf("the edits of %s for %s are dropped; --folder-only still gives you that file", filepath.Base(file), host))
+		}
 		if err := cmp.Or(r.in.Retire(&r.progress, host, r.in.Installed(host)...), r.in.Rename(host, name)); err != nil {
 			return err
 		}
@@ -244,13 +251,17 @@ func (r *Restore) planMachines(ctx context.Context, p *RestorePlan) error {
 	}
 	for _, h := range found.Hosts {
 		var retired []setup.Role
+		isSuccessor := slices.Contains(slices.Collect(maps.Values(r.opts.Replace)), h.Host)
 		switch isDaemon := r.in.Has(h.Host, setup.Daemon); {
-		case !h.reached() && !isDaemon:
+		case !h.reached() && !isDaemon && !isSuccessor:
 			p.Machines[h.Host] = "does not answer, and is left out"
 		case h.Problem != "":
 			cause, _, _ := strings.Cut(h.Problem, ". ") // the advice is for fleet apply
-			return errRestore.Because("%s: %s; nothing was changed", h.Host, cause).
-				Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", h.Host)
+			refusal := errRestore.Because("%s: %s; nothing was changed", h.Host, cause)
+			if isSuccessor {
+				return refusal
+			}
+			return refusal.Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", h.Host)
 		case h.state.is("running", setup.DaemonUnit):
 			return errLiving(h.Host)
 		case h.New && r.opts.Binary == "" && !h.state.facts["platform "+p.Platform]:
@@ -262,10 +273,14 @@ func (r *Restore) planMachines(ctx context.Context, p *RestorePlan) error {
 		default:
 			p.Machines[h.Host] = "has survived, and connects again"
 		}
-		if !slices.Contains(slices.Collect(maps.Values(r.opts.Replace)), h.Host) { // a successor's certificates are new
+		if !isSuccessor { // a successor's certificates are new
 			err = cmp.Or(err, r.in.Retire(&r.progress, h.Host, retired...))
 		}
-		for _, note := range r.in.backupNotes(ctx, h) {
+		notes := r.in.backupNotes(ctx, h)
+		if h.New {
+			notes = append(notes, r.in.SuccessorNotes(h.Host)...)
+		}
+		for _, note := range notes {
 			p.Notes = append(p.Notes, h.Host+": "+note)
 		}
 	}
@@ -273,20 +288,18 @@ func (r *Restore) planMachines(ctx context.Context, p *RestorePlan) error {
 }
 
 func (r *Restore) planDatabase(ctx context.Context, p *RestorePlan) error {
-	db, err := r.opts.Database.Redirect(ctx, r.in.Dir)
-	if err != nil {
-		return err
-	}
-	if p.Database, r.progress.Database = db.String(), db.String(); db.Tables > 0 {
-		return errNotEmpty(db)
-	}
-	if err := r.snapshot.CheckServer(db.Version); err != nil {
-		return errRestore.Because("%v", err)
-	}
-	if db.Local && len(r.in.Hosts) > 1 {
-		p.Notes = append(p.Notes, "every daemon will look for PostgreSQL on its own machine")
-	}
-	return nil
+	return r.opts.Database.Redirect(ctx, r.in.Dir, func(db setup.Target) error {
+		if p.Database, r.progress.Database = db.String(), db.String(); db.Tables > 0 {
+			return errNotEmpty(db)
+		}
+		if err := r.snapshot.CheckServer(db.Version); err != nil {
+			return errRestore.Because("%v", err)
+		}
+		if db.Local && (len(r.in.Hosts) > 1 || !setup.IsThisMachine(ctx, r.in.Hosts[0])) {
+			p.Notes = append(p.Notes, "each daemon will look for PostgreSQL on its own machine")
+		}
+		return nil
+	})
 }
 
 func errNotEmpty(db setup.Target) error {

@@ -67,7 +67,8 @@ func (f Fleet) EndRestore() error {
 func refuseHalfRestored(dir string) error {
 	p, err := ReadProgress(dir)
 	if p.Ticket != nil {
-		return errFolder.Because("the restore into %s has not finished", dir).Hinted("repeat forgeyard fleet restore; it goes on where it stopped")
+		return errFolder.Because("the restore into %s has not finished", dir).
+			Hinted("repeat forgeyard fleet restore; to give it up, delete this folder, and go back to %s.before-* if there is one", dir)
 	}
 	return err
 }
@@ -82,7 +83,32 @@ func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	if err := cmp.Or(f.SetImage(image), f.addSecretKeys(s.SecretKeys)); err != nil {
 		return f, err
 	}
+	if err := f.keepDropped(); err != nil {
+		return f, err
+	}
 	return Open(dir)
+}
+
+// keepDropped puts the machines back that were deleted from fleet.yaml but not removed, because no folder with them can be applied.
+func (f Fleet) keepDropped() error {
+	if err := f.readDescription(); err != nil || f.Dropped() == nil {
+		return err
+	}
+	lists := map[Role]*[]string{Daemon: &f.Hosts, Agent: &f.Agents, TrustedAgent: &f.TrustedAgents, DeployHost: &f.DeployHosts}
+	for _, host := range f.Dropped() {
+		for _, r := range f.Installed(host) {
+			*lists[r] = append(*lists[r], host)
+		}
+	}
+	return f.Describe()
+}
+
+// SuccessorNotes says what may not fit a new machine that takes a host's place.
+func (f Fleet) SuccessorNotes(host string) []string {
+	if address := f.privateAddresses[host]; address != "" && address != localAddress {
+		return []string{"it needs the address " + address + ", or another entry under private_addresses in fleet.yaml"}
+	}
+	return nil
 }
 
 // addSecretKeys adds the keys of a rotation that began after the archive was made. They come first, as they will have on the daemons.

@@ -20,28 +20,30 @@ type Target struct {
 	Version      int // the server's major version
 	Tables       int
 	Local        bool // other machines cannot use its address
+	Unchanged    bool // the folder names it already
 }
 
 func (t Target) String() string { return t.Name + " on " + t.Server }
 
-// Redirect makes a restored folder name this database, and looks at the database without changing it. The roles keep their
+// Redirect makes a restored folder name this database, if accept agrees. It does not change the database. The roles keep their
 // passwords, in case the old server has survived. Without a name, the database keeps its name too.
-func (d Database) Redirect(ctx context.Context, dir string) (t Target, err error) {
+func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) error) error {
 	db, err := Database{Owner: d.Owner, App: d.App}.logins(dir)
 	if err != nil {
-		return t, err
+		return err
 	}
 	login := db.owner
 	if d.Owner == "" {
 		if login, err = d.moveLogins(db); err != nil {
-			return t, store.ErrDSN.Wrap(err, "")
+			return store.ErrDSN.Wrap(err, "")
 		}
 	}
 	cfg, err := pgconn.ParseConfig(db.owner)
-	if err := cmp.Or(err, db.save(dir)); err != nil {
-		return t, err
+	old, unread := readDSN(ownerFile(dir))
+	if err := cmp.Or(err, unread); err != nil {
+		return err
 	}
-	t = Target{Name: cfg.Database, Server: fmt.Sprint(cfg.Host, ":", cfg.Port), Local: isLocal(cfg.Host)}
+	t := Target{Name: cfg.Database, Server: fmt.Sprint(cfg.Host, ":", cfg.Port), Local: isLocal(cfg.Host), Unchanged: old == db.owner}
 	conn, err := connect(ctx, login)
 	if sqlState(err) == "3D000" && d.Owner == "" { // the database does not exist
 		conn, err = connect(ctx, d.Admin)
@@ -52,9 +54,12 @@ func (d Database) Redirect(ctx context.Context, dir string) (t Target, err error
 			WHERE current_database() = $1 AND schemaname NOT IN ('pg_catalog', 'information_schema')`, t.Name).Scan(&t.Version, &t.Tables)
 	}
 	if err != nil {
-		return t, errDatabase.Wrap(err, "PostgreSQL cannot be asked").Hinted("correct the URL; the user of --postgres needs CREATEROLE and CREATEDB")
+		return errDatabase.Wrap(err, "PostgreSQL cannot be asked").Hinted("correct the URL; the user of --postgres needs CREATEROLE and CREATEDB")
 	}
-	return t, nil
+	if err := accept(t); err != nil {
+		return err
+	}
+	return db.save(dir)
 }
 
 // moveLogins points both roles at the administrator's server, and returns the administrator's URL of their database.

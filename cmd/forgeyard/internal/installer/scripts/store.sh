@@ -1,6 +1,12 @@
 # store DIRECTORY [FROM PROOF]: adds a snapshot's files to the artifact store, and keeps those that it has. It reads them as an
 # archive from standard input, or links them from the folder FROM. If it cannot link the file PROOF, it only prints "elsewhere".
 store=$1 from=${2:-}
+# A disk that is mounted later would hide the files.
+above=$store
+while [ -z "${DESTDIR:-}" ] && [ -n "$above" ]; do
+	systemctl start "$(systemd-escape --path --suffix=mount "$above")" </dev/null 2>/dev/null || true
+	above=${above%/*}
+done
 mkdir -p "$store"
 cd /
 # In a store that has survived, a daemon can have laid links, so only its owner writes there. install.sh hands a new one over.

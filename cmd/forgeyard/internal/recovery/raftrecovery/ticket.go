@@ -31,6 +31,9 @@ func UseTicket(ctx context.Context, cfg config.Config) (err error) {
 			return err
 		}
 	}
+	if err := s.audit(ctx, actionRestore, "accepted", ticket.Restore.Detail); err != nil {
+		return err
+	}
 	return firststart.Remove(cfg.DataDir)
 }
 
@@ -40,8 +43,6 @@ func (s *Stopped) restore(ctx context.Context, r firststart.Restoring) error {
 	if err := os.WriteFile(from.Snapshot, r.State, 0o600); err != nil {
 		return err
 	}
-	if _, err := s.Recover(ctx, from, s.files.Self.Cluster.String()); err != nil {
-		return err
-	}
-	return s.audit(ctx, actionRestore, "accepted", r.Detail)
+	_, err := s.Recover(ctx, from, s.files.Self.Cluster.String())
+	return err
 }

@@ -83,7 +83,8 @@ fi
 # All daemons write to one directory, so their user needs the same id on every host.
 store={{shell .Store}}
 writable() { runuser -u forgeyard -- test -w "$store"; }
-if [ -z "$root$certificates" ] && ! writable 2>/dev/null; then
+restored() { grep -qs '"restore":' daemon/first-start.json && [ "$(stat -c %u "$store")" = 0 ]; }
+if [ -z "$root$certificates" ] && { ! writable || restored; } 2>/dev/null; then
 	for mount in{{range .MountUnits}} {{shell .}}{{end}}; do systemctl start "$mount" 2>/dev/null || true; done
 	above=$store
 	until [ -e "$above" ]; do above=$(dirname "$above"); done
@@ -92,9 +93,7 @@ if [ -z "$root$certificates" ] && ! writable 2>/dev/null; then
 {{- end}}
 	# A store that is new, or that was copied from a standalone daemon or a backup, is handed over. Any other keeps its owner.
 	new=
-	if [ ! -e "$store" ] || grep -qs '"adopt":true' daemon/first-start.json || [ "$(stat -c %u "$store")$(ls -A "$store" 2>/dev/null)" = 0 ]; then
-		new=yes
-	elif [ "$(stat -c %u "$store")" = 0 ] && grep -qs '"restore":' daemon/first-start.json; then
+	if [ ! -e "$store" ] || restored || grep -qs '"adopt":true' daemon/first-start.json || [ "$(stat -c %u "$store")$(ls -A "$store" 2>/dev/null)" = 0 ]; then
 		new=yes
 	else
 		uid=$(stat -c %u "$store")
