@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -35,10 +36,15 @@ type Repository struct {
 // Check applies the rules for an environment's repository. They keep a caller from making restic run a command on a daemon.
 func (r Repository) Check() error {
 	backup := services.Backup{Repository: r.Address, Secrets: slices.Sorted(maps.Keys(r.Secrets))}
-	if err := (services.Settings{Name: "fleet/backup", Hosts: []string{"any"}, Backup: &backup}).Validate(); err != nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "backup."))
+	err := services.Settings{Name: "fleet/backup", Hosts: []string{"any"}, Backup: &backup}.Validate()
+	if err == nil {
+		return nil
 	}
-	return nil
+	text := strings.TrimPrefix(err.Error(), "backup.")
+	for i, name := range backup.Secrets { // a .env file has no positions
+		text = strings.Replace(text, fmt.Sprintf("secrets[%d]", i), fmt.Sprintf("the variable %.40q", name), 1)
+	}
+	return errors.New(text)
 }
 
 // client runs restic in dir, which it creates.

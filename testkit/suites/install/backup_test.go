@@ -39,6 +39,7 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.sqlIn("forgeyard", "CREATE EXTENSION pg_stat_statements") // only a superuser could restore it
 	t.Log(s.setUpBackup())
 	require.Regexp(t, `last backup +.* ago`, s.run(asAdmin+"forgeyard cluster status"))
+	require.Contains(t, s.run(asAdmin+"forgeyard actors"), "fleet-backup")
 	s.refuses("forgeyard fleet backup --dir early", "a copy from before")
 
 	worthlessBackupsFail(s)
@@ -162,6 +163,29 @@ func restoreUnderKills(s backupSite, command string) string {
 		}
 	}
 	return s.run(command)
+}
+
+func TestFleetInMaintenanceIsRestoredBesideItsBucket(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t, debianRestic(t))
+	s.run("mkdir .aws; { echo [default]; sed -n 's/^AWS[^=]*/\\L&/p' backup.env; } >.aws/credentials; sed -i /RESTIC_PASSWORD/d backup.env")
+	s.init("--daemon 10.0.0.11 --agent 10.0.0.11 --cas '" + s.bucket.URL + "'")
+	s.run(`forgeyard fleet apply; . fleet/env; for n in 1 2; do echo $n >file; forgeyard release create shop $n --file file; done
+		forgeyard cluster maintenance full --reason 'new disks' --yes`)
+	require.Contains(t, s.setUpBackup(), "not in the snapshot")
+	s.lose(11)
+	digest, deleted := s.run("rm -r 10.0.0.11; sha256sum <file")[2:64], 0
+	for object := range s.bucket.Client.ListObjects(t.Context(), s.bucket.Name, minio.ListObjectsOptions{Recursive: true}) {
+		if strings.Contains(object.Key, digest) {
+			require.NoError(t, s.bucket.Client.RemoveObject(t.Context(), s.bucket.Name, object.Key, minio.RemoveObjectOptions{}))
+			deleted++
+		}
+	}
+	require.NotZero(t, deleted)
+	out := s.run(strings.TrimSpace(s.guide("recovery", "Restore the fleet")) + " --confirm shop --secrets backup.env")
+	require.Contains(t, out, "have gone from the artifact store: 1 (shop/2)")
+	require.Contains(t, out, "was in maintenance")
+	s.run(asAdmin + "forgeyard cluster maintenance normal; forgeyard run exec -- true; forgeyard fleet backup")
 }
 
 func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {

@@ -119,5 +119,5 @@ func (s backupSite) lose(hosts ...int) {
 	}
 	s.sql(postgres.Superuser, "DROP DATABASE forgeyard WITH (FORCE)")
 	s.sql(postgres.Superuser, "DROP ROLE forgeyard_owner, forgeyard_app")
-	s.run("rm -r fleet /mnt/shared/forgeyard")
+	s.run("rm -rf fleet /mnt/shared/forgeyard")
 }
