@@ -131,15 +131,15 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		if _, has := p.Tasks()[task]; !has {
 			return "", access.ErrNotFound.Because("%s has no task %s", p.Served.Revision.Version, task).Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
+		if err := p.refuseLostHome(); err != nil && task != model.BackupAcceptTask {
+			return "", err
+		}
 		if open := p.OpenStart(task); open != nil {
 			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).
 				Hinted("see: forgeyard env tasks %s", p.Name)
 		}
 		if task == model.BackupAcceptTask {
 			return "", cluster.RequireFeature(a.View().View, fsm.Feature7, "accepting a backup")
-		}
-		if refusal := p.Reports[p.Home.Host].Refusal; refusal != "" {
-			return "", model.ErrState.Because("%s starts nothing: %s", p.Home.Host, refusal).Hinted("see: forgeyard env status %s", p.Name)
 		}
 		present, _ := p.Place(p.Environment, p.Live.Selector)
 		if old := p.Incapable(present, p.CommandNeeds(task)); old != "" && (model.IsBackupTask(task) || !p.Serves()) {
@@ -150,6 +150,20 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		}
 		return "", p.refuseAbandoned()
 	})
+}
+
+// refuseLostHome fails while no task can start because the home has lost its data, or is gone.
+func (p place) refuseLostHome() error {
+	problem := ""
+	if refusal := p.Reports[p.Home.Host].Refusal; refusal != "" {
+		problem = p.Home.Host + " starts nothing: " + refusal
+	} else if p.HasHome() {
+		problem = p.HomeObstacle(p.Environment, p.Live.Selector)
+	}
+	if problem == "" {
+		return nil
+	}
+	return model.ErrState.Because("%s", problem).Hinted("see: forgeyard env status %s", p.Name)
 }
 
 func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, error) {

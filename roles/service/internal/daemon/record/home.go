@@ -93,6 +93,9 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and lacks the labels; give them back with: forgeyard host label %[1]s %s; afterwards you can %s",
 			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(append(hosts, "HOST")[0]))
+	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil: // a move would need the home
+		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; if it is lost, use the last backup: forgeyard env restore %s --to %s",
+			e.Home.Host, strings.Join(labels, ", "), e.Name, append(hosts, "HOST")[0])
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; give them to it, or %s",
 			e.Home.Host, strings.Join(labels, ", "), e.ChangeHome(append(hosts, "HOST")[0]))
