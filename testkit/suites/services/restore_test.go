@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,6 +65,77 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 		old.Reboot()
 		<-time.After(10 * time.Second)
 		require.False(t, old.Serves(production))
+	})
+}
+
+// The fleet's own backup is taken at any moment, so its database may hold work that the lost host has finished since.
+func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
+	sample.Long(t)
+	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
+	for name, backUpFleet := range map[string]func(*world) (restore func()){
+		"saved during a backup": func(w *world) func() {
+			var backup model.Command
+			w.via.Call(http.MethodPost, envPath+"/tasks/"+model.BackupTask+"/run", struct{}{}, &backup)
+			w.Await("the backup runs", func() bool { return w.count(`SELECT count(*) FROM forge.commands WHERE state = 'running'`) == 1 })
+			defer w.commandEndsAs(backup, model.CommandSucceeded)
+			return w.backUp()
+		},
+		"saved during a deployment": func(w *world) func() {
+			deployment, resume := w.holdAt(model.Canary, w.release(slowDump))
+			restore := w.backUp()
+			resume()
+			w.ends(deployment, model.Live)
+			return restore
+		},
+	} {
+		for target, where := range []string{"the same name", "another name"} {
+			t.Run(name+", restored under "+where, func(t *testing.T) {
+				inWorld(t, 1, func(t *testing.T, w *world) {
+					old, home := w.Hosts[0], w.Hosts[target]
+					w.startDatabase(slowDump)
+					w.withBackup()
+					w.runTask(model.BackupTask, model.CommandSucceeded)
+					restoreFleet := backUpFleet(w)
+					w.writeRow(old, "newer")
+					w.runTask(model.BackupTask, model.CommandSucceeded)
+
+					old.Stop()
+					require.NoError(t, os.RemoveAll(environmentDir(old)))
+					w.recoverDatabase(restoreFleet)
+					if home == old {
+						home.Reboot()
+					} else {
+						w.awaitPresent(2)
+						w.via.Call(http.MethodPost, "/v1/hosts/"+old.Name+"/remove", struct{}{}, nil)
+						w.giveLabel(home)
+					}
+					<-time.After(5 * time.Second)
+					require.Empty(t, w.servers())
+					require.Contains(t, w.refusal(envPath+"/tasks/"+model.BackupTask+"/run", struct{}{}), "forgeyard env restore")
+					w.ends(w.restore(model.RestoreRequest{To: home.Name, OldHomeIsOff: true}), model.Live)
+					w.servedBy(home)
+					require.Equal(t, []string{"newer"}, rowsOn(home))
+					w.Await("no backup is open", func() bool { return w.count(`SELECT count(*) FROM forge.commands WHERE finished_at IS NULL`) == 0 })
+					w.runTask(model.BackupTask, model.CommandSucceeded)
+				})
+			})
+		}
+	}
+}
+
+func TestFirstDrillTakesTheVersionOfItsSource(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"drill"}})
+		for _, name := range []string{"shop/drill", "other/drill"} {
+			w.via.Call(http.MethodPost, "/v1/environments", model.Settings{Name: name, Hosts: []string{"drill"}, Listen: "private:5433"}, nil)
+		}
+		request := model.RestoreRequest{From: production}
+		require.Contains(t, w.refusal("/v1/environments/other/drill/restore", request), "add --version", "another project has other releases")
+		w.via.Call(http.MethodPost, "/v1/environments/shop/drill/restore", request, nil)
+		w.Await("the copy serves", func() bool { return w.Hosts[1].Serves("shop/drill") })
 	})
 }
 

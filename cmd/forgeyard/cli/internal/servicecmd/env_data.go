@@ -33,7 +33,7 @@ func (a *app) envBackupCommand() *cobra.Command {
 			if err := a.prepareBackup(ctx, name, model.BackupInitTask, "the repository was not created"); err != nil {
 				return err
 			}
-			a.Note("the repository is ready; keep a copy of RESTIC_PASSWORD outside of the fleet, because no backup can be read without it")
+			a.Note("the repository is ready; no backup can be read without RESTIC_PASSWORD, so set up forgeyard fleet backup, or keep a copy outside of the fleet")
 		case accept:
 			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
 				return err
@@ -164,7 +164,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which becomes the home (default: the home)")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
-	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live, or was live last)")
+	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a home which is absent is switched off")
 	flags.add(c)
 	return c

@@ -68,8 +68,8 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 		if err != nil {
 			return record.Request{}, err
 		}
-		return a.restoreRequest(ctx, p, version, record.Restore{
-			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
+		return a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
+			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Settings.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
 		})
 	})
 }
@@ -91,26 +91,35 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 		case in.To == p.Home.Host:
 			err = model.ErrState.Because("%s is the home of %s already", in.To, p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		default:
-			return a.restoreRequest(ctx, p, "", record.Restore{Action: model.Move, To: in.To, Of: p.Name, Backup: *source.Backup})
+			return a.restoreRequest(ctx, p, "", record.Restore{Action: model.Move, To: in.To, Of: p.Name, Backup: *source.Settings.Backup})
 		}
 		return record.Request{}, err
 	})
 }
 
-// backupSource returns the settings of the environment whose repository a request uses. They have a backup.
-func (a API) backupSource(ctx context.Context, p place, from string) (_ model.Settings, err error) {
+// backupSource returns the environment whose repository a request uses. Its settings have a backup.
+func (a API) backupSource(ctx context.Context, p place, from string) (_ place, err error) {
 	if from != "" && from != p.Name {
 		if !access.CallerOf(ctx).MayOn(access.EnvExec, from) {
-			return model.Settings{}, access.ErrDenied.Because("restoring the data of %s needs the permission %s for that environment too", from, access.EnvExec)
+			return place{}, access.ErrDenied.Because("restoring the data of %s needs the permission %s for that environment too", from, access.EnvExec)
 		}
 		if p, err = a.find(ctx, from); err != nil {
-			return model.Settings{}, err
+			return place{}, err
 		}
 	}
 	if p.Settings.Backup == nil {
-		return model.Settings{}, errNoBackup(p.Name)
+		return place{}, errNoBackup(p.Name)
 	}
-	return p.Settings, nil
+	return p, nil
+}
+
+// firstVersionFrom returns the version with which an environment that has never run restores the data of another environment of
+// its project. It returns "" in all other cases.
+func (p place) firstVersionFrom(source place) string {
+	if p.Served != nil || source.Served == nil || source.Settings.Project() != p.Settings.Project() {
+		return ""
+	}
+	return source.Served.Revision.Version
 }
 
 func errNoBackup(environment string) error {
