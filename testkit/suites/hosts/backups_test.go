@@ -17,7 +17,8 @@ import (
 )
 
 // packApplication runs in a Debian with PostgreSQL, and prints the files of one image for the database and the application.
-// The database starts as the published image does. For each request, the application stores a row and an upload of that name.
+// The database starts as the published image does. For each order, the application stores a row and an upload of that name, and
+// it lists the orders that have both.
 const packApplication = `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree; pg=/usr/lib/postgresql/17
 programs="$(echo $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} $pg/lib/{plpgsql,dict_snowball}.so) /bin/busybox /usr/bin/setpriv"
 cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
@@ -38,14 +39,19 @@ E
 cat >www/cgi-bin/order <<'E'
 #!/bin/sh -e
 umask 027; echo "upload $QUERY_STRING" >/www/uploads/$QUERY_STRING
-psql -q postgres://postgres:for-the-shop@db:5432/postgres -c "INSERT INTO orders VALUES ($QUERY_STRING)"
+psql -q "$DATABASE_URL" -c "INSERT INTO orders VALUES ($QUERY_STRING)"
 printf 'Content-Type: text/plain\n\nstored\n'
 E
-chmod 755 www/cgi-bin/order; tar -c .`
+cat >www/cgi-bin/orders <<'E'
+#!/bin/sh -e
+printf 'Content-Type: text/plain\n\n'
+for n in $(psql "$DATABASE_URL" -Atc 'SELECT id FROM orders'); do if grep -qsx "upload $n" /www/uploads/$n; then echo $n; fi; done
+E
+chmod 755 www/cgi-bin/*; tar -c .`
 
 const (
 	spareHost       = 32
-	applicationFile = "image: image\nrun: exec httpd -f -u 33:33 -p $PORT -h /www\nvolumes: {uploads: /www/uploads}\ndrain: 2s\n"
+	applicationFile = "image: image\nrun: exec httpd -f -u 33:33 -p $PORT -h /www\nvolumes: {uploads: /www/uploads}\nsecrets: [DATABASE_URL]\ndrain: 2s\n"
 	// placeOrders writes until the file stop is there, and lists the acknowledged orders in the file placed.
 	placeOrders = `rm -f stop; for n in $(seq 5000); do
   [ ! -e stop ] || break; if curl -sf -m 5 10.0.0.31:8080/cgi-bin/order?$n | grep -q stored; then echo $n >>placed; fi; sleep .1
@@ -57,7 +63,7 @@ forgeyard env exec shop/production -- sh -c 'cd /www/uploads; for n in *; do ech
 func TestLostHostComesBackByTheGuide(t *testing.T) {
 	l := newLab(t, podmanPackages, "restic")
 	l.boot(11, web, spareHost)
-	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/tree.tar"`, debian(t, "postgresql-17"), packApplication))
+	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/tree.tar"`, debian(t, serverPackages), packApplication))
 	l.root(spareHost, labPodman)
 	l.root(web, labPodman+`
 podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all
@@ -88,6 +94,8 @@ forgeyard fleet apply; cp /srv/share/image .; printf for-the-shop >password.txt`
 	write("staging.yaml", "name: shop/staging\nhosts: [staging]\nlisten: \":8081\"\n")
 	l.run(`forgeyard host label 10.0.0.31 env=production; forgeyard host label 10.0.0.32 staging
 forgeyard env set production.yaml; forgeyard env set staging.yaml; forgeyard release create shop 1 --file service.yaml --file image
+echo postgres://postgres:for-the-shop@db:5432/postgres | forgeyard secret set DATABASE_URL --env shop/production
+echo staging-has-no-database | forgeyard secret set DATABASE_URL --env shop/staging
 forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging 1 --wait`)
 	l.run("(" + placeOrders + ") >/dev/null 2>&1 &")
 	l.await("test $(wc -l <placed) -ge 10")

@@ -27,24 +27,28 @@ import (
 const operator = 2
 
 type lab struct {
-	t   *testing.T
-	dir string
-	env []string
+	t     *testing.T
+	dir   string
+	env   []string
+	shell int // the host of the operator's shell
 }
 
 // The packages of Debian 13's container runtimes, with those that they recommend and that the tests need.
 const (
 	podmanPackages = "podman crun uidmap passt slirp4netns dbus-user-session netavark aardvark-dns nftables"
 	dockerPackages = "docker.io docker-cli"
+	serverPackages = "postgresql restic " + podmanPackages
 )
 
-// newLab makes a lab whose hosts run Debian 13, with these packages besides the usual ones.
+// newLab makes a lab whose hosts run Debian 13, with these packages besides the usual ones. Each lab has a network of its own,
+// so the tests run in parallel.
 func newLab(t *testing.T, packages ...string) *lab {
+	t.Parallel()
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o755))
-	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...))}
+	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...)), operator}
 	l.must(l.script("net"))
 	t.Cleanup(func() {
 		out, err := l.script("end")
@@ -57,6 +61,9 @@ func newLab(t *testing.T, packages ...string) *lab {
 	l.startPostgres()
 	return l
 }
+
+// at returns the lab with the operator's shell on another host.
+func (l *lab) at(host int) *lab { return &lab{l.t, l.dir, l.env, host} }
 
 // debian returns a folder with Debian 13 and further packages. It is made once, and kept in the user's cache.
 func debian(t *testing.T, packages ...string) string {
@@ -115,7 +122,7 @@ func (l *lab) copy(from, to string) {
 	content, err := os.ReadFile(from)
 	require.NoError(l.t, err)
 	require.NoError(l.t, os.WriteFile(filepath.Join(l.dir, "share", "transit"), content, 0o755))
-	l.root(operator, "install -D -m 755 /srv/share/transit "+to+"; rm /srv/share/transit")
+	l.root(l.shell, "install -D -m 755 /srv/share/transit "+to+"; rm /srv/share/transit")
 }
 
 // startPostgres starts a server that takes only TLS and passwords. The operator has its certificate as db.crt.
@@ -143,7 +150,7 @@ func (l *lab) startPostgres() {
 func (l *lab) try(script string) (string, error) {
 	l.t.Helper()
 	began := time.Now()
-	out, err := l.script("on", fmt.Sprint(operator), "runuser", "-u", "installer", "--", "bash", "-euc", "cd; [ ! -e fleet/env ] || . fleet/env\n"+script)
+	out, err := l.script("on", fmt.Sprint(l.shell), "runuser", "-u", "installer", "--", "bash", "-euc", "cd; [ ! -e fleet/env ] || . fleet/env\n"+script)
 	l.t.Logf("%s\n%s(%.0f s)", regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(script), "$ "), out, time.Since(began).Seconds())
 	return out, err
 }

@@ -32,7 +32,7 @@ func TestLifeOfAFleet(t *testing.T) {
 		{"install", install}, {"a service", deployService}, {"a setting", changeSetting}, {"secrets of agents", agentSecrets}, {"upgrade", upgrade},
 		{"a late mount", reboot}, {"renewal", renew}, {"replacement", replace}, {"uninstall", uninstall},
 	} {
-		if !t.Run(step.name, func(t *testing.T) { step.do(&lab{t, l.dir, l.env}) }) {
+		if !t.Run(step.name, func(t *testing.T) { step.do(l.in(t)) }) {
 			return
 		}
 	}

@@ -66,7 +66,7 @@ busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/en
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
-	l := newLab(t, podmanPackages)
+	l := newLab(t, podmanPackages, "restic") // shares its Debian folder with the test of backups
 	l.boot(11, agent, web)
 	l.root(agent, labPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")
@@ -88,7 +88,7 @@ chmod 644 /srv/share/image`)
 }
 
 // in returns the lab for a subtest.
-func (l *lab) in(t *testing.T) *lab { return &lab{t, l.dir, l.env} }
+func (l *lab) in(t *testing.T) *lab { return &lab{t, l.dir, l.env, l.shell} }
 
 func (l *lab) branchBesideRelease() {
 	l.run(forge + `forge user/repos '{"name": "shop", "auto_init": true, "default_branch": "main"}'

@@ -19,7 +19,7 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
 	l.copy(released.BinaryOf(t, released.Fourth), "/usr/local/bin/forgeyard")
-	l.run(l.manual("install", "A fleet", "sh"))
+	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // the flag's name in that release
 	deployService(l)
 	addDomain(l)
 	service := l.root(web, "pgrep -x busybox")

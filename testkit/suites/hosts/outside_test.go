@@ -1,0 +1,48 @@
+// What surrounds one server: DNS, a certificate authority, a chat and a heartbeat monitor.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+)
+
+const (
+	// outside is the host of those services. It is also the machine of the CI job, the colleague and the visitors.
+	outside       = 21
+	acmeDirectory = "https://10.0.0.21:14000/dir"
+	// receivers has the chat at /hook and the monitor at /ping, which append their requests to /srv/hook and /srv/ping.
+	receivers = "http://10.0.0.21:8000/cgi-bin"
+)
+
+// startOutside starts Pebble, which really validates its challenges, and the receivers. The share then has the certificate of
+// Pebble's API as pebble.crt, and the root of what it issues as visitors.crt.
+func (l *lab) startOutside() {
+	out, err := exec.Command("go", "build", "-o", filepath.Join(l.dir, "share"), "github.com/letsencrypt/pebble/v2/cmd/pebble").CombinedOutput()
+	l.must(string(out), err)
+	l.root(outside, `cd /srv; mkdir -p www/cgi-bin
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -addext subjectAltName=IP:10.0.0.21 -keyout pebble.key -out share/pebble.crt
+echo '{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80, "tlsPort": 443, "keyAlgorithm": "ecdsa",
+	"certificate": "/srv/share/pebble.crt", "privateKey": "/srv/pebble.key"}}' >pebble.json
+systemd-run --unit pebble -E PEBBLE_VA_NOSLEEP=1 /srv/share/pebble -config /srv/pebble.json
+curl -sSf --retry 30 --retry-delay 1 --retry-connrefused --cacert share/pebble.crt -o share/visitors.crt https://10.0.0.21:15000/roots/0
+cat >www/cgi-bin/hook <<'E'
+#!/bin/sh
+echo "$REMOTE_ADDR $(head -c "${CONTENT_LENGTH:-0}")" >>/srv/$(basename $0)
+printf 'Content-Type: text/plain\r\n\r\nok'
+E
+chmod 755 www/cgi-bin/hook; cp www/cgi-bin/hook www/cgi-bin/ping
+systemd-run busybox httpd -f -p 10.0.0.21:8000 -h /srv/www`)
+}
+
+// pointDNS gives hosts the names of the guides, with the server's name and the application's domain pointing at one host.
+func (l *lab) pointDNS(name string, server int, hosts ...int) {
+	for _, host := range hosts {
+		l.root(host, fmt.Sprintf(`sed -i /example.org/d /etc/hosts; echo '10.0.0.%d %s shop.example.org' >>/etc/hosts
+printf '10.0.0.%%s.example.org\n' '11 db' '12 second' '13 third' >>/etc/hosts
+sed -i 's/^10.0.0.\* /10.0.0.*,*.example.org /' /etc/ssh/ssh_known_hosts`, server, name))
+	}
+}

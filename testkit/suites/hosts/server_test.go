@@ -1,0 +1,236 @@
+// The guides "One server in production" and "Deploy from your own CI": from an empty server to HTTPS, through two losses of that
+// server, and on to three daemons.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"gopkg.in/yaml.v3"
+
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+const (
+	serverName = "server.example.org"
+	visit      = "curl -sSf -m 20 --cacert /srv/share/visitors.crt https://shop.example.org"
+	// buildShop stands for a job's docker build. The image answers /up with the given word.
+	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' \
+    -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p $PORT -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
+	// keepOrdering lists the acknowledged orders in the file placed, until the file stop is there.
+	keepOrdering = `rm -f stop; : >placed
+for n in $(seq %d000 %[1]d999); do
+  [ ! -e stop ] || break; if ` + visit + `/cgi-bin/order?$n | grep -q stored; then echo $n >>placed; fi; sleep .3
+done >/dev/null 2>&1 &`
+	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
+)
+
+// oneServer is the lab with the operator's shell on the present server.
+type oneServer struct {
+	*lab
+	name    string // of the present server
+	outside *lab
+	inLab   *strings.Replacer
+	saved   []string // the orders that were acknowledged before a backup
+}
+
+func TestOneServerByTheGuide(t *testing.T) {
+	s := newOneServer(t)
+	s.install()
+	s.run(s.guide("Back up") + "sudo install -m 644 shop.recovery /srv/share")
+	s.drill()
+
+	t.Log("everything starts again after a power cut")
+	s.powerOff(s.shell)
+	s.boot(s.shell)
+	s.root(s.shell, labProc)
+	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
+	s.await("forgeyard host list | grep present")
+
+	t.Log("a CI job and a colleague have only their tokens")
+	s.run(s.manual("ci", "A token for the job", "sh") + s.guide("Let a colleague in") +
+		"sudo install -m 644 shop-ci.token colleague.token fleet/pki/api-ca.crt service.yaml /srv/share")
+	s.runJob("second", s.gitlabJob(), serverName)
+	colleague := "cd /srv/share\n" + s.guide("On the colleague's machine")
+	require.Contains(t, s.outside.run(colleague), "https://server.example.org:7480/console/")
+	s.run(s.guide("When the colleague leaves"))
+	refusal := s.outside.refuses(colleague, "FY-AUTH")
+	s.outside.await("grep '^10.0.0.2 ' /srv/ping")
+	certificate := s.outside.run(servedCertificate)
+
+	t.Log("the server is lost, and a new one has its name and another address")
+	s.destroyUnderWrites()
+	s.replaceServer(3, serverName)
+	recovery := s.guide("When the server is lost")
+	require.LessOrEqual(t, strings.Count(recovery, "\n"), 4)
+	restoreFleet, restoreData, _ := strings.Cut(recovery, "\n")
+	s.run(restoreFleet)
+	s.requireHomesWait()
+	s.run(restoreData)
+	s.requireApplication("second", certificate)
+	require.Equal(t, refusal, s.outside.refuses(colleague, "FY-AUTH"))
+	s.run("forgeyard env rollback shop/production --wait")
+	require.Equal(t, "first\n", s.outside.run(visit+"/up"), "the release of before the loss")
+	s.runJob("third", s.githubJob(), serverName)
+	s.drill()
+	s.requireWatched()
+
+	t.Log("the restored fleet backs itself up, and comes back on a server of another name")
+	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
+	s.destroyUnderWrites()
+	s.replaceServer(4, "new.example.org")
+	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(s.run(restoreFleet+" --replace "+serverName+"="+s.name), -1)
+	require.Len(t, printed, 2)
+	s.requireHomesWait()
+	s.run(strings.Join(printed, " --yes\n") + " --yes")
+	s.requireApplication("third", certificate)
+	s.requireWatched()
+	s.growToThreeDaemons()
+}
+
+// newOneServer prepares the first server. The lab has no way out, so the guide's packages are installed already, and its
+// addresses and the image of PostgreSQL are replaced by the lab's.
+func newOneServer(t *testing.T) *oneServer {
+	l := newLab(t, serverPackages)
+	l.boot(outside)
+	l.startOutside()
+	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(
+		"https://s3.example.org", l.startMinIO(), "KEY-ID", "key-of-the-lab", "SECRET-KEY", "only-for-the-bucket",
+		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:18", "postgres.tar",
+		"forgeyard fleet apply", `sed -i '/acme:/s|https://[^"]*|`+acmeDirectory+`|' fleet/settings.ron; forgeyard fleet apply`,
+		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
+		"hosts: [env=production]\n", "hosts: [env=production]\nrollout: {watch: 2s}\n",
+	)}
+	s.outside.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
+	l.root(outside, "("+packApplication+") >/srv/share/tree.tar\n"+labPodman+"\n"+fmt.Sprintf(buildShop, "first")+
+		`podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/postgres
+cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o postgres.tar localhost/postgres; chmod 644 *.tar`)
+	s.prepare()
+	return s
+}
+
+func (s *oneServer) guide(heading string) string {
+	return s.inLab.Replace(s.manual("server", heading, "sh"))
+}
+
+// prepare also stops sshd, which the installer must not need.
+func (s *oneServer) prepare() {
+	s.pointDNS(s.name, s.shell, s.shell, outside)
+	s.root(s.shell, labPodman+`
+systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt; until pg_isready -q; do sleep .2; done`)
+	s.run(s.guide("Prepare the server"))
+}
+
+func (s *oneServer) install() {
+	s.run(s.guide("Install"))
+	page, err := os.ReadFile("../../../docs/server.md")
+	require.NoError(s.t, err)
+	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\n.*?)```").FindAllStringSubmatch(string(page), -1) {
+		s.run("cat >" + file[2] + " <<'E'\n" + s.inLab.Replace(file[1]) + "E")
+	}
+	s.run("cp /srv/share/{shop,postgres}.tar .\n" + s.guide("Deploy") + s.manual("database", "Connect to it", "sh"))
+	s.outside.await(visit + "/up")
+	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
+	s.saved = []string{"1"}
+}
+
+// drill checks that the copy has production's data, and that a write to the copy stays there.
+func (s *oneServer) drill() {
+	s.run(s.guide("Drill"))
+	copied := strings.Fields(s.run("curl -sSf 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders"))
+	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
+	require.Equal(s.t, "0\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM orders WHERE id = 2' 2>/dev/null"))
+	s.run(s.guide("End the drill"))
+}
+
+// destroyUnderWrites first backs up the data, so that its newest snapshots are unknown to the fleet's last backup.
+func (s *oneServer) destroyUnderWrites() {
+	awaitMoreOrders := func() {
+		s.outside.await(fmt.Sprintf("test $(wc -l <placed) -gt $((%s + 3))", strings.TrimSpace(s.outside.run("wc -l <placed"))))
+	}
+	s.outside.run(fmt.Sprintf(keepOrdering, s.shell))
+	awaitMoreOrders()
+	s.saved = append(s.saved, strings.Fields(s.outside.run("cat placed"))...)
+	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
+	awaitMoreOrders()
+	s.powerOff(s.shell)
+	require.NoError(s.t, os.RemoveAll(filepath.Join(s.dir, "hosts", fmt.Sprint(s.shell))))
+	s.outside.run("touch stop")
+}
+
+// replaceServer prepares a new server, which gets the binary and the first server's recovery file.
+func (s *oneServer) replaceServer(host int, name string) {
+	s.lab, s.name = s.at(host), name
+	s.boot(host)
+	s.copy(scenario.Binary(s.t), "/usr/local/bin/forgeyard")
+	s.prepare()
+	s.run("install -m 600 /srv/share/shop.recovery .")
+}
+
+// requireHomesWait checks that nothing runs on empty volumes or backs them up, and that the status names the next step.
+func (s *oneServer) requireHomesWait() {
+	for _, name := range []string{"db/production", "shop/production"} {
+		s.await("forgeyard env status " + name + " | tr -s ' \n' ' ' | grep 'forgeyard env restore " + name + "'")
+		s.refuses("forgeyard env status "+name+"; forgeyard env backup "+name+" --timeout 1m", "forgeyard env restore")
+	}
+	require.Empty(s.t, s.root(s.shell, "podman ps --all --quiet"))
+}
+
+// requireApplication checks the version, the certificate, and the orders, which need their rows, their uploads and the secret.
+func (s *oneServer) requireApplication(version, certificate string) {
+	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
+	require.Equal(s.t, certificate, s.outside.run(servedCertificate))
+	require.Subset(s.t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), s.saved)
+}
+
+// requireWatched checks that the present server is healthy, and reaches the chat and the monitor.
+func (s *oneServer) requireWatched() {
+	s.await("forgeyard cluster doctor")
+	s.run("forgeyard cluster doctor; forgeyard notify test; forgeyard notify list")
+	s.outside.await(fmt.Sprintf("grep '^10.0.0.%d ' /srv/hook && grep '^10.0.0.%[1]d ' /srv/ping", s.shell))
+}
+
+// githubJob and gitlabJob return what follows the build in the jobs of the guide.
+func (s *oneServer) githubJob() string {
+	var workflow struct {
+		Jobs map[string]struct{ Steps []struct{ Run string } }
+	}
+	require.NoError(s.t, yaml.Unmarshal([]byte(s.manual("ci", "GitHub Actions", "yaml")), &workflow))
+	return workflow.Jobs["ship"].Steps[2].Run
+}
+
+func (s *oneServer) gitlabJob() string {
+	var jobs map[string]struct{ Script []string }
+	require.NoError(s.t, yaml.Unmarshal([]byte(s.manual("ci", "GitLab CI", "yaml")), &jobs))
+	return strings.Join(jobs["ship"].Script[1:], "\n")
+}
+
+// runJob ships a version with the token and the authority that the first server has handed out.
+func (s *oneServer) runJob(version, script string, daemons ...string) {
+	s.t.Log(s.root(outside, fmt.Sprintf(buildShop, version)+`cd $(mktemp -d); cp /srv/share/service.yaml .
+export FORGEYARD_ENDPOINTS=https://`+strings.Join(daemons, ":7480,https://")+`:7480
+export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_BASE64=$(base64 -w0 /srv/share/api-ca.crt)
+`+script))
+	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
+}
+
+func (s *oneServer) growToThreeDaemons() {
+	s.t.Log("three daemons ship and back up without the first server's daemon")
+	s.boot(11, 12, 13)
+	s.pointDNS(s.name, s.shell, 12, 13)
+	s.root(11, `cd /etc/postgresql/*/main; echo "listen_addresses = '*'" >>postgresql.conf; echo 'host all all samenet scram-sha-256' >>pg_hba.conf
+systemctl restart postgresql; until pg_isready -q -h 10.0.0.11; do sleep .2; done`)
+	s.run(s.manual("ci", "Grow to three daemons", "sh"))
+	s.await(healthy)
+	s.root(s.shell, "systemctl stop forgeyard")
+	s.runJob("grown", s.githubJob(), s.name, "second.example.org", "third.example.org")
+	s.run("forgeyard fleet backup")
+}
