@@ -6,6 +6,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Ids of the correct history.
@@ -36,13 +38,19 @@ type recorded struct {
 	conn *pgx.Conn
 }
 
-func install(t *testing.T) recorded {
+func connect(t *testing.T, dsn string) recorded {
 	t.Helper()
-	conn, err := pgx.Connect(t.Context(), pgtest.New(t).Super)
+	conn, err := pgx.Connect(t.Context(), dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, conn.Close(context.Background())) })
-	require.NoError(t, Install(t.Context(), conn))
 	return recorded{t, conn}
+}
+
+func install(t *testing.T) recorded {
+	t.Helper()
+	r := connect(t, pgtest.New(t).Super)
+	require.NoError(t, Install(t.Context(), r.conn))
+	return r
 }
 
 func (r recorded) exec(sql string, args ...any) {
@@ -235,5 +243,21 @@ func TestEveryInvariantFires(t *testing.T) {
 func TestAnswered(t *testing.T) {
 	for status, want := range map[int]Outcome{0: Unknown, 200: Acknowledged, 201: Acknowledged, 302: Unknown, 400: Rejected, 408: Unknown, 409: Rejected, 429: Unknown, 503: Unknown} {
 		require.Equal(t, want, Answered(status), "%d", status)
+	}
+}
+
+func TestInstallHoldsNoTableWhileItWaitsForAnother(t *testing.T) {
+	const tables = "coordination.fence, forge.leases, forge.jobs, forge.dispatch, forge.runs, coordination.audit"
+	for table := range strings.SplitSeq(tables, ", ") {
+		dsn := pgtest.New(t).Super
+		daemon, installer := connect(t, dsn), connect(t, dsn)
+		pid := installer.conn.PgConn().PID()
+		daemon.exec("BEGIN; LOCK " + table + " IN ROW EXCLUSIVE MODE")
+		installed := tasks.Async(func() error { return Install(t.Context(), installer.conn) })
+		require.Eventually(t, func() (waits bool) {
+			return daemon.conn.QueryRow(t.Context(), `SELECT pg_backend_pid() = ANY (pg_blocking_pids($1))`, pid).Scan(&waits) == nil && waits
+		}, time.Minute, 5*time.Millisecond, "Install waits for %s", table)
+		daemon.exec("LOCK " + tables + " IN ROW EXCLUSIVE MODE; COMMIT")
+		require.NoError(t, <-installed, table)
 	}
 }

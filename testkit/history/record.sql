@@ -9,8 +9,14 @@
 -- The removal of a member is no row of PostgreSQL: whoever removes one notes it (AddRemoved). Nothing here says when a role
 -- is given up (release), and heartbeats, deliveries, the scheduler's tick and its retention are not copied.
 
+-- CREATE TRIGGER locks its table until the commit. Each trigger has a transaction of its own, because one that holds a
+-- table while it waits for the next can deadlock with a running daemon. The fence comes first, so each write has its grant.
+BEGIN;
+GRANT SELECT, INSERT ON public.hist TO forgeyard_app, forgeyard_owner;
+
 -- The writer of a leader-owned change is whoever the transaction's own fence names; owner and
--- incarnation come from the fence row, which cannot move while the shared lock is held.
+-- incarnation come from the fence row, which cannot move while the shared lock is held. So these rows
+-- cannot show two processes with one epoch; only the daemons' traces can.
 CREATE FUNCTION hist_owned(p_kind text, p_subject text, p_attempt int, p_state text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
   f record;
@@ -28,6 +34,10 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_acquire AFTER INSERT OR UPDATE ON coordination.fence
   FOR EACH ROW EXECUTE FUNCTION hist_acquire();
+-- Grants made before the recording began.
+INSERT INTO hist (kind, role, generation, epoch, node, inc)
+SELECT 'acquire', 'role-' || role, generation, epoch, owner, incarnation FROM coordination.fence;
+COMMIT AND CHAIN;
 
 -- A change of expires_at is a scheduler's only in a transaction with a fence; else it is a heartbeat.
 CREATE FUNCTION hist_lease() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
@@ -45,6 +55,7 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_lease AFTER INSERT OR UPDATE ON forge.leases
   FOR EACH ROW EXECUTE FUNCTION hist_lease();
+COMMIT AND CHAIN;
 
 CREATE FUNCTION hist_job() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
@@ -53,6 +64,7 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_job AFTER UPDATE OF state ON forge.jobs FOR EACH ROW
   WHEN (NEW.state <> OLD.state AND NEW.state <> 'leased' AND coordination.fenced_epoch() IS NOT NULL) EXECUTE FUNCTION hist_job();
+COMMIT AND CHAIN;
 
 CREATE FUNCTION hist_order() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
@@ -61,6 +73,7 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_order AFTER UPDATE OF state, epoch, generation ON forge.dispatch FOR EACH ROW
   WHEN (coordination.fenced_epoch() IS NOT NULL) EXECUTE FUNCTION hist_order();
+COMMIT AND CHAIN;
 
 -- What a client submitted under a key that is a UUID can be held against what the client was told.
 CREATE FUNCTION hist_run() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
@@ -71,6 +84,7 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_run AFTER INSERT ON forge.runs
   FOR EACH ROW EXECUTE FUNCTION hist_run();
+COMMIT AND CHAIN;
 
 CREATE FUNCTION hist_audit() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
@@ -79,9 +93,4 @@ BEGIN
 END $$;
 CREATE TRIGGER hist_audit AFTER INSERT ON coordination.audit
   FOR EACH ROW EXECUTE FUNCTION hist_audit();
-
-GRANT SELECT, INSERT ON public.hist TO forgeyard_app, forgeyard_owner;
-
--- Grants made before the recording began.
-INSERT INTO hist (kind, role, generation, epoch, node, inc)
-SELECT 'acquire', 'role-' || role, generation, epoch, owner, incarnation FROM coordination.fence;
+COMMIT;
