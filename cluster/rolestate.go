@@ -141,7 +141,9 @@ func (s *roleState) mint() {
 	c.valid.Store(true)
 	s.cell = c
 	s.service.log.Info("role granted", "role", s.role, "epoch", g.epoch)
-	s.trace(trace.Grant, g.epoch, "")
+	granted := s.traceEvent(s.service.now(), trace.Grant, g.epoch, "")
+	granted.Generation = g.generation
+	s.service.tracer.Trace(granted)
 }
 
 // revoke invalidates the cell that all copies of the guard share: mark it inactive, cancel its context, invalidate its
@@ -158,7 +160,7 @@ func (s *roleState) revoke(c cause, why error) {
 	seen.observe()
 
 	for _, step := range seen.steps {
-		s.traceAt(step.at, step.kind, cell.epoch, c.String())
+		s.service.tracer.Trace(s.traceEvent(step.at, step.kind, cell.epoch, c.String()))
 	}
 	s.service.log.Info("role revoked", "role", s.role, "epoch", cell.epoch, "cause", c, "err", why)
 }
@@ -287,12 +289,12 @@ func (s *roleState) close() {
 }
 
 func (s *roleState) trace(kind trace.Kind, epoch fsm.Epoch, detail string) {
-	s.traceAt(s.service.now(), kind, epoch, detail)
+	s.service.tracer.Trace(s.traceEvent(s.service.now(), kind, epoch, detail))
 }
 
-func (s *roleState) traceAt(at time.Time, kind trace.Kind, epoch fsm.Epoch, detail string) {
-	s.service.tracer.Trace(trace.Event{
+func (s *roleState) traceEvent(at time.Time, kind trace.Kind, epoch fsm.Epoch, detail string) trace.Event {
+	return trace.Event{
 		Mono: trace.Mono(at), Node: s.service.self.Node, Incarnation: s.service.self.Incarnation,
 		Kind: kind, Role: s.role, Epoch: epoch, Detail: detail,
-	})
+	}
 }
