@@ -24,7 +24,8 @@ type ImageReceiver interface {
 }
 
 // ReceiveImage serves a registry while push runs, and returns the manifest or index that was pushed. push gets the name
-// to push to, and a folder with Docker's config.json, which has the credential.
+// to push to, and a folder with Docker's config.json, which has the credential. The sizes in the manifest are not checked, so
+// the caller must write a manifest of its own.
 func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
 	const repository, tag = "forgeyard/ship", "latest" // Docker remembers by the address and the repository which layers it has pushed
 	dir, err := os.MkdirTemp("", "forgeyard-push")
@@ -40,6 +41,7 @@ func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configD
 	}
 	defer session.Close()
 	session.Tee(to.Tee)
+	session.IgnoreSizes()
 	if err := session.Configure(dir); err != nil {
 		return image, err
 	}

@@ -141,6 +141,19 @@ func TestShipTakesAnImageFromEverywhere(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
+func TestShipPushesAnImageWhoseLayersAreAllKnown(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		s := newShipShop(t, rt, fleet.Options{}, "")
+		s.build("shop", "page")
+		s.ship("page", "--image", "shop")
+		s.sh("echo ENV CHANGED=1 >>context/Dockerfile")
+		s.build("shop", "page")
+		out, _ := s.ship("page", "--image", "shop")
+		require.NotContains(t, out, " save")
+		require.Regexp(t, `uploaded \d\.\d KiB`, out)
+	}, runtimes.RootlessPodman)
+}
+
 // startNginx ends TLS at port 443 with an ordinary certificate, whose authority is in the folder front.
 func (s *shipShop) startNginx() {
 	dir := filepath.Join(s.dir, "front")

@@ -49,6 +49,7 @@ type blobSet struct {
 	storing      sync.WaitGroup
 	turns        chan struct{}
 	waitForStore atomic.Bool // see Session.WaitForStore
+	ignoreSizes  atomic.Bool // see Session.IgnoreSizes
 
 	mu             sync.Mutex
 	known          map[digest.Digest]*blob

@@ -151,7 +151,7 @@ func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.
 			return err
 		case !present:
 			return &refusal{http.StatusBadRequest, "MANIFEST_BLOB_UNKNOWN", "the image names " + d.String() + ", which this job has not pushed"}
-		case size != part.Size:
+		case size != part.Size && !s.blobs.ignoreSizes.Load():
 			return invalidManifest("%s has %d bytes, not %d", d, size, part.Size)
 		}
 		if _, seen := found[d]; !seen {

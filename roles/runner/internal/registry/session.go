@@ -58,6 +58,10 @@ func (s *Session) handler(call string) func(request) error {
 // send a blob in place of a slow answer, and nobody would learn of an upload that is refused later.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
+// IgnoreSizes accepts a manifest whose sizes differ from the store's. It is for a store that claims a layer by its
+// uncompressed digest and knows only the compressed size. If Podman skips every layer, it sends the uncompressed sizes.
+func (s *Session) IgnoreSizes() { s.blobs.ignoreSizes.Store(true) }
+
 // Tee copies each blob, while it arrives, to a writer that open returns, unless that is nil. The writer is closed only if
 // the blob has arrived whole.
 func (s *Session) Tee(open func() io.WriteCloser) {
