@@ -59,6 +59,12 @@ func (c *Client) Rollout(ctx context.Context, id string) (service.Rollout, error
 	return get[service.Rollout](ctx, c, v1("rollouts", id), nil)
 }
 
+// AwaitRollout is Rollout, except that the daemon waits up to wait, at most two seconds, for the rollout to end and its
+// hosts to switch. An older daemon answers at once.
+func (c *Client) AwaitRollout(ctx context.Context, id string, wait time.Duration) (service.Rollout, error) {
+	return get[service.Rollout](ctx, c, v1("rollouts", id), query("wait_ms", number(int(wait.Milliseconds()))))
+}
+
 // AbortRollout takes a rollout back.
 func (c *Client) AbortRollout(ctx context.Context, id string) (service.Rollout, error) {
 	return post[service.Rollout](ctx, c, v1("rollouts", id, "abort"), "", noFields{})

@@ -312,3 +312,27 @@ func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 		}
 	})
 }
+
+func TestReadOfARolloutWaitsForItsEnd(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		read := func(r model.Rollout) (now model.Rollout, took time.Duration) {
+			began := time.Now()
+			w.via.Call(http.MethodGet, "/v1/rollouts/"+r.ID+"?wait_ms=2000", nil, &now)
+			return now, time.Since(began)
+		}
+		r, took := read(w.request(model.Deploy, model.RolloutRequest{Version: w.release("run: [serve]\nhealth: {steady: 2500ms}")}))
+		require.Equal(t, model.Running, r.State)
+		require.GreaterOrEqual(t, took, 2*time.Second)
+		for !r.State.Final() || !r.Hosts[0].Current {
+			require.GreaterOrEqual(t, took, 2*time.Second, "only the end of the rollout ends the wait early")
+			r, took = read(r)
+		}
+		require.Equal(t, model.Live, r.State)
+		require.Less(t, time.Since(*r.FinishedAt), 500*time.Millisecond)
+		_, took = read(r)
+		require.Less(t, took, time.Second)
+		_, err := w.via.Ask(t.Context(), http.MethodGet, "/v1/rollouts/"+r.ID+"?wait_ms=2001", nil, nil, nil)
+		require.ErrorContains(t, err, "from 0 to 2000")
+	})
+}

@@ -30,7 +30,7 @@ func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "lay
 // benchmarkNewLayer ships one small new layer on a base of so many megabytes. Only Podman writes layouts.
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
-		const rounds = 5
+		const rounds = 9
 		// Files of 50 kB, which compress to a third as those of a Linux distribution do.
 		base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 		s := newShipShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base)

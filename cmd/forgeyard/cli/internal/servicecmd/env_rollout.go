@@ -213,7 +213,11 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 		case <-ctx.Done():
 		}
 		var now model.Rollout
-		switch ok, err := pace.Look(ctx, func() (err error) { now, err = shell.Call1(ctx, a.App, (*client.Client).Rollout, r.ID); return err }); {
+		read := func() (err error) {
+			now, err = shell.Call2(ctx, a.App, (*client.Client).AwaitRollout, r.ID, pace.Hold)
+			return err
+		}
+		switch ok, err := pace.Look(ctx, read); {
 		case ok:
 			r = now
 		case ctx.Err() != nil && c.Context().Err() == nil:

@@ -98,7 +98,7 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 // printWatched waits for the end of a rollout and of its watch, and prints the rollout. It returns an error unless the
 // version went live and passed its watch. confirm may be nil; it can object to a watch that has passed.
 func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() error) error {
-	r, err := a.awaitRolloutAt(c, r, shell.NewQuickPace())
+	r, err := a.awaitRolloutAt(c, r, shell.NewHeldPace())
 	if shell.WorthWaiting(err) {
 		return unknownOutcome(client.CodeLost, r.Environment, fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err))
 	} else if err != nil {

@@ -22,6 +22,7 @@ const (
 // Pace is the rhythm of looking at a run: slower when an answer takes long, and patient through a failover.
 type Pace struct {
 	Next     time.Duration // until the next look
+	Hold     time.Duration // for which a read may ask the daemon to hold its answer back
 	answered time.Time
 	began    time.Time // only of a quick pace
 }
@@ -30,6 +31,21 @@ func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
 
 // NewQuickPace begins with short pauses, so that a wait of a second is not made a third longer by its last pause.
 func NewQuickPace() *Pace { return &Pace{Next: firstPause, answered: time.Now(), began: time.Now()} }
+
+// NewHeldPace is a quick pace for reads that wait in the daemon, for as long as Hold says.
+func NewHeldPace() *Pace {
+	p := NewQuickPace()
+	p.Hold = pollInterval
+	return p
+}
+
+// pauseAfter returns the pause that follows a successful read. A read that the daemon has held back has had its pause.
+func (p *Pace) pauseAfter(took time.Duration) time.Duration {
+	if p.Hold > 0 && took >= p.Hold {
+		return took - p.Hold
+	}
+	return max(p.interval(), 5*took)
+}
 
 func (p *Pace) interval() time.Duration {
 	if p.began.IsZero() {
@@ -44,7 +60,7 @@ func (p *Pace) Look(ctx context.Context, read func() error) (ok bool, err error)
 	err = read()
 	switch {
 	case err == nil:
-		p.answered, p.Next = time.Now(), max(p.interval(), 5*time.Since(began))
+		p.answered, p.Next = time.Now(), p.pauseAfter(time.Since(began))
 		return true, nil
 	case ctx.Err() != nil:
 		return false, ctx.Err()

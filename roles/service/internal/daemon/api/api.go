@@ -28,6 +28,7 @@ type API struct {
 	Store    *store.Store
 	View     func() cluster.View
 	Bus      *events.Bus
+	Reports  *cluster.Hints // notified when a host has reported, on any daemon
 	Releases record.Releases
 	Node     string // this daemon's id
 	Logger   *slog.Logger
@@ -84,7 +85,10 @@ func (a API) Routes() []access.Route {
 		request(model.Rollback, "Go back to an earlier revision", a.rollback),
 		request(model.Restart, "Replace the live processes by new ones", a.restart),
 		request(model.Stop, "Stop the service on all its hosts", a.stop),
-		get(rollout, access.JSON(a.showRollout), access.Doc{Summary: "A rollout with its hosts and its receipt", Response: rolloutDoc}),
+		get(rollout, access.JSON(a.showRollout), access.Doc{Summary: "A rollout with its hosts and its receipt", Response: rolloutDoc,
+			Parameters: []access.Parameter{
+				access.Query[int]("wait_ms", "Wait so long, up to 2000, for the rollout to end and its hosts to switch."),
+			}}),
 		{ // maintenance does not forbid stopping work
 			Method: http.MethodPost, Pattern: rollout + "/abort", Permission: access.EnvDeploy, Audit: "env.abort", Handler: access.JSON(a.abort),
 			Doc: &access.Doc{Summary: "Abort a rollout, so that all its hosts switch back", Response: rolloutDoc},

@@ -261,11 +261,6 @@ func fromReceipt(r model.Receipt) model.Rollout {
 	}
 }
 
-func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
-	doc, err := a.rollout(r.Context(), r.PathValue("id"))
-	return http.StatusOK, doc, err
-}
-
 func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 	ctx, id := r.Context(), store.Text(r.PathValue("id"), 64)
 	if _, err := a.Store.Exec(ctx, `UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`,

@@ -1,0 +1,65 @@
+// Showing a rollout, and holding the answer back until the rollout has ended.
+
+package api
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	// maxWaitMillis is less than the time after which a client passes over a silent daemon.
+	maxWaitMillis = 2000
+	// waitRest is the pause between two reads for one request, because every report of the fleet wakes that request.
+	waitRest = 5 * time.Millisecond
+)
+
+func (a API) showRollout(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
+	millis, err := number(r, "wait_ms", 0, maxWaitMillis)
+	if err != nil {
+		return 0, model.Rollout{}, err
+	}
+	doc, err := a.awaitRollout(r.Context(), r.PathValue("id"), time.Duration(millis)*time.Millisecond)
+	return http.StatusOK, doc, err
+}
+
+// awaitRollout returns a rollout once it has ended and its hosts have switched, or else as it is after wait.
+func (a API) awaitRollout(ctx context.Context, id string, wait time.Duration) (model.Rollout, error) {
+	reported, unsubscribe := a.Reports.Subscribe()
+	defer unsubscribe()
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for waiting.Err() == nil {
+		var open bool
+		err := a.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Row(b, &open, `SELECT EXISTS (SELECT FROM forge.rollouts WHERE id = $1 AND finished_at IS NULL)`, store.Text(id, 64))
+		})
+		if err != nil {
+			return model.Rollout{}, err
+		}
+		if !open {
+			if doc, err := a.rollout(ctx, id); err != nil || !hostsAreSwitching(doc) {
+				return doc, err
+			}
+		}
+		_ = backoff.Sleep(waiting, waitRest) // the loop's condition sees the end of the wait
+		select {
+		case <-reported:
+		case <-waiting.Done():
+		}
+	}
+	return a.rollout(ctx, id)
+}
+
+func hostsAreSwitching(r model.Rollout) bool {
+	return r.State == model.Live && !r.Undone && slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool { return !h.Current })
+}
