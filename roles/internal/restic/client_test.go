@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -162,5 +163,25 @@ func TestProgramIsAskedForItsVersion(t *testing.T) {
 		}
 		_, _, err := p.Find()
 		require.Contains(t, fmt.Sprint(err), want)
+	}
+}
+
+func TestBackupStopsRetryingOnlyIfTheRepositoryRejectsIt(t *testing.T) {
+	for cause, want := range map[string]string{
+		"The specified bucket does not exist":                           "there is no repository",
+		"The Access Key Id you provided does not exist in our records.": "refuses the credentials",
+		"The request signature we calculated does not match":            "refuses the credentials",
+		"dial tcp 127.0.0.1:403: connect: connection refused":           "still retrying",
+		"503 Service Unavailable":                                       "still retrying",
+	} {
+		c := Client{Access: Access{Log: io.Discard}, Dir: t.TempDir(), Run: func(ctx context.Context, call Call) error {
+			for range 3 {
+				fmt.Fprintln(call.Errors, "Stat(<config/>) returned error, retrying after 1.403s: Stat:", cause)
+			}
+			require.Equal(t, want == "still retrying", ctx.Err() == nil, cause)
+			return cmp.Or(ctx.Err(), errors.New("still retrying"))
+		}}
+		_, err := c.Backup(t.Context(), Contents{})
+		require.ErrorContains(t, err, want, cause)
 	}
 }

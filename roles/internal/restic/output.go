@@ -49,17 +49,24 @@ type messages struct {
 	labels     int    // extended attributes that only the machine's root may set
 	unreadable string // the first snapshot that restic has passed over
 	undeleted  string // the first file that the repository did not delete
+	rejections int    // attempts to open the repository that failed for wrong keys or a missing bucket
 	locked     bool
 	full       bool
 }
 
 var (
 	labelRefused = regexp.MustCompile(`xattr\.L?(Set|Remove) .* (security|trusted)\.\S+: (operation not permitted|permission denied)$`)
+	openRetried  = regexp.MustCompile(`<config/.* returned error, retrying after \S+ (.*)`)
 	passedOver   = regexp.MustCompile(`^(Ignoring "|could not load snapshot)`)
 )
 
 func (m *messages) add(line string) {
 	m.last = line
+	if retry := openRetried.FindStringSubmatch(line); retry != nil && isRejection(retry[1]) {
+		if m.rejections++; m.rejected() {
+			m.fatal = retry[1]
+		}
+	}
 	m.full = m.full || strings.Contains(line, "no space left on device") || strings.Contains(line, "disk quota exceeded")
 	switch reading, writing := strings.HasPrefix(line, "error: "), strings.HasPrefix(line, "ignoring error"); {
 	case reading && strings.HasSuffix(line, "no such file or directory"):
@@ -80,6 +87,13 @@ func (m *messages) add(line string) {
 		m.fatal = cmp.Or(m.fatal, messageOf(line))
 	}
 }
+
+func isRejection(cause string) bool {
+	return (noRepository.MatchString(cause) || refused.MatchString(cause)) && !unreachable.MatchString(cause)
+}
+
+// rejected reports whether further attempts to open the repository are pointless. restic 0.18 would go on for many minutes.
+func (m messages) rejected() bool { return m.rejections >= 3 }
 
 // failure is an error with a readable cause. It unwraps to restic's exit status.
 type failure struct {
@@ -123,6 +137,8 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 		return fmt.Errorf("%w; if it is append-only, remove keep, and delete old snapshots on its server: %s", ErrAppendOnly, m.undeleted)
 	case err == nil:
 		return nil
+	case m.rejected():
+		return errors.New(c.describeRejection(m.fatal))
 	case ctx.Err() != nil && said != "":
 		return fmt.Errorf("%w; restic said: %s", context.Cause(ctx), said)
 	case ctx.Err() != nil:
@@ -139,12 +155,17 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 		return fmt.Errorf("%w: %w", ErrLocked, because("%s", m.fatal))
 	case unreachable.MatchString(m.fatal):
 		return because("the repository %s cannot be reached: %s", c.Address, m.fatal)
-	case noRepository.MatchString(m.fatal):
-		return because("there is no repository at %s; correct the address, or create it with: %s", c.Address, c.InitCommand)
-	case refused.MatchString(m.fatal):
-		return because("the repository %s refuses the credentials: %s", c.Address, m.fatal)
+	case isRejection(m.fatal):
+		return failure{c.describeRejection(m.fatal), err}
 	}
 	return because("restic: %s", said)
+}
+
+func (c Client) describeRejection(cause string) string {
+	if noRepository.MatchString(cause) {
+		return fmt.Sprintf("there is no repository at %s; correct the address, or create it with: %s", c.Address, c.InitCommand)
+	}
+	return fmt.Sprintf("the repository %s refuses the credentials: %s", c.Address, cause)
 }
 
 var (

@@ -43,7 +43,14 @@ func exitCode(err error) int {
 // once runs restic. Its standard output goes to the log, unless the call names another place.
 func (c Client) once(ctx context.Context, call Call) (messages, error) {
 	var said messages
-	errs, env := &lineWriter{each: said.add}, c.variables()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	errs := &lineWriter{each: func(line string) {
+		if said.add(line); said.rejected() {
+			cancel()
+		}
+	}}
+	env := c.variables()
 	maps.Copy(env, call.Env)
 	call.Env, call.Output, call.Errors = env, cmp.Or(call.Output, c.Log), io.MultiWriter(errs, c.Log, cmp.Or(call.Errors, io.Discard))
 	call.Judge = func(err error) error {

@@ -45,6 +45,7 @@ type oneServer struct {
 func TestOneServerByTheGuide(t *testing.T) {
 	s := newOneServer(t)
 	s.install()
+	s.refuses("forgeyard env backup db/production --timeout 2m", "there is no repository") // not even its bucket
 	s.run(s.guide("Back up") + "sudo install -m 644 shop.recovery /srv/share")
 	s.drill()
 
