@@ -33,7 +33,8 @@ func (a *app) envBackupCommand() *cobra.Command {
 			if err := a.prepareBackup(ctx, name, model.BackupInitTask, "the repository was not created"); err != nil {
 				return err
 			}
-			a.Note("the repository is ready; no backup can be read without RESTIC_PASSWORD, so set up forgeyard fleet backup, or keep a copy outside of the fleet")
+			a.Note("the repository is ready; no backup can be read without RESTIC_PASSWORD, " +
+				"so set up forgeyard fleet backup, or keep a copy outside of the fleet")
 		case accept:
 			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
 				return err
