@@ -151,6 +151,6 @@ soak: build postgres ## a fleet with few faults for SOAK_MINUTES: what its proce
 	@FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/soak $(SOAK_MINUTES)
 
 mutants: postgres ## plants each fault of testkit/mutants and fails unless its test catches it
-	@go run ./testkit/withpg -- go run ./testkit/mutants/kill
+	@$(NO_INLINING) GOGC=400 go run ./testkit/withpg -- go run ./testkit/mutants/kill
 
 precommit: lint test ## what to run before a commit

@@ -88,15 +88,15 @@ func Catalog() []Case {
 		},
 		{
 			mutant.MoveIgnoresStop, "a move loses writes, and two hosts serve",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.EmptiedHomeStarts, "a database serves from empty volumes",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.StopEndsWithDatabase, "two hosts serve after a restore of the database",
-			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$"},
+			Test{"roles/service/internal/daemon/plan", "^TestHomesRestoresAndMovesExplored$/^.faults:1_dumpsAtAnyStep:false.$"},
 		},
 		{
 			mutant.ErrorSwallowed, "a rollout cannot go on, and neither its status nor doctor says so",
