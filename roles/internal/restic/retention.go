@@ -78,11 +78,16 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 	if err != nil { // restic's own words are in the log
 		return fmt.Sprintf("the size of the snapshot %s could not be compared with the one before it", taken.ShortID())
 	}
-	if 2*taken.Bytes >= before {
+	return taken.ShrunkFrom(before)
+}
+
+// ShrunkFrom describes the snapshot if it has less than half of an earlier size, and otherwise returns "".
+func (s Snapshot) ShrunkFrom(before int64) string {
+	if 2*s.Bytes >= before {
 		return ""
 	}
 	return fmt.Sprintf("the snapshot %s has %s, which is less than half of the %s before it",
-		taken.ShortID(), humanize.IBytes(uint64(taken.Bytes)), humanize.IBytes(uint64(before)))
+		s.ShortID(), humanize.IBytes(uint64(s.Bytes)), humanize.IBytes(uint64(before)))
 }
 
 // checkNoFork fails if the fleet from which this one was restored still takes snapshots, as during a rehearsal. own is newest first.

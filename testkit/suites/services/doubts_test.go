@@ -48,6 +48,33 @@ func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
 	})
 }
 
+func TestRestoredFleetDoubtsASnapshotThatShrankAfterItsOwnBackup(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		table := environmentDir(w.Hosts[0], "volumes/rows/table")
+		require.NoError(t, os.WriteFile(table, make([]byte, 1000), 0o600))
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		good, restoreFleet := w.environment().Data.Backup.Last.ID, w.backUp()
+		require.NoError(t, os.Truncate(table, 10))
+		w.runTask(model.BackupTask, model.CommandFailed)
+		small := w.environment().Data.Backup.Last.ID
+
+		w.Hosts[0].Stop()
+		require.NoError(t, os.RemoveAll(environmentDir(w.Hosts[0])))
+		w.recoverDatabase(restoreFleet)
+		w.Hosts[0].Reboot()
+		w.awaitPresent(len(w.Hosts))
+		require.Equal(t, good, w.environment().Data.Backup.Last.ID, "the fleet must have forgotten the small snapshot")
+
+		require.Regexp(t, small+".*less than half.*such as "+good, w.ends(w.restore(model.RestoreRequest{}), model.Reverted).Reason)
+		for _, named := range []string{small, good} {
+			require.Contains(t, w.ends(w.restore(model.RestoreRequest{Snapshot: named}), model.Live).Snapshot, named)
+		}
+	})
+}
+
 func TestMoveGoesBackIfTheServerWasKilled(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -51,6 +51,11 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, and this saves asking for one
 			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
 		}
+		if o.Restore.Snapshot == "" {
+			if err := checkNotShrunk(ctx, repository, &chosen, settings); err != nil {
+				return err
+			}
+		}
 		return r.checkSpace(ctx, repository, chosen)
 	})
 	return describe(chosen), err
@@ -58,24 +63,41 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 
 // chooseSnapshot returns the snapshot that an id names, or with "" the newest one.
 func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository) (restic.Snapshot, error) {
-	howToList := fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
 	if s, found := listing.Find(id); found {
 		return s, nil
 	} else if id != "" && listing.Unreadable != "" {
 		return s, fmt.Errorf("%s is not among the snapshots of %s that can be read (%s)", id, settings.Of, listing.Unreadable)
 	} else if id != "" {
-		return s, fmt.Errorf("%s is not a complete snapshot of %s; %s", id, settings.Of, howToList)
+		return s, fmt.Errorf("%s is not a complete snapshot of %s; %s", id, settings.Of, howToList(settings))
 	}
 	s, err := listing.Choose(restic.Expectation{Origin: settings.Origin, Last: settings.Last.ID, Restored: settings.Restored})
 	switch {
 	case errors.Is(err, restic.ErrNoSnapshot):
 		return s, fmt.Errorf("the repository %s has no complete snapshot of %s", settings.ShownRepository(), settings.Of)
 	case err != nil:
-		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList)
-	case settings.Shrunk != "":
-		return s, fmt.Errorf("%s; name the snapshot that you want, such as %s, and %s", settings.Shrunk, cmp.Or(settings.Sound.ID, "an earlier one"), howToList)
+		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList(settings))
 	}
 	return s, nil
+}
+
+func howToList(settings wire.Repository) string {
+	return fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
+}
+
+// checkNotShrunk fails if the newest snapshot is suspiciously small. A fleet whose database was restored has forgotten its verdict
+// on later snapshots, so such a snapshot is measured here.
+func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
+	shrunk := settings.Shrunk
+	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && shrunk == "" && newest.Dump == settings.Sound.Dump {
+		if newest.Bytes == 0 {
+			newest.Bytes, err = repository.Size(ctx, newest.ID)
+		}
+		shrunk = newest.ShrunkFrom(settings.Sound.Bytes)
+	}
+	if err != nil || shrunk == "" {
+		return err
+	}
+	return fmt.Errorf("%s; name the snapshot that you want, such as %s, and %s", shrunk, cmp.Or(settings.Sound.ID, "an earlier one"), howToList(settings))
 }
 
 // checkFits fails if a revision may be unable to use a snapshot. named says that a person has chosen the snapshot.
