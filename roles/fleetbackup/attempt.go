@@ -55,6 +55,12 @@ func (a *attempt) run(ctx context.Context) error {
 		}
 		size.LostReleases = lost.Count
 	}
+	if m.Loss = a.results.loss(size); m.Loss != "" {
+		m.BeforeLoss = a.results.Baseline.Snapshot
+	}
+	if err := m.write(filepath.Join(a.workDir(), stateDir)); err != nil {
+		return err
+	}
 	// After a repair of the repository, unchanged files may have to be stored again.
 	taken, err := repo.Backup(ctx, restic.Contents{Paths: paths, Version: a.cfg.Build, Reread: a.row.Results.Damage != ""})
 	if err != nil {
@@ -69,7 +75,7 @@ func (a *attempt) run(ctx context.Context) error {
 // conclude confirms a snapshot, checks the repository if that is due, and deletes old snapshots unless anything is in doubt.
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
-	doubt := r.doubt(size)
+	doubt := cmp.Or(r.Damage, r.loss(size))
 	policy := restic.Retention{Baseline: &cmp.Or(r.Baseline, &size).Bytes, Wait: doubt != "" || unchecked != nil, Fenced: true}
 	if !claimed.KeepAll {
 		policy.Keep = retention
@@ -83,6 +89,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		r.Problem = doubt + ". Snapshots are still taken, but none is deleted. If this state is right, run: forgeyard fleet backup --accept"
 		return nil
 	}
+	size.Snapshot = taken.ShortID()
 	r.Baseline = &size
 	switch {
 	case unchecked != nil:

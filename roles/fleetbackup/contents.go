@@ -49,6 +49,10 @@ type manifest struct {
 	Token    string              `json:"token"`   // as in the dump's forge.fleet_backup
 	Files    map[string]fileInfo `json:"files"`
 	Store    *storeSize          `json:"store,omitempty"` // after the dump; absent unless the store is a directory
+
+	// A restore cannot ask the lost fleet whether this backup was in doubt, so the snapshot says so itself.
+	Loss       string `json:"loss,omitempty"`
+	BeforeLoss string `json:"before_loss,omitempty"` // the id of the last snapshot that was not in doubt
 }
 
 type fileInfo struct {
@@ -69,8 +73,13 @@ func (m manifest) bytes() (n int64) {
 	return n + cmp.Or(m.Store, &storeSize{}).Bytes
 }
 
-// gather writes the folder state, and returns the paths that restic must copy. The dump comes first, because everything else
-// must be at least as new: it names blobs, keys and epochs.
+func (m manifest) write(dir string) error {
+	_, err := writeFile(filepath.Join(dir, manifestFile), func(w io.Writer) error { return json.NewEncoder(w).Encode(m) })
+	return err
+}
+
+// gather writes the folder state except for the manifest, and returns the paths that restic must copy. The dump comes first, because
+// everything else must be at least as new: it names blobs, keys and epochs.
 func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err error) {
 	tools, err := a.tools.find(a.row.Server, a.row.Server)
 	dsn, unread := a.cfg.Owner.Read()
@@ -105,8 +114,7 @@ func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err e
 			return m, nil, err
 		}
 	}
-	_, err = writeFile(filepath.Join(dir, manifestFile), func(w io.Writer) error { return json.NewEncoder(w).Encode(m) })
-	return m, append(paths, stateDir), err
+	return m, append(paths, stateDir), nil
 }
 
 // copyBinary copies the running build, even after an upgrade has replaced its file. It keeps a copy that this process has

@@ -47,9 +47,10 @@ type results struct {
 
 // measures are the figures of a snapshot that can raise a doubt.
 type measures struct {
-	Bytes        int64 `json:"bytes"`
-	DumpBytes    int64 `json:"dump_bytes"`
-	LostReleases int   `json:"lost_releases"`
+	Snapshot     string `json:"snapshot,omitempty"` // its id
+	Bytes        int64  `json:"bytes"`
+	DumpBytes    int64  `json:"dump_bytes"`
+	LostReleases int    `json:"lost_releases"`
 }
 
 func (r results) lastTime() time.Time {
@@ -74,11 +75,11 @@ func (r results) checkDue(now time.Time) bool {
 	return age < 0 || age >= checkInterval || r.Damage != "" && age >= day
 }
 
-// doubt says why no snapshot may be deleted after one with these measures, or returns "". restic.Conclude compares the whole size.
-func (r results) doubt(now measures) string {
+// loss describes the data that a snapshot with these measures seems to have lost, or returns "". restic.Conclude compares the whole size.
+func (r results) loss(now measures) string {
 	switch was := r.Baseline; {
-	case r.Damage != "", was == nil:
-		return r.Damage
+	case was == nil:
+		return ""
 	case was.DumpBytes > smallDump && 2*now.DumpBytes < was.DumpBytes:
 		return fmt.Sprintf("the dump has %s, which is less than half of the %s before it",
 			humanize.IBytes(uint64(now.DumpBytes)), humanize.IBytes(uint64(was.DumpBytes)))

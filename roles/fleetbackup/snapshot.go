@@ -82,6 +82,12 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	return err
 }
 
+// Loss describes the data that the fleet seemed to have lost when it took the snapshot, and names the last snapshot before that loss.
+// Both are empty for an ordinary snapshot.
+func (s Snapshot) Loss() (description, earlierID string) {
+	return s.manifest.Loss, s.manifest.BeforeLoss
+}
+
 func (s Snapshot) unusable(err error) error {
 	if err != nil {
 		return fmt.Errorf("the snapshot %s cannot be restored: %w", s.ID, err)

@@ -97,8 +97,18 @@ func worthlessBackupsFail(s backupSite) {
 	s.refuses(asAdmin+"forgeyard cluster doctor", "FY-FLEET-010")
 	require.ElementsMatch(s.t, before, s.snapshots())
 
+	sound := s.backUp("")
 	s.run("mv /mnt/shared/forgeyard/kept/sha256/?? lost-shard")
 	s.refuses("forgeyard fleet backup", "has lost files")
+	s.t.Log("neither a restore nor a drill takes that snapshot unless it is named")
+	s.refuses(restore, "before the loss with --snapshot "+sound)
+	const drill = "forgeyard fleet restore shop.recovery --dry-run"
+	refusal, err := s.try(drill)
+	require.Error(s.t, err, refusal)
+	advice := regexp.MustCompile(`anyway with( --snapshot \w+)`).FindStringSubmatch(refusal)
+	require.NotEmpty(s.t, advice, refusal)
+	s.t.Log(refusal)
+	require.Contains(s.t, s.run(drill+advice[1]), "may lack data")
 	s.run("mv lost-shard /mnt/shared/forgeyard/kept/sha256/$(sha256sum file | cut -c 1-2)")
 
 	s.t.Log("the schedule takes the next backup although the clock was set back, and that ends the finding")

@@ -144,9 +144,24 @@ func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 	return p, nil
 }
 
+// unpackUnlessInDoubt is like unpack, but takes a snapshot that may lack data only if the operator has named that snapshot.
+func (r *Restore) unpackUnlessInDoubt(ctx context.Context) (RestorePlan, error) {
+	p, err := r.unpack(ctx)
+	loss, earlier := r.snapshot.Loss()
+	if err != nil || loss == "" {
+		return p, err
+	}
+	if r.opts.Snapshot == "" {
+		return p, errRestore.Because("the newest snapshot, %s, may lack data: %s", r.snapshot.ID, loss).
+			Hinted("take the last one before the loss with --snapshot %s, or the newest anyway with --snapshot %s", cmp.Or(earlier, "ID"), r.snapshot.ID)
+	}
+	p.Notes = append(p.Notes, "the snapshot may lack data: "+loss)
+	return p, nil
+}
+
 // Verify reads and verifies the whole snapshot.
 func (r *Restore) Verify(ctx context.Context) (RestorePlan, error) {
-	p, err := r.unpack(ctx)
+	p, err := r.unpackUnlessInDoubt(ctx)
 	if err == nil {
 		_, err = r.fetchStore(ctx, true)
 	}
@@ -170,7 +185,7 @@ func (r *Restore) Plan(ctx context.Context) (p RestorePlan, err error) {
 	if entries, _ := os.ReadDir(r.dir); len(entries) > 0 && !r.opts.Recovery.Holds(r.dir) {
 		return p, errRestore.Because("%s exists, and is not this fleet's folder", r.dir).Hinted("name a new folder with --dir")
 	}
-	if p, err = r.unpack(ctx); err != nil {
+	if p, err = r.unpackUnlessInDoubt(ctx); err != nil {
 		return p, err
 	}
 	s := r.snapshot
