@@ -45,7 +45,8 @@ func peakMemory(t *testing.T, pid int) (bytes int) {
 
 func TestLogsAreSearchedOnEachHost(t *testing.T) {
 	const token = "only-for-the-service"
-	m := newTeam(t, fleet.Options{Nodes: 1}, "rollout: {watch: 0s}")
+	// The keepers get Go's default. With the GOGC that make sets, their peak memory would be mostly garbage, and vary with the load.
+	m := newTeam(t, fleet.Options{Nodes: 1, KeeperEnv: []string{"GOGC=100"}}, "rollout: {watch: 0s}")
 	for _, h := range m.Hosts() {
 		require.NoError(t, os.MkdirAll(filepath.Join(h.SecretsDir(), production), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(h.SecretsDir(), production, "TOKEN"), []byte(token), 0o600))
