@@ -48,6 +48,9 @@ func startShipping(b *testing.B, perDay int, o fleet.Options) *shippingFleet {
 	f := &shippingFleet{Fleet: startFleetWith(b, o), b: b}
 	require.NoError(b, f.Postgres().Configure(b.Context(), "shared_preload_libraries", "pg_stat_statements"))
 	require.NoError(b, f.StopPostgres(b.Context()))
+	// The daemons' pools check a session only after it has been idle for a second. After a shorter outage,
+	// the first write could get a closed session, and its outcome would be unknown.
+	time.Sleep(time.Second)
 	require.NoError(b, f.StartPostgres(b.Context()))
 	require.NoError(b, f.WaitHealthy(b.Context()))
 	var err error
