@@ -196,6 +196,21 @@ func TestFleetInMaintenanceIsRestoredBesideItsBucket(t *testing.T) {
 	require.Contains(t, out, "have gone from the artifact store: 1 (shop/2)")
 	require.Contains(t, out, "was in maintenance")
 	s.run(asAdmin + "forgeyard cluster maintenance normal; forgeyard run exec -- true; forgeyard fleet backup")
+
+	halvedDumpIsRefusedUntilAccepted(s)
+}
+
+func halvedDumpIsRefusedUntilAccepted(s backupSite) {
+	const drill = "forgeyard fleet restore shop.recovery --dry-run"
+	s.sqlIn("forgeyard", "SET ROLE forgeyard_owner; CREATE TABLE forge.ballast AS SELECT repeat('x', 1 << 20) FROM generate_series(1, 40)")
+	whole := s.backUp("")
+	s.sqlIn("forgeyard", "TRUNCATE forge.ballast")
+	for range 2 { // the second backup must not compare itself with the first
+		s.refuses("forgeyard fleet backup", "the dump has")
+	}
+	s.refuses(drill, "before the loss with --snapshot "+whole)
+	accepted := s.backUp("--accept")
+	require.Contains(s.t, s.run(drill), accepted)
 }
 
 func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
