@@ -75,7 +75,8 @@ func commandTree() *cobra.Command {
 
 func writeCommands(t *testing.T, p *page) {
 	tree := commandTree()
-	p.line("# Commands\n\nEvery command of `forgeyard` with its flags. `forgeyard COMMAND --help` adds details and examples.\n\n## Exit codes")
+	p.line("# Commands\n\nEvery command of `forgeyard` with its flags. `forgeyard COMMAND --help` adds details and examples.")
+	p.line("A flag that is marked *as above* has the meaning of the nearest row above that describes it.\n\n## Exit codes")
 	p.table("code", "meaning")
 	source, err := os.ReadFile(filepath.Join(root, "cmd/forgeyard/cli/internal/shell/exit.go"))
 	require.NoError(t, err)
@@ -88,7 +89,7 @@ func writeCommands(t *testing.T, p *page) {
 	p.line("\n`run exec` exits with its job's status. A daemon stops itself with 74 when its Raft store fails or hangs,")
 	p.line("and with 70 when another part of it hangs or fails for good, or a second process has taken its node id.\n\n## Flags of every command")
 	p.table("flag", "meaning")
-	writeFlags(p, tree.PersistentFlags())
+	writeFlags(p, tree.PersistentFlags(), describedFlags{})
 	for _, c := range tree.Commands() {
 		if !c.IsAvailableCommand() {
 			continue
@@ -98,24 +99,29 @@ func writeCommands(t *testing.T, p *page) {
 			p.line("\nEach [setting](settings.md) is a flag too.")
 		}
 		p.table("command or flag", "meaning")
-		writeCommand(p, c)
+		writeCommand(p, c, describedFlags{})
 	}
 }
 
-func writeCommand(p *page, c *cobra.Command) {
+// describedFlags holds the last description of each flag in one table, by the flag's name.
+type describedFlags map[string]string
+
+func writeCommand(p *page, c *cobra.Command, above describedFlags) {
 	// A group without flags only lists its commands.
 	if !c.HasAvailableSubCommands() || c.LocalFlags().HasAvailableFlags() {
 		p.row("**"+code(c.Parent().CommandPath()+" "+c.Use)+"**", plain(c.Short))
-		writeFlags(p, c.LocalFlags())
+		writeFlags(p, c.LocalFlags(), above)
 	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
-			writeCommand(p, sub)
+			writeCommand(p, sub, above)
 		}
 	}
 }
 
-func writeFlags(p *page, flags *pflag.FlagSet) {
+// writeFlags writes a row for each flag, and one row for all those that the table has described already.
+func writeFlags(p *page, flags *pflag.FlagSet, above describedFlags) {
+	var repeated []string
 	settings := config.Settings()
 	flags.VisitAll(func(f *pflag.Flag) {
 		isSetting := func(s config.Setting) bool { return s.Flag == f.Name && strings.HasPrefix(f.Usage, s.Doc) }
@@ -130,8 +136,16 @@ func writeFlags(p *page, flags *pflag.FlagSet) {
 		if !slices.Contains([]string{"", "false", "0", "0s", "[]"}, f.DefValue) {
 			usage += " (default " + f.DefValue + ")"
 		}
+		if above[f.Name] == name+usage {
+			repeated = append(repeated, code("--"+f.Name))
+			return
+		}
+		above[f.Name] = name + usage
 		p.row(code(name), plain(usage))
 	})
+	if len(repeated) > 0 {
+		p.row(strings.Join(repeated, ", "), "as above")
+	}
 }
 
 func writeSettings(t *testing.T, p *page) {
