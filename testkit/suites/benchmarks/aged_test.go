@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -48,10 +49,10 @@ func startShipping(b *testing.B, perDay int, o fleet.Options) *shippingFleet {
 	f := &shippingFleet{Fleet: startFleetWith(b, o), b: b}
 	require.NoError(b, f.Postgres().Configure(b.Context(), "shared_preload_libraries", "pg_stat_statements"))
 	require.NoError(b, f.StopPostgres(b.Context()))
-	// The daemons' pools check a session only after it has been idle for a second. After a shorter outage,
-	// the first write could get a closed session, and its outcome would be unknown.
-	time.Sleep(time.Second)
+	// After an outage that the daemons have not noticed, the first write could get a closed session from a pool.
+	f.awaitReadiness(http.StatusServiceUnavailable)
 	require.NoError(b, f.StartPostgres(b.Context()))
+	f.awaitReadiness(http.StatusOK)
 	require.NoError(b, f.WaitHealthy(b.Context()))
 	var err error
 	f.db, err = pgx.Connect(b.Context(), f.Postgres().DSN(postgres.Superuser, "forgeyard"))
@@ -61,6 +62,20 @@ func startShipping(b *testing.B, perDay int, o fleet.Options) *shippingFleet {
 	f.sh(seedProjects)
 	aged.Add(b, f.db.Config().ConnString(), perDay)
 	return f
+}
+
+// awaitReadiness waits until every daemon answers /readyz with the given status.
+func (f *shippingFleet) awaitReadiness(status int) {
+	for _, node := range f.Nodes() {
+		require.Eventually(f.b, func() bool {
+			response, err := http.Get(node.Endpoint() + "/readyz")
+			if err != nil {
+				return false
+			}
+			defer response.Body.Close()
+			return response.StatusCode == status
+		}, trialBound, 50*time.Millisecond, "%s does not answer /readyz with %d", node.Name, status)
+	}
 }
 
 func (f *shippingFleet) sql(statement string) {
