@@ -27,8 +27,12 @@ const Feature6 FeatureVersion = 6
 // the sequence of snapshots and the fleet's own notifications.
 const Feature7 FeatureVersion = 7
 
+// Feature8 adds nothing to Raft either. It guards what daemons of feature version 7 would reject or misread, such as
+// the measurements in health reports and the histories of backups.
+const Feature8 FeatureVersion = 8
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature7 }
+func LatestFeature() FeatureVersion { return Feature8 }
 
 // The commands of feature version 2.
 const (

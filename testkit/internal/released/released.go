@@ -26,8 +26,11 @@ const Fourth = "2f05907"
 // Fifth is the commit of the fifth release, which supports feature version 5.
 const Fifth = "570f1911"
 
+// Sixth is the commit of the sixth release, which supports feature version 6.
+const Sixth = "49ad043c"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 6
+const Feature = 7
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {
