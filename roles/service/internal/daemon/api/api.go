@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -151,6 +152,9 @@ type place struct {
 	*record.Environment
 	record.Snapshot
 }
+
+// judged returns the place with the methods that say what is wrong there.
+func (p place) judged() judge.Place { return judge.Place(p) }
 
 func (a API) find(ctx context.Context, name string) (place, error) {
 	if err := model.CheckName(name); err != nil {

@@ -74,7 +74,7 @@ func (a API) domainList(ctx context.Context) (model.DomainList, error) {
 		return list, err
 	}
 	for _, e := range s.Environments {
-		for _, d := range (place{e, s}).domains() {
+		for _, d := range (place{e, s}).judged().DomainStates() {
 			unused = slices.DeleteFunc(unused, func(c model.Certificate) bool { return usesOwn(d, c.Name) })
 			if who.MayOn(access.EnvRead, e.Name) {
 				list.Domains = append(list.Domains, d)
@@ -236,7 +236,7 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 			Hinted("to remove a domain, take it out of its environment's domains and run: forgeyard env set")
 	}
 	for _, e := range s.Environments {
-		for _, d := range (place{e, s}).domains() {
+		for _, d := range (place{e, s}).judged().DomainStates() {
 			if wide := model.Wildcard(d.Name); usesOwn(d, name) && (wide == name || !stored(wide) || !access.CallerOf(ctx).May(access.EnvManage)) {
 				return 0, list, model.ErrState.Because("%s of %s has no other certificate", d.Name, nameFor(ctx, e.Name)).
 					Hinted("first take it out of the domains, or change their tls")

@@ -38,90 +38,6 @@ var dataKinds = []health.Finding{
 
 func labelWords(labels []string) string { return strings.Join(labels, " ") }
 
-// labels returns those of the hosts that are to run the environment now.
-func (p place) labels() []string {
-	if p.Serves() {
-		return p.Live.Selector
-	}
-	return p.Settings.Hosts
-}
-
-// homeProblem explains why the home host cannot run the service, or why its data may be outdated.
-func (p place) homeProblem() string {
-	if !p.HasHome() || p.Served == nil {
-		return ""
-	}
-	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.labels()))
-}
-
-// waitingNote says that a host with the environment's labels does not run the service; "" if that is not so.
-func (p place) waitingNote(h model.Host) string {
-	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
-	if !h.Carries(p.labels()) || !p.Waits(h.Name) || moving {
-		return ""
-	}
-	advice := p.ChangeHome(h.Name)
-	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
-		advice = fmt.Sprintf("the home is absent, so if it is lost, use the last backup: forgeyard env restore %s --to %s", p.Name, h.Name)
-	}
-	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, advice)
-	if p.Settings.Backup == nil {
-		note += "; to give each host volumes of its own, set home: false"
-	}
-	return note
-}
-
-// backupProblems lists the reasons why the environment's backups do not happen. service is the one that is to be backed up.
-func (p place) backupProblems(service model.Service, hosts []string) (problems []string) {
-	if p.Settings.Backup == nil {
-		return nil
-	}
-	if err := service.CheckCopyIsSafe(); err != nil {
-		problems = append(problems, "backups fail: "+strings.TrimPrefix(err.Error(), "protocol: "))
-	}
-	for _, name := range hosts {
-		if old := p.Incapable([]string{name}, []wire.Capability{wire.CanBackups}); old != "" {
-			problems = append(problems, old)
-		} else if wire.Can(p.Host(name), wire.HasOldRestic) {
-			problems = append(problems, name+" has a restic that is too old, so backups and restores fail there; install restic 0.14 or later")
-		} else if !wire.Can(p.Host(name), wire.HasRestic) {
-			problems = append(problems, name+" has no restic, so backups and restores fail there; install it, for example with: apt install restic")
-		} else if !wire.Can(p.Host(name), wire.CanVerifyBackups) {
-			problems = append(problems, "the keeper of "+name+" is too old to verify its backups; run: forgeyard fleet upgrade BINARY")
-		}
-	}
-	return problems
-}
-
-// liveBackupProblems also has an overdue backup.
-func (p place) liveBackupProblems() (problems []string) {
-	if !p.Serves() || p.Settings.Backup == nil {
-		return nil
-	}
-	hosts, _ := p.Place(p.Environment, p.labels())
-	possibleHomes, _ := p.Select(p.labels())
-	for _, h := range p.Hosts { // a spare host gets its labels only when it is needed
-		if h.Present && wire.Can(h, wire.HasOldRestic) && !slices.Contains(possibleHomes, h.Name) {
-			possibleHomes = append(possibleHomes, h.Name)
-		}
-	}
-	problems = p.backupProblems(p.Live.Revision.Service, possibleHomes)
-	if doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name); doubt != "" {
-		problems = append(problems, doubt)
-	}
-	if !p.HasHome() && len(hosts) > 1 {
-		problems = append(problems, p.HomeObstacle(p.Environment, p.labels()))
-	}
-	if err := p.refuseAbandoned(); err != nil {
-		problems = append(problems, fmt.Sprintf("backups cannot run until you keep the version that serves: forgeyard env rollback %s --to %s",
-			p.Name, p.Reports[p.Home.Host].Version))
-	}
-	if overdue := p.BackupOverdue(p.Now); overdue != "" {
-		problems = append(problems, "the backup is overdue: "+overdue)
-	}
-	return problems
-}
-
 func noBackupNote(s model.Service) string {
 	return fmt.Sprintf("the volumes (%s) have no backup, and would be lost with their host; add backup to the environment's file",
 		strings.Join(s.VolumeNames(), ", "))
@@ -150,20 +66,20 @@ func (p place) data() *model.Data {
 			}
 		}
 	}
-	if problem := p.homeProblem(); problem != "" {
+	if problem := p.judged().HomeProblem(); problem != "" {
 		d.Notes = append(d.Notes, problem)
 	} else {
 		for _, h := range p.Hosts {
-			d.Notes = append(d.Notes, p.waitingNote(h))
+			d.Notes = append(d.Notes, p.judged().WaitingNote(h))
 		}
 	}
 	if p.Home.Pending {
 		d.Notes = append(d.Notes, fmt.Sprintf("%s starts once %s has stopped the service; if the disk there is failing, switch that host off",
 			p.Home.Host, record.Names(p.Home.Former)))
 	}
-	present, _ := p.Place(p.Environment, p.labels())
+	present, _ := p.Place(p.Environment, p.judged().Labels())
 	d.Notes = append(d.Notes, p.Unreachable(p.Settings.Uses, present))
-	d.Notes = slices.Concat(d.Notes, p.liveBackupProblems(), p.portNotes(p.Settings.Uses))
+	d.Notes = slices.Concat(d.Notes, p.judged().LiveBackupProblems(), p.portNotes(p.Settings.Uses))
 	if b := p.Settings.Backup; b != nil {
 		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
@@ -222,13 +138,13 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 	before := s.Host(now.Name)
 	for _, e := range s.Environments {
 		p := place{e, s}
-		if e.Deleted || e.Served == nil || before.Carries(p.labels()) == now.Carries(p.labels()) || !access.CallerOf(ctx).MayOn(access.EnvRead, e.Name) {
+		if e.Deleted || e.Served == nil || before.Carries(p.judged().Labels()) == now.Carries(p.judged().Labels()) || !access.CallerOf(ctx).MayOn(access.EnvRead, e.Name) {
 			continue
 		}
 		volumes := strings.Join(e.Served.Revision.Service.VolumeNames(), ", ")
-		switch gained := now.Carries(p.labels()); {
+		switch gained := now.Carries(p.judged().Labels()); {
 		case gained && e.Waits(now.Name):
-			notes = append(notes, p.waitingNote(now))
+			notes = append(notes, p.judged().WaitingNote(now))
 		case !gained && e.Home.Host == now.Name:
 			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it. "+
 				"Give the labels back first if you want to %s",
@@ -266,7 +182,7 @@ func (p place) planData(revision model.Revision, labels, hosts []string) (proble
 	if copiesAll := len(s.Backup.Volumes) == 0 || len(s.Backup.Volumes) == len(s.Volumes); copiesAll && len(s.Backup.Dump) > 0 {
 		notes = append(notes, "backup: all volumes are copied, so the service's own writes can hide a dump that writes nothing; check the dump in a drill")
 	}
-	notes = slices.Concat(notes, p.backupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
+	notes = slices.Concat(notes, p.judged().BackupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
 	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
 }
 
@@ -277,15 +193,15 @@ func dataProblems(s record.Snapshot, add func(code, environment, format string, 
 		if e.Deleted || !e.Serves() {
 			continue
 		}
-		for _, problem := range p.liveBackupProblems() {
+		for _, problem := range p.judged().LiveBackupProblems() {
 			add(CodeNoBackup, e.Name, "%s", problem)
 		}
-		if problem := p.homeProblem(); problem != "" {
+		if problem := p.judged().HomeProblem(); problem != "" {
 			add(CodeHomeBlocked, e.Name, "%s", problem)
 			continue
 		}
 		for _, h := range s.Hosts {
-			if note := p.waitingNote(h); note != "" {
+			if note := p.judged().WaitingNote(h); note != "" {
 				add(CodeHostWaits, e.Name, "%s", note)
 			}
 		}

@@ -58,7 +58,7 @@ func (p place) document() model.Environment {
 		latest = p.Newest
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
-	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.domains(), p.data()
+	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())

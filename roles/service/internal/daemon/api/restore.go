@@ -191,7 +191,7 @@ func (p place) lacksAddress(host, ip string) bool {
 
 // refuseAbandoned fails while the home serves another version than the live one, because it has given up on a rollback.
 func (p place) refuseAbandoned() error {
-	if r := p.Reports[p.Home.Host]; r.GaveUp && r.Version != "" && p.Serves() {
+	if r := p.Reports[p.Home.Host]; p.judged().HomeGaveUp() {
 		return model.ErrState.Because("%s could not start %s, and serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
 			Hinted("keep that version first: forgeyard env rollback %s --to %s", p.Name, r.Version)
 	}

@@ -1,0 +1,104 @@
+// The problems of an environment's home and of its backups.
+
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Labels returns those of the hosts that are to run the environment now.
+func (p Place) Labels() []string {
+	if p.Serves() {
+		return p.Live.Selector
+	}
+	return p.Settings.Hosts
+}
+
+// HomeProblem explains why the home host cannot run the service, or why its data may be outdated.
+func (p Place) HomeProblem() string {
+	if !p.HasHome() || p.Served == nil {
+		return ""
+	}
+	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
+}
+
+// WaitingNote says that a host with the environment's labels does not run the service; "" if that is not so.
+func (p Place) WaitingNote(h model.Host) string {
+	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
+	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving {
+		return ""
+	}
+	advice := p.ChangeHome(h.Name)
+	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
+		advice = fmt.Sprintf("the home is absent, so if it is lost, use the last backup: forgeyard env restore %s --to %s", p.Name, h.Name)
+	}
+	note := fmt.Sprintf("%s waits, because the volumes of %s are on its home %s; %s", h.Name, p.Name, p.Home.Host, advice)
+	if p.Settings.Backup == nil {
+		note += "; to give each host volumes of its own, set home: false"
+	}
+	return note
+}
+
+// BackupProblems lists the reasons why the environment's backups do not happen. service is the one that is to be backed up.
+func (p Place) BackupProblems(service model.Service, hosts []string) (problems []string) {
+	if p.Settings.Backup == nil {
+		return nil
+	}
+	if err := service.CheckCopyIsSafe(); err != nil {
+		problems = append(problems, "backups fail: "+strings.TrimPrefix(err.Error(), "protocol: "))
+	}
+	for _, name := range hosts {
+		if old := p.Incapable([]string{name}, []wire.Capability{wire.CanBackups}); old != "" {
+			problems = append(problems, old)
+		} else if wire.Can(p.Host(name), wire.HasOldRestic) {
+			problems = append(problems, name+" has a restic that is too old, so backups and restores fail there; install restic 0.14 or later")
+		} else if !wire.Can(p.Host(name), wire.HasRestic) {
+			problems = append(problems, name+" has no restic, so backups and restores fail there; install it, for example with: apt install restic")
+		} else if !wire.Can(p.Host(name), wire.CanVerifyBackups) {
+			problems = append(problems, "the keeper of "+name+" is too old to verify its backups; run: forgeyard fleet upgrade BINARY")
+		}
+	}
+	return problems
+}
+
+// LiveBackupProblems also has an overdue backup.
+func (p Place) LiveBackupProblems() (problems []string) {
+	if !p.Serves() || p.Settings.Backup == nil {
+		return nil
+	}
+	hosts, _ := p.Place(p.Environment, p.Labels())
+	possibleHomes, _ := p.Select(p.Labels())
+	for _, h := range p.Hosts { // a spare host gets its labels only when it is needed
+		if h.Present && wire.Can(h, wire.HasOldRestic) && !slices.Contains(possibleHomes, h.Name) {
+			possibleHomes = append(possibleHomes, h.Name)
+		}
+	}
+	problems = p.BackupProblems(p.Live.Revision.Service, possibleHomes)
+	if doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name); doubt != "" {
+		problems = append(problems, doubt)
+	}
+	if !p.HasHome() && len(hosts) > 1 {
+		problems = append(problems, p.HomeObstacle(p.Environment, p.Labels()))
+	}
+	if p.HomeGaveUp() {
+		problems = append(problems, fmt.Sprintf("backups cannot run until you keep the version that serves: forgeyard env rollback %s --to %s",
+			p.Name, p.Reports[p.Home.Host].Version))
+	}
+	if overdue := p.BackupOverdue(p.Now); overdue != "" {
+		problems = append(problems, "the backup is overdue: "+overdue)
+	}
+	return problems
+}
+
+// HomeGaveUp reports whether the home serves another version than the live one, because it has given up on a rollback.
+func (p Place) HomeGaveUp() bool {
+	r := p.Reports[p.Home.Host]
+	return r.GaveUp && r.Version != "" && p.Serves()
+}

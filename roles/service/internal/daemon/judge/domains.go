@@ -1,0 +1,86 @@
+// The state of an environment's domains.
+
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// domainPatience is how long a new name may wait for its hosts before that is a finding.
+	domainPatience = 2 * time.Minute
+	timeLayout     = "2006-01-02 15:04 UTC"
+)
+
+// DomainStates describes the environment's names.
+func (p Place) DomainStates() (list []model.Domain) {
+	for _, d := range p.Domains {
+		doc := model.Domain{Name: d.Name, Environment: p.Name, TLS: d.TLS, Certificate: d.Certificate, NextOrder: d.Issuance.RenewAt}
+		if d.Issuance.RetryAt.After(doc.NextOrder) {
+			doc.NextOrder = d.Issuance.RetryAt
+		}
+		doc.State, doc.Detail = p.domainState(d)
+		list = append(list, doc)
+	}
+	return list
+}
+
+func (p Place) domainState(d record.Domain) (model.DomainState, string) {
+	serving, behind := p.DomainHosts(p.Environment)
+	c, failure := d.Certificate, ""
+	if s := d.Issuance; s.Error != "" {
+		failure = fmt.Sprintf("%s; the next try is at %s", s.Error, s.RetryAt.UTC().Format(timeLayout))
+	}
+	renew := cmp.Or(failure, "check the daemons' setting acme, and that its hosts are present")
+	if d.TLS == model.TLSOwn {
+		renew = "store one with: forgeyard domain set " + d.Name + " --cert FILE --key FILE"
+	}
+	stuck := ""
+	for _, host := range behind {
+		if why := cmp.Or(p.Incapable([]string{host}, []wire.Capability{wire.CanDomains}), p.Reports[host].DomainProblem); why != "" {
+			stuck = host + ": " + why
+		}
+	}
+	newer := p.keepNewer(d.Name, serving)
+	switch {
+	case len(newer) > 0 && stuck == "" && (len(newer) == len(serving) || c != nil && p.Now.Before(c.NotAfter)):
+		return model.DomainWarning, fmt.Sprintf("%s: a newer certificate than the database has is kept and served, as after a restore; %s",
+			record.Names(newer), renew)
+	case len(serving)+len(behind) == 0 && !p.Serves():
+		return model.DomainWaiting, "no host has the environment yet; deploy a release"
+	case c == nil && (d.TLS == model.TLSOwn || d.Issuance.Alarm):
+		return model.DomainFailing, "it has no certificate: " + renew
+	case c != nil && p.Now.After(c.NotAfter):
+		return model.DomainFailing, "its certificate has expired: " + renew
+	case stuck != "":
+		return model.DomainFailing, stuck
+	case c != nil && (d.Issuance.Alarm || d.ExpiresSoon(p.Now)):
+		return model.DomainWarning, fmt.Sprintf("its certificate expires at %s: %s", c.NotAfter.UTC().Format(timeLayout), renew)
+	case len(behind) > 0:
+		return model.DomainWaiting, "waiting for " + record.Names(behind)
+	case len(serving) == 0:
+		return model.DomainWaiting, "none of its hosts is present"
+	case c == nil && d.TLS == model.TLSAuto && p.Now.Sub(d.Since) > domainPatience && d.Issuance.Order == "":
+		return model.DomainFailing, "it has no certificate: " + renew
+	case c == nil && d.TLS == model.TLSAuto:
+		return model.DomainWaiting, cmp.Or(failure, "waiting for the authority")
+	case p.Serves() && p.Live.Revision.Kind() != model.HTTP && len(p.Live.Revision.Service.Static) == 0:
+		return model.DomainFailing, "the live revision gets no requests; deploy again: forgeyard env deploy " + p.Name
+	}
+	return model.DomainReady, ""
+}
+
+// keepNewer returns the hosts that serve a name with a newer certificate than the one in a restored database.
+func (p Place) keepNewer(name string, hosts []string) []string {
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+		return !slices.Contains(strings.Fields(p.Reports[host].NewerCertificates), name)
+	})
+}
