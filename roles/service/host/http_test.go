@@ -117,7 +117,7 @@ func TestErrorsUnderTrafficSwitchBack(t *testing.T) {
 	m.advance(canary, model.Applied)
 	exceed()
 	got := m.await("the revert", func(r wire.Report) bool { return r.Step == model.NoStep })
-	require.Equal(t, "20 of 20 requests got a 5xx answer, and max_errors is 10%", got.Failure)
+	require.Equal(t, "20 of 20 requests got no answer or a 5xx answer, and max_errors is 10%", got.Failure)
 	require.Equal(t, "1", m.get("/"))
 
 	m.deploy(m.web("3", "answer-500"), time.Hour)

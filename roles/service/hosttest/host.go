@@ -12,6 +12,7 @@
 //	exit-at-start    exits with 1 before it listens
 //	never-healthy    answers 503 to health probes
 //	answer-500       answers 500 to all other requests
+//	answer-after=D   takes so long to answer all other requests
 //	die-after=2s     exits with 1 after that time
 //	take=2s          needs that time before it listens or exits
 //	ignore-sigterm   ends only by SIGKILL

@@ -207,6 +207,12 @@ func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
 	switch isProbe := req.UserAgent() == "forgeyard-health"; {
 	case isProbe && p.has("never-healthy"):
 		w.WriteHeader(http.StatusServiceUnavailable)
+	case !isProbe && p.has("answer-after"):
+		select {
+		case <-p.after("answer-after"):
+		case <-p.gone:
+			return nil, syscall.ECONNRESET
+		}
 	case !isProbe && p.has("answer-500"):
 		w.WriteHeader(http.StatusInternalServerError)
 	}

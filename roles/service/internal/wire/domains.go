@@ -84,7 +84,7 @@ func LatencyBounds() [10]float64 { return [...]float64{.005, .01, .025, .05, .1,
 // Traffic counts the requests of one environment since the last Traffic.
 type Traffic struct {
 	Requests uint64     `json:"requests"`
-	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above
+	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above, and requests that hang
 	Seconds  float64    `json:"seconds"`          // until the answers' headers, summed
 	Within   [10]uint64 `json:"within"`           // each request counts under the first bound that it meets
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -249,7 +250,10 @@ func (d *decision) judgeWatch() {
 		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
-	case d.loop.Due(w.until) && !status.Silent: // only time tells a busy process from one that hangs
+	case !d.loop.Due(w.until), status.Silent: // only time tells a busy process from one that hangs
+	case w.trial.awaitsRequests() && time.Since(w.until) < proxy.LongestPoll:
+		d.loop.WakeAt(time.Now().Add(time.Second))
+	default:
 		d.endWatch()
 	}
 }

@@ -51,3 +51,6 @@ func (t *trial) countErrors(maxErrors float64, wake func()) {
 		t.tally = backend.Count(maxErrors, wire.MinRequests, wake)
 	}
 }
+
+// awaitsRequests reports whether the result depends on open requests that may be long polls, or may hang.
+func (t *trial) awaitsRequests() bool { return t.tally != nil && t.tally.Undecided() }

@@ -28,6 +28,11 @@ type Backend struct {
 
 	answered, failed atomic.Int64 // since the last Usage
 
+	started     time.Time
+	lastSuccess atomic.Int64 // nanoseconds from started until its last successful answer
+	suspects    atomic.Int64 // open requests with the verdict waitSuspect
+	newSuspects atomic.Int64 // the change of suspects since the last Usage
+
 	open     atomic.Int64 // requests, WebSockets among them
 	draining atomic.Bool
 	idle     chan struct{}
@@ -74,10 +79,9 @@ func (r *Router) transportFor(route Route) http.RoundTripper {
 
 // NewBackend returns the backend of the process that listens at address.
 func NewBackend(address string, transport http.RoundTripper) *Backend {
-	b := &Backend{address: address, transport: transport, idle: make(chan struct{}, 1)}
+	b := &Backend{address: address, transport: transport, started: time.Now(), idle: make(chan struct{}, 1)}
 	b.proxy = httputil.ReverseProxy{
 		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, address) },
-		Transport:    counting{b},
 		BufferPool:   buffers{},
 		ErrorLog:     log.New(io.Discard, "", 0), // clients that go away
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { w.(*answer).fail(err) },
@@ -89,7 +93,9 @@ func NewBackend(address string, transport http.RoundTripper) *Backend {
 func (b *Backend) serve(w *answer, req *http.Request) error {
 	defer b.leave()
 	w.err = nil
-	b.proxy.ServeHTTP(w, req)
+	proxy := b.proxy
+	proxy.Transport = &attempt{backend: b, answer: w, request: req}
+	proxy.ServeHTTP(w, req)
 	return w.err
 }
 
@@ -120,46 +126,27 @@ func (b *Backend) Drain(ctx context.Context) {
 	(&http.Client{Transport: b.transport}).CloseIdleConnections()
 }
 
-// unanswered is an error before the response's header.
-type unanswered struct{ error }
-
-func (u unanswered) Unwrap() error { return u.error }
-
-type counting struct{ *Backend }
-
-func (c counting) RoundTrip(req *http.Request) (*http.Response, error) {
-	res, err := c.transport.RoundTrip(req)
-	switch {
-	case err != nil:
-		c.count(req, true)
-		return nil, unanswered{err}
-	case awaitsStatus(res):
-		res.Body = &grpcBody{res.Body, res, func(failed bool) {
-			c.count(req, failed)
-			c.hub.Load().markUsed() // the call may end long after its header was reported
-		}}
-	default:
-		c.count(req, res.StatusCode >= 500 || isServerFault(res.Header.Get(grpcStatus)))
-	}
-	return res, nil
+// addSuspects changes the number of open requests that may yet turn out to hang.
+func (b *Backend) addSuspects(n int64) {
+	b.suspects.Add(n)
+	b.newSuspects.Add(n)
+	b.hub.Load().markUsed()
 }
 
-func (c counting) count(req *http.Request, failed bool) {
-	if req.Context().Err() != nil { // a client that gives up is no error of the service
-		return
-	}
-	count, errs := &c.answered, int64(0)
+func (b *Backend) count(failed bool) {
+	count, errs := &b.answered, int64(0)
 	if failed {
-		count, errs = &c.failed, 1
+		count, errs = &b.failed, 1
 	}
 	count.Add(1)
-	if t := c.tally.Load(); t != nil {
+	if t := b.tally.Load(); t != nil {
 		t.add(1, errs)
 	}
 }
 
 // Tally counts a backend's requests, and those of them that got a 5xx, a server error of gRPC, or no answer.
 type Tally struct {
+	backend  *Backend
 	failure  string // what the verdict calls a failed request's answer
 	least    int64
 	share    float64
@@ -172,7 +159,7 @@ type Tally struct {
 // Count starts a new tally. notify is called once, and must not block, when more than share (0 to 1) of at least
 // least requests have failed.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
-	t := &Tally{failure: "a 5xx answer", least: int64(least), share: share, notify: notify}
+	t := &Tally{backend: b, failure: "no answer or a 5xx answer", least: int64(least), share: share, notify: notify}
 	if own, ok := b.transport.(*http.Transport); ok && own.Protocols != nil && own.Protocols.UnencryptedHTTP2() {
 		t.failure += " or a server error of gRPC"
 	}
@@ -182,13 +169,23 @@ func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 
 func (t *Tally) add(requests, errs int64) {
 	requests, errs = t.requests.Add(requests), t.errors.Add(errs)
-	if requests < t.least || float64(errs) <= t.share*float64(requests) || t.verdict.Load() != nil {
+	if !t.tooMany(requests, errs) || t.verdict.Load() != nil {
 		return
 	}
 	verdict := fmt.Sprintf("%d of %d requests got %s, and max_errors is %.4g%%", errs, requests, t.failure, 100*t.share)
 	if t.verdict.CompareAndSwap(nil, &verdict) {
 		t.notify()
 	}
+}
+
+func (t *Tally) tooMany(requests, errs int64) bool {
+	return requests >= t.least && float64(errs) > t.share*float64(requests)
+}
+
+// Undecided reports whether the share would be exceeded if the requests that may be long polls turned out to hang.
+func (t *Tally) Undecided() bool {
+	suspects := t.backend.suspects.Load()
+	return t.tooMany(t.requests.Load()+suspects, t.errors.Load()+suspects)
 }
 
 // Exceeded says how the share was exceeded; "" if it never was.

@@ -56,8 +56,9 @@ func escapeUnsafe(path string) string {
 
 // upload is the body of a request.
 type upload struct {
-	body  io.Reader
-	ended atomic.Bool
+	body    io.Reader
+	ended   atomic.Bool
+	endedAt time.Time // valid once ended is set
 }
 
 func (u *upload) Read(p []byte) (int, error) {
@@ -65,7 +66,10 @@ func (u *upload) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n, err := u.body.Read(p)
-	u.ended.Store(err == io.EOF)
+	if err == io.EOF {
+		u.endedAt = time.Now()
+		u.ended.Store(true)
+	}
 	return n, err
 }
 
@@ -83,6 +87,7 @@ type answer struct {
 	route  *route // by which it is served
 	err    error  // of the last forwarding, if that has written nothing
 
+	counted bool
 	status  int
 	written int64
 	length  int64 // the Content-Length; -1: none
@@ -120,9 +125,17 @@ func (a *answer) fail(err error) {
 	a.WriteHeader(http.StatusBadGateway)
 }
 
+// countOnce adds the request to the environment's figures, unless it was counted while it hung.
+func (a *answer) countOnce(status int) {
+	if !a.counted {
+		a.counted = true
+		a.router.count(status, time.Since(a.began))
+	}
+}
+
 func (a *answer) WriteHeader(status int) {
 	if h := a.Header(); status >= http.StatusOK {
-		a.router.count(status, time.Since(a.began))
+		a.countOnce(status)
 		a.status, a.length = status, -1
 		if status == http.StatusNoContent { // frameworks send a length with it, which is an error in HTTP/2
 			delete(h, "Content-Length")

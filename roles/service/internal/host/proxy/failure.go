@@ -54,7 +54,7 @@ func explain(err error, r *route) (status int, cause string) {
 // fail answers in place of the process, and records why.
 func (r *Router) fail(w *answer, req *http.Request, err error) {
 	if req.Context().Err() != nil {
-		return // nobody is waiting, and the service has not failed
+		return // nobody is waiting
 	}
 	status, cause := explain(err, w.route)
 	r.journal.note(w.route.Version, fmt.Sprintf("%d for %s %s: %s", status, appendSafe(nil, req.Method, 32), appendSafe(nil, pathOf(req), 2048), cause))

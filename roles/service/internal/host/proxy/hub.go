@@ -176,10 +176,11 @@ func (h *Hub) Busy() (addresses []string) {
 type Usage struct {
 	Environment string       `json:"environment"`
 	Traffic     wire.Traffic `json:"traffic"`
-	Backend     string       `json:"backend,omitempty"` // the address to which the next two belong
+	Backend     string       `json:"backend,omitempty"` // the address to which the next three belong
 	Answered    int64        `json:"answered,omitempty"`
 	Failed      int64        `json:"failed,omitempty"`
-	Record      Record       `json:"record,omitzero"` // only in what TakeRecords returns
+	Suspects    int64        `json:"suspects,omitempty"` // the change in the number of requests that may turn out to hang
+	Record      Record       `json:"record,omitzero"`    // only in what TakeRecords returns
 }
 
 // markUsed wakes the reader of Used. The hub may be nil.
@@ -204,9 +205,10 @@ func (h *Hub) TakeUsage() (list []Usage) {
 	for name, r := range routers {
 		u := Usage{Environment: name, Traffic: r.meter.take()}
 		if b := r.route.Load().backend; b != nil {
+			u.Suspects = b.newSuspects.Swap(0) // first, so that a request which has just failed is never missing from both counts
 			u.Backend, u.Answered, u.Failed = b.address, b.answered.Swap(0), b.failed.Swap(0)
 		}
-		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 {
+		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 || u.Suspects != 0 {
 			list = append(list, u)
 		}
 	}
@@ -242,5 +244,6 @@ func (h *Hub) AddUsage(u Usage) {
 		if t := b.tally.Load(); t != nil {
 			t.add(u.Answered+u.Failed, u.Failed)
 		}
+		b.suspects.Add(u.Suspects)
 	}
 }

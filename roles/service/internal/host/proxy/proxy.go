@@ -24,6 +24,8 @@ type Router struct {
 	files   atomic.Pointer[Files] // nil in the keeper's own hub
 	meter   meter
 	journal journal
+
+	endpoints endpoints
 }
 
 // Route is how requests are treated, apart from the process that gets them.
@@ -34,6 +36,7 @@ type Route struct {
 	Version    string         `json:"version,omitempty"` // "": nothing is served, and nothing is recorded
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
+	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
 }
 
 type route struct {

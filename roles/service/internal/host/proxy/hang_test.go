@@ -1,0 +1,124 @@
+// Which waiting requests count as errors, in virtual time.
+
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// delayed is a process that reads a request, and answers after the time in its header Takes.
+type delayed struct{}
+
+func (delayed) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Body != nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	takes, _ := time.ParseDuration(req.Header.Get("Takes"))
+	select {
+	case <-time.After(takes):
+		return httptest.NewRecorder().Result(), nil
+	case <-req.Context().Done():
+		return nil, req.Context().Err()
+	}
+}
+
+type slowBody time.Duration
+
+func (b slowBody) Read([]byte) (int, error) {
+	<-time.After(time.Duration(b))
+	return 0, io.EOF
+}
+
+// visit has its times in seconds.
+type visit struct {
+	path, accept                  string
+	after, uploads, takes, leaves time.Duration
+}
+
+func (v visit) send(r *Router) {
+	<-time.After(v.after * time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(v.leaves, 300)*time.Second)
+	defer cancel()
+	req := httptest.NewRequestWithContext(ctx, http.MethodGet, v.path, nil)
+	if v.uploads > 0 {
+		req = httptest.NewRequestWithContext(ctx, http.MethodPost, v.path, slowBody(v.uploads*time.Second))
+	}
+	req.Header.Set("Accept", v.accept)
+	req.Header.Set("Takes", (v.takes * time.Second).String())
+	r.ServeHTTP(httptest.NewRecorder(), req)
+}
+
+func TestWhichWaitingRequestsAreErrors(t *testing.T) {
+	const forever = 1000
+	other := visit{path: "/other", after: 1}
+	type visits = []visit
+	for name, c := range map[string]struct {
+		oldVersion, newVersion visits
+		failsAt                time.Duration // in seconds; 0: never
+	}{
+		"a visitor gives up":            {nil, visits{{path: "/", takes: forever, leaves: 15}}, 15},
+		"a client never gives up":       {nil, visits{{path: "/", takes: forever}}, 90},
+		"only the health check answers": {nil, visits{{path: "/", takes: forever, leaves: 6}, {path: "/up", after: 1}}, 6},
+		"a browser opens a page":        {nil, visits{{path: "/", accept: "text/html,application/xhtml+xml,*/*", takes: forever}, other}, 10},
+		"one endpoint begins to hang":   {visits{{path: "/cart/1"}}, visits{{path: "/cart/2", takes: forever}, other}, 10},
+		"a late answer is counted once": {visits{{path: "/"}}, visits{{path: "/", takes: 20}}, 10},
+		"a hang long after the watch":   {nil, visits{{path: "/"}, {path: "/", after: 400, takes: forever}}, 410},
+		"a hang after an upload":        {nil, visits{{path: "/", uploads: 30, takes: forever, leaves: 40}}, 40},
+		"a second version that hangs":   {visits{{path: "/", takes: forever}}, visits{{path: "/", takes: forever, leaves: 15}}, 15},
+		"a visitor leaves early":        {visits{{path: "/"}}, visits{{path: "/", takes: 4, leaves: 3}}, 0},
+		"nothing but long polls":        {nil, visits{{path: "/poll", takes: 60}}, 0},
+		"a poll that has news at first": {nil, visits{{path: "/poll"}, {path: "/poll", after: 1, takes: 25}}, 0},
+		"a new poll is abandoned":       {nil, visits{{path: "/poll", takes: forever, leaves: 15}, other}, 0},
+		"a known poll is abandoned":     {visits{{path: "/poll"}, {path: "/poll", takes: 25}}, visits{{path: "/poll", takes: 25, leaves: 15}}, 0},
+		"a parameter makes a poll":      {visits{{path: "/jobs"}}, visits{{path: "/jobs?wait=30", takes: 30}}, 0},
+		"events without a header":       {nil, visits{{path: "/", accept: "text/event-stream", takes: forever}}, 0},
+		"a slow upload":                 {visits{{path: "/", uploads: 1}}, visits{{path: "/", uploads: 200, takes: 2}}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := NewRouter(Trust{})
+				serve := func(all visits) (failedAt time.Duration, counted wire.Traffic) {
+					<-time.After(time.Second)
+					b := NewBackend("process", delayed{})
+					b.Count(0, 1, func() { failedAt = time.Since(b.started) })
+					r.Set(b, Route{HealthPath: "/up"})
+					var visiting sync.WaitGroup
+					for _, v := range all {
+						visiting.Go(func() { v.send(r) })
+					}
+					visiting.Wait()
+					require.Zero(t, b.suspects.Load())
+					return failedAt, r.meter.take()
+				}
+				serve(c.oldVersion)
+				failedAt, counted := serve(c.newVersion)
+				require.Equal(t, c.failsAt*time.Second, failedAt)
+				require.EqualValues(t, min(c.failsAt, 1), counted.Errors)
+				require.LessOrEqual(t, int(counted.Requests), len(c.newVersion))
+			})
+		})
+	}
+}
+
+func TestHistoryOfEndpointsIsBounded(t *testing.T) {
+	var h endpoints
+	now := time.Now()
+	h.note(0, paceSlow, now)
+	for e := range endpoint(2 * maxEndpoints) {
+		h.note(e, paceQuick, now)
+	}
+	require.Len(t, h.firstQuick, maxEndpoints)
+	require.Equal(t, paceSlow, h.paceOf(0, now, now), "a crawler does not displace the long polls")
+}
