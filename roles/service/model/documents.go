@@ -235,6 +235,8 @@ type Environment struct {
 	LastHour *Traffic `json:"last_hour,omitempty"`
 	// Data is absent if the environment has no volumes, no home and no backup.
 	Data *Data `json:"data,omitempty"`
+	// Health is absent if the environment is not meant to run anything, or if the daemon is of an earlier release.
+	Health *EnvironmentHealth `json:"health,omitempty"`
 }
 
 // EnvironmentList is the answer of GET /v1/environments.

@@ -1,4 +1,4 @@
-// What the status, a plan, a change of labels and doctor say about an environment's volumes, its home and its backups.
+// What the status, a plan and a change of labels say about an environment's volumes, its home and its backups.
 
 package api
 
@@ -15,26 +15,12 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-// The codes of the findings about data.
-const (
-	CodeHomeBlocked = "FY-SVC-050"
-	CodeHostWaits   = "FY-SVC-051"
-	CodeNoBackup    = "FY-SVC-052"
-)
-
-var dataKinds = []health.Finding{
-	{Code: CodeHomeBlocked, Severity: health.SeverityFailure, Summary: "environments whose home is lost or in doubt", Fix: "forgeyard env status"},
-	{Code: CodeHostWaits, Severity: health.SeverityWarning, Summary: "hosts that wait, because another one is the home", Fix: "forgeyard env status"},
-	{Code: CodeNoBackup, Severity: health.SeverityWarning, Summary: "backups that are overdue, in doubt or cannot run", Fix: "forgeyard env status"},
-}
 
 func labelWords(labels []string) string { return strings.Join(labels, " ") }
 
@@ -184,28 +170,6 @@ func (p place) planData(revision model.Revision, labels, hosts []string) (proble
 	}
 	notes = slices.Concat(notes, p.judged().BackupProblems(s, hosts), pipes.Notes(s), p.portNotes(revision.Uses))
 	return slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), notes
-}
-
-// dataProblems adds the cases of dataKinds.
-func dataProblems(s record.Snapshot, add func(code, environment, format string, args ...any)) {
-	for _, e := range s.Environments {
-		p := place{e, s}
-		if e.Deleted || !e.Serves() {
-			continue
-		}
-		for _, problem := range p.judged().LiveBackupProblems() {
-			add(CodeNoBackup, e.Name, "%s", problem)
-		}
-		if problem := p.judged().HomeProblem(); problem != "" {
-			add(CodeHomeBlocked, e.Name, "%s", problem)
-			continue
-		}
-		for _, h := range s.Hosts {
-			if note := p.judged().WaitingNote(h); note != "" {
-				add(CodeHostWaits, e.Name, "%s", note)
-			}
-		}
-	}
 }
 
 // checkDataSettings checks the settings uses, home and backup, and a listen on the private address.

@@ -1,4 +1,4 @@
-// Domains: which environment may use a name, the state of each name, and doctor's findings about them.
+// Domains: which environment may use a name, and the metric of their certificates.
 
 package api
 
@@ -15,12 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-)
-
-// The codes of the findings.
-const (
-	CodeDomainFailing = "FY-DOMAIN-020"
-	CodeDomainWarning = "FY-DOMAIN-021"
 )
 
 const (
@@ -128,18 +122,6 @@ func checkPorts(ctx context.Context, s record.Snapshot, settings model.Settings)
 		}
 	}
 	return nil
-}
-
-// domainProblems passes the cases of the findings about domains to add.
-func domainProblems(s record.Snapshot, add func(code, environment, format string, args ...any)) {
-	codes := map[model.DomainState]string{model.DomainFailing: CodeDomainFailing, model.DomainWarning: CodeDomainWarning}
-	for _, e := range s.Environments {
-		for _, d := range (place{e, s}).judged().DomainStates() {
-			if code := codes[d.State]; code != "" {
-				add(code, e.Name, "%s: %s", d.Name, d.Detail)
-			}
-		}
-	}
 }
 
 var expiryMetric = prometheus.NewDesc("forgeyard_certificate_expiry_timestamp_seconds",

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -80,11 +81,16 @@ func sameLabels(a, b []string) bool {
 
 func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, model.EnvironmentList, error) {
 	list := model.EnvironmentList{Meta: meta("EnvironmentList"), Environments: []model.Environment{}}
-	s, err := a.read(r.Context(), "")
+	s, counts, err := a.readWithErrors(r.Context())
+	if err != nil {
+		return 0, list, err
+	}
 	mine := access.CallerOf(r.Context()).Scopes(access.EnvRead)
-	for _, e := range s.Environments {
-		if !e.Deleted && mine.Cover(e.Name) {
-			list.Environments = append(list.Environments, place{e, s}.document())
+	for _, j := range judge.Fleet(s, counts) {
+		if e := j.Environment; e != nil && !e.Deleted && mine.Cover(e.Name) {
+			doc := place{e, s}.document()
+			doc.Health = j.Document()
+			list.Environments = append(list.Environments, doc)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Unreadable)) {
@@ -94,7 +100,7 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 				model.Environment{Name: name, Settings: settings, Hosts: []model.HostStatus{}, Failure: s.Unreadable[name].Error()})
 		}
 	}
-	return http.StatusOK, list, err
+	return http.StatusOK, list, nil
 }
 
 func (a API) environment(ctx context.Context, name string) (int, model.Environment, error) {
@@ -115,6 +121,7 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	if err != nil {
 		return 0, doc, err
 	}
+	doc.Health = p.judged().Judge(counts).Document()
 	doc.LastHour = record.LastHour(counts, p.Now)
 	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
 	return http.StatusOK, doc, err

@@ -1,66 +1,116 @@
-// Which failures after the watch are news.
+// Which problems of a live environment are news.
 
 package coordinator
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestJudgeService(t *testing.T) {
-	now := time.Date(2026, 3, 1, 12, 0, 30, 0, time.UTC)
-	minute := func(ago time.Duration, requests, errors int64) record.RequestCount {
-		return record.RequestCount{Minute: now.Truncate(time.Minute).Add(-ago * time.Minute), Requests: requests, Errors: errors}
+// watched is an environment on two hosts, with what people have been told of it.
+type watched struct {
+	record.Snapshot
+	alarms  alarms
+	told    map[string]string
+	byCause bool
+}
+
+func newWatched() *watched {
+	w := &watched{told: map[string]string{}, byCause: true}
+	w.Now = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	e := &record.Environment{Name: "shop/live", Reports: map[string]wire.Report{}}
+	e.Live = &record.Rollout{ID: "r", Instance: "i", Selector: []string{"web"}, FinishedAt: new(w.Now.Add(-time.Hour))}
+	for _, name := range []string{"web1", "web2"} {
+		w.Hosts = append(w.Hosts, model.Host{Name: name, Labels: e.Live.Selector, Present: true})
+		e.Reports[name] = wire.Report{Decision: "r", Serving: "i", Healthy: true}
 	}
-	type counts = []record.RequestCount
-	healthy := wire.Report{Healthy: true}
-	const undecided = newsKind("")
-	for name, c := range map[string]struct {
-		report wire.Report
-		counts counts
-		want   newsKind
-	}{
-		"no requests":                  {healthy, nil, serviceMended},
-		"healthy between crashes":      {wire.Report{Healthy: true, Restarts: 3}, nil, serviceFailing},
-		"fewer crashes":                {wire.Report{Healthy: true, Restarts: 2}, nil, undecided},
-		"each has crashed once":        {wire.Report{Healthy: true, Restarts: 3, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 1, "w.3": 1}}, nil, undecided},
-		"one worker keeps crashing":    {wire.Report{Healthy: true, Restarts: 4, ProcessRestarts: map[string]int{"w.1": 1, "w.2": 3}}, nil, serviceFailing},
-		"it fails its probes":          {wire.Report{Problem: "no answer"}, nil, serviceFailing},
-		"the watch judges for itself":  {wire.Report{Watching: true, Restarts: 5}, nil, undecided},
-		"a busy hour hides no outage":  {healthy, counts{minute(2, 9000, 0), minute(1, 100, 90), minute(0, 50, 50)}, serviceFailing},
-		"few requests add up":          {healthy, counts{minute(20, 10, 10), minute(9, 5, 5), minute(3, 5, 1)}, serviceFailing},
-		"too few requests":             {healthy, counts{minute(0, 19, 19)}, undecided},
-		"just below half":              {healthy, counts{minute(0, 100, 49)}, undecided},
-		"the errors have ended":        {healthy, counts{minute(2, 900, 900), minute(1, 100, 1)}, serviceMended},
-		"errors of an earlier version": {healthy, counts{minute(40, 900, 900)}, serviceMended},
-	} {
-		e := &record.Environment{Live: &record.Rollout{FinishedAt: new(now.Add(-30 * time.Minute))}, Reports: map[string]wire.Report{"web1": c.report}}
-		require.Equal(t, c.want, judgeService(e, []string{"web1"}, c.counts, now).kind, name)
+	e.NoteSelected(w.Hosts)
+	w.Environments = append(w.Environments, e)
+	return w
+}
+
+// hears returns the messages of so many judgements.
+func (w *watched) hears(judgements int) (heard string) {
+	for range judgements {
+		w.Now = w.Now.Add(judgeEvery)
+		all := alarmsOf(judge.Fleet(w.Snapshot, nil), w.told)
+		for _, subject := range w.alarms.news(all, w.byCause, w.Now) {
+			m := all[subject].message(w.Snapshot)
+			w.told[subject] = all[subject].trouble(m, w.byCause)
+			heard += fmt.Sprintf("[%s down=%t %s]", m.Kind, m.Down, m.Cause)
+		}
 	}
+	return heard
 }
 
 func TestOnlyALastingChangeIsNews(t *testing.T) {
-	var a alarms
-	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	lost, back := judgeHosts(nil, []string{"web1"}), judgeHosts([]string{"web1"}, nil)
-	judge := func(times int, v verdict, told ...string) (news []string) {
-		for range times {
-			now = now.Add(judgeEvery)
-			news = append(news, a.news(map[string]verdict{"hosts": v}, told, now)...)
-		}
-		return news
+	w := newWatched()
+	w.Hosts[0].Present = false
+	require.Empty(t, w.hears(6))
+	w.Hosts[0].Present = true
+	require.Empty(t, w.hears(1))
+	w.Hosts[0].Present = false
+	require.Empty(t, w.hears(6), "the time begins anew")
+	w.Now = w.Now.Add(time.Hour)
+	require.Empty(t, w.hears(6), "an outage of the database does not count")
+	require.Equal(t, "[host.lost down=false web1 is absent]", w.hears(1))
+	require.Empty(t, w.hears(20), "people know")
+	w.Hosts[0].Present = true
+	require.Equal(t, "[host.mended down=false ]", w.hears(7))
+}
+
+func TestOutageUnderAnOpenAlarmIsNews(t *testing.T) {
+	w := newWatched()
+	w.Hosts[0].Present = false
+	w.hears(20)
+	for range 2 {
+		w.Hosts[1].Present = false
+		require.Regexp(t, `^\[host.lost down=true all its hosts are absent: web1, web2[^[]*$`, w.hears(20))
+		w.Hosts[1].Present = true
+		require.Equal(t, "[host.lost down=false web1 is absent]", w.hears(20))
 	}
-	require.Empty(t, judge(6, lost))
-	require.Empty(t, judge(1, back))
-	require.Empty(t, judge(6, lost), "the time begins anew")
-	now = now.Add(time.Hour)
-	require.Empty(t, judge(6, lost), "an outage of the database does not count")
-	require.Equal(t, []string{"hosts"}, judge(1, lost))
-	require.Empty(t, judge(20, lost, "hosts"), "people know")
-	require.Equal(t, []string{"hosts"}, judge(7, back, "hosts"))
+	w.Hosts = w.Hosts[1:]
+	require.Equal(t, "[host.mended down=false still absent, or removed: web1]", w.hears(20))
+}
+
+func TestCausesAreNotStoredBeforeFeatureVersion8(t *testing.T) {
+	w := newWatched()
+	w.byCause = false
+	w.Hosts[0].Present = false
+	w.hears(20)
+	w.Hosts[1].Present = false
+	require.Empty(t, w.hears(20))
+	require.Equal(t, map[string]string{"running/shop/live hosts": "host.lost"}, w.told)
+	w.byCause = true
+	require.Contains(t, w.hears(20), "down=true")
+}
+
+func TestDiskIsNewsWhenItGetsWorse(t *testing.T) {
+	w := newWatched()
+	for _, step := range []struct {
+		freeGiB int64
+		want    string
+	}{{9, "is nearly full"}, {11, "^$"}, {9, "^$"}, {0, "is full"}, {9, "^$"}, {20, "disk.mended"}, {0, "is full"}, {9, "^$"}} {
+		w.Hosts[0].Disks = []model.Disk{{Size: 100 << 30, Free: step.freeGiB << 30}}
+		require.Regexp(t, step.want, w.hears(20))
+	}
+}
+
+func TestHostOnAnotherVersionIsNews(t *testing.T) {
+	w := newWatched()
+	reports := w.Environments[0].Reports
+	reports["web1"] = wire.Report{Serving: "old", Version: "1", Healthy: true}
+	require.Contains(t, w.hears(20), "service.failing down=false web1 serves 1")
+	reports["web2"] = wire.Report{Serving: "lost", Version: "3", Healthy: true, Holds: true}
+	require.Contains(t, w.hears(20), "service.failing down=false web2 runs 3")
+	w.Strays = []record.Report{{Host: "web1", Report: wire.Report{Environment: "blog/live", Serving: "i", Version: "7"}}}
+	require.Contains(t, w.hears(20), "web1 runs 7, and the database does not have the environment")
 }

@@ -142,6 +142,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		}
 		if step.Receipt != nil {
 			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, step.Receipt.Rollout, step.Receipt)
+			if restored := step.Receipt.Action == model.Restore && step.Receipt.Outcome == model.Live; restored && r.View().Feature >= fsm.Feature8 {
+				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
+			}
 		}
 		if step.Orders != nil {
 			b.Queue(stampSQL, e.Name, step.Orders)

@@ -35,6 +35,9 @@ func (p Place) WaitingNote(h model.Host) string {
 	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving {
 		return ""
 	}
+	if !h.Present {
+		return fmt.Sprintf("%s is absent, and will not run the service when it returns, because the volumes of %s are on its home %s", h.Name, p.Name, p.Home.Host)
+	}
 	advice := p.ChangeHome(h.Name)
 	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
 		advice = fmt.Sprintf("the home is absent, so if it is lost, use the last backup: forgeyard env restore %s --to %s", p.Name, h.Name)
@@ -91,8 +94,8 @@ func (p Place) LiveBackupProblems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("backups cannot run until you keep the version that serves: forgeyard env rollback %s --to %s",
 			p.Name, p.Reports[p.Home.Host].Version))
 	}
-	if overdue := p.BackupOverdue(p.Now); overdue != "" {
-		problems = append(problems, "the backup is overdue: "+overdue)
+	if overdue := p.overdueNote(); overdue != "" {
+		problems = append(problems, overdue)
 	}
 	return problems
 }
@@ -101,4 +104,54 @@ func (p Place) LiveBackupProblems() (problems []string) {
 func (p Place) HomeGaveUp() bool {
 	r := p.Reports[p.Home.Host]
 	return r.GaveUp && r.Version != "" && p.Serves()
+}
+
+func (p Place) judgeData(j *Judgement) {
+	p.judgeBackups(j)
+	if problem := p.HomeProblem(); problem != "" {
+		topic := TopicService
+		if len(p.members()) == 0 { // the message about the outage covers it
+			topic = TopicHosts
+		}
+		j.add(Problem{Code: CodeHomeBlocked, Topic: topic, Detail: problem})
+		return
+	}
+	for _, h := range p.Hosts {
+		if note := p.WaitingNote(h); note != "" {
+			j.add(Problem{Code: CodeHostWaits, About: h.Name, Detail: note})
+		}
+	}
+}
+
+// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, and a doubt about one that has succeeded.
+func (p Place) judgeBackups(j *Judgement) {
+	if p.Settings.Backup == nil {
+		return
+	}
+	failed := slices.IndexFunc(p.Schedules, func(t record.Schedule) bool { return t.Task == model.BackupTask && hasFailed(t) })
+	doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name)
+	for _, detail := range p.LiveBackupProblems() {
+		problem := Problem{Code: CodeNoBackup, Detail: detail}
+		switch {
+		case detail == p.overdueNote():
+			problem.Topic, problem.About = TopicBackup, "overdue"
+		case detail == doubt && failed < 0:
+			problem.Topic, problem.About = TopicBackup, "doubt"
+		}
+		j.add(problem)
+	}
+	if failed >= 0 {
+		j.Unsettled[TopicBackup] = true
+		j.add(Problem{
+			Code: CodeNoBackup, Detail: "the last backup did not succeed: " + p.Schedules[failed].Last.Reason,
+			Fix: "fix the cause, and try again: forgeyard env backup " + p.Name,
+		})
+	}
+}
+
+func (p Place) overdueNote() string {
+	if overdue := p.BackupOverdue(p.Now); overdue != "" {
+		return "the backup is overdue: " + overdue
+	}
+	return ""
 }

@@ -84,3 +84,30 @@ func (p Place) keepNewer(name string, hosts []string) []string {
 		return !slices.Contains(strings.Fields(p.Reports[host].NewerCertificates), name)
 	})
 }
+
+// certificateTopic returns the topic of a domain's certificate of tls: own, or "". The domains of one wildcard share it.
+func certificateTopic(d record.Domain) Topic {
+	if d.TLS != model.TLSOwn || d.Certificate == nil {
+		return ""
+	}
+	return TopicCertificate + Topic(d.Certificate.Name)
+}
+
+func (p Place) judgeDomains(j *Judgement) {
+	codes := map[model.DomainState]string{model.DomainFailing: CodeDomainFailing, model.DomainWarning: CodeDomainWarning}
+	for _, d := range p.Domains {
+		state, detail := p.domainState(d)
+		problem := Problem{Code: codes[state], About: d.Name, Detail: d.Name + ": " + detail}
+		switch topic := certificateTopic(d); {
+		case problem.Code == "":
+			continue
+		case !p.live():
+		case topic != "" && d.ExpiresSoon(p.Now):
+			problem.Topic = topic
+		case d.Issuance.Alarm && d.Certificate == nil: // the issuer has announced it
+		case state == model.DomainFailing:
+			problem.Topic = TopicService
+		}
+		j.add(problem)
+	}
+}

@@ -1,12 +1,170 @@
-// Package judge decides what is wrong with services. Its functions are pure.
+// Package judge decides what is wrong with services. Its functions are pure. Status, doctor, the console, the notifications and
+// the metrics only present its judgements.
+//
+// This file: the judgement of one environment, and of all.
 package judge
 
 import (
+	"fmt"
+	"slices"
+	"time"
+
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
+
+// patience is how long a host may be absent or outdated, or a rollout may wait, before doctor reports it.
+const patience = 30 * time.Second
 
 // Place is one environment together with the state of the fleet's hosts.
 type Place struct {
 	*record.Environment
 	record.Snapshot
+}
+
+// Topic groups the problems of an environment that share one alarm. The values are stored.
+type Topic string
+
+// The topics. A certificate's name follows TopicCertificate.
+const (
+	TopicService     Topic = "service"
+	TopicHosts       Topic = "hosts"
+	TopicDisks       Topic = "disks"
+	TopicBackup      Topic = "backup"
+	TopicCertificate Topic = "certificate "
+)
+
+// Problem is one case of a finding.
+type Problem struct {
+	Code      string
+	About     string // the host, domain or task; with the code it identifies the cause
+	Detail    string
+	Fix       string // "": the usual advice for the code
+	Topic     Topic  // "": it raises no alarm
+	Down      bool   // no host is known to serve the environment
+	Recent    bool   // it may be a host that is reconnecting, so doctor and the metrics do not show it yet
+	Recovered bool   // it is over, and only a warning
+}
+
+// Judgement is the health of one environment.
+type Judgement struct {
+	Name        string
+	Environment *record.Environment // nil if only a host knows the environment
+	State       model.HealthState   // "" if it is not meant to run anything
+	Problems    []Problem           // the most urgent first
+	// Unsettled has the topics that are not sound for certain, even without a problem. Their alarms stay open, so that a service
+	// near a limit sends no stream of messages.
+	Unsettled map[Topic]bool
+	// Changing says that a rollout or its watch is judging the service, and has notifications of its own.
+	Changing bool
+}
+
+func (j *Judgement) add(p Problem) {
+	if p.Fix == "" {
+		p.Fix = kinds[rank(p.Code)].Fix + " " + j.Name
+	}
+	j.Problems = append(j.Problems, p)
+}
+
+// Fleet judges every environment. counts are ordered by their minute.
+func Fleet(s record.Snapshot, counts []record.RequestCount) (all []Judgement) {
+	countsOf := map[string][]record.RequestCount{}
+	for _, c := range counts {
+		countsOf[c.Environment] = append(countsOf[c.Environment], c)
+	}
+	for _, e := range s.Environments {
+		all = append(all, Place{e, s}.Judge(countsOf[e.Name]))
+	}
+	for _, stray := range s.Strays {
+		if r := stray.Report; r.Serving != "" && model.CheckName(r.Environment) == nil {
+			j := Judgement{Name: r.Environment}
+			j.add(Problem{
+				Code: CodeHolds, About: stray.Host, Topic: TopicService,
+				Detail: fmt.Sprintf("%s runs %s, and the database does not have the environment", stray.Host, r.Version),
+				Fix:    "create it again: forgeyard env set FILE; then choose what is to run: forgeyard env deploy " + r.Environment,
+			})
+			all = append(all, j)
+		}
+	}
+	return all
+}
+
+// Judge judges the environment. counts are its own, ordered by their minute.
+func (p Place) Judge(counts []record.RequestCount) Judgement {
+	j := Judgement{Name: p.Name, Environment: p.Environment, Unsettled: map[Topic]bool{}}
+	p.judgeHosts(&j)
+	p.judgeDomains(&j)
+	p.judgeWork(&j)
+	if p.live() {
+		p.judgeAvailability(&j)
+		p.judgeRequests(&j, counts)
+		p.judgeData(&j)
+		p.judgeDisks(&j)
+	}
+	slices.SortStableFunc(j.Problems, func(a, b Problem) int { return a.urgency() - b.urgency() })
+	return j
+}
+
+func (p Place) live() bool { return !p.Deleted && p.Serves() }
+
+// urgency is lower for what people should read first.
+func (p Problem) urgency() int {
+	switch {
+	case p.Down:
+		return -1
+	case p.Recovered:
+		return len(kinds)
+	}
+	return rank(p.Code)
+}
+
+// judgeWork finds the rollouts and the tasks that do not happen. A task's own transaction announces its failure.
+func (p Place) judgeWork(j *Judgement) {
+	for _, r := range p.Waiting {
+		if r.Progress.Reason != "" && p.Now.Sub(r.RequestedAt) > patience {
+			j.add(Problem{Code: CodeWaiting, Detail: r.Progress.Reason})
+		}
+	}
+	if _, behind := p.Course(p.Now); behind != "" && (p.Channel != "" || p.Now.Sub(p.SetAt) > patience) {
+		j.add(Problem{Code: CodeBehind, Detail: behind})
+	}
+	for _, t := range p.Schedules {
+		if hasFailed(t) {
+			j.add(Problem{Code: CodeTask, About: t.Task, Detail: fmt.Sprintf("%s: %s: %s", t.Task, t.Last.State, t.Last.Reason)})
+		}
+	}
+}
+
+func hasFailed(t record.Schedule) bool {
+	return t.Last != nil && t.Last.State != model.CommandSucceeded
+}
+
+// Document returns the judgement as the API shows it.
+func (j Judgement) Document() *model.EnvironmentHealth {
+	if j.State == "" {
+		return nil
+	}
+	const most = 20
+	doc := &model.EnvironmentHealth{State: j.State}
+	for _, p := range j.Problems[:min(len(j.Problems), most)] {
+		doc.Problems = append(doc.Problems, model.Problem{Code: p.Code, Detail: p.Detail, Fix: p.Fix})
+	}
+	return doc
+}
+
+// Topics lists what can recover. An environment that was stopped has nothing that could.
+func (j Judgement) Topics() []Topic {
+	if j.State == "" {
+		return nil
+	}
+	topics := []Topic{TopicService, TopicHosts, TopicDisks}
+	if j.Environment.Settings.Backup != nil {
+		topics = append(topics, TopicBackup)
+	}
+	for _, d := range j.Environment.Domains {
+		if topic := certificateTopic(d); topic != "" {
+			topics = append(topics, topic)
+		}
+	}
+	return topics
 }

@@ -87,18 +87,22 @@ func (e *Environment) ChangeHome(host string) string {
 // HomeObstacle says why the home keeps a rollout with these labels from beginning; "" if it does not.
 func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	present, absent := s.Select(labels)
+	target := "HOST" // of the advice, which names no host that is absent
+	if len(present) > 0 {
+		target = present[0]
+	}
 	switch hosts := append(present, absent...); {
 	case !e.HasHome() && e.Settings.Backup != nil && len(hosts) > 1:
 		return fmt.Sprintf("an environment with a backup runs on one host, and %s have its labels; choose: forgeyard env home %s HOST", Names(hosts), e.Name)
 	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and lacks the labels; give them back with: forgeyard host label %[1]s %s; afterwards you can %s",
-			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(append(hosts, "HOST")[0]))
+			e.Home.Host, strings.Join(labels, " "), e.ChangeHome(target))
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host) && e.Settings.Backup != nil: // a move would need the home
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; if it is lost, use the last backup: forgeyard env restore %s --to %s",
-			e.Home.Host, strings.Join(labels, ", "), e.Name, append(hosts, "HOST")[0])
+			e.Home.Host, strings.Join(labels, ", "), e.Name, target)
 	case e.HasHome() && !slices.Contains(hosts, e.Home.Host):
 		return fmt.Sprintf("%s holds the data, and is gone or lacks the labels %s; give them to it, or %s",
-			e.Home.Host, strings.Join(labels, ", "), e.ChangeHome(append(hosts, "HOST")[0]))
+			e.Home.Host, strings.Join(labels, ", "), e.ChangeHome(target))
 	}
 	return ""
 }

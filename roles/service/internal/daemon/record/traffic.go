@@ -25,6 +25,9 @@ const RequestCountsSQL = `
 SELECT environment, minute, requests, errors, seconds, within FROM forge.request_counts
  WHERE minute > (SELECT coordination.clock()) - interval '1 hour' `
 
+// ErringCountsSQL leaves out the environments without an error, whose counts change no judgement of health.
+const ErringCountsSQL = RequestCountsSQL + `AND environment IN (SELECT environment FROM forge.request_counts WHERE errors > 0) ORDER BY minute`
+
 // addCountsSQL takes the rows in one order on all daemons, so that they cannot deadlock.
 const addCountsSQL = `
 INSERT INTO forge.request_counts AS c (environment, slot, minute, requests, errors, seconds, within)

@@ -1,0 +1,134 @@
+// The notifications about a live environment.
+
+package coordinator
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// newsKind is a News of roles/release/model, which this role may not import.
+type newsKind string
+
+const (
+	serviceFailing      newsKind = "service.failing"
+	serviceMended       newsKind = "service.mended"
+	taskFailed          newsKind = "task.failed"
+	taskMended          newsKind = "task.mended"
+	hostLost            newsKind = "host.lost"
+	hostMended          newsKind = "host.mended"
+	diskLow             newsKind = "disk.low"
+	diskMended          newsKind = "disk.mended"
+	certificateExpiring newsKind = "certificate.expiring"
+	certificateReplaced newsKind = "certificate.replaced"
+	environmentRestored newsKind = "environment.restored"
+)
+
+// message is the part of a Notification of roles/release/model that is written here.
+type message struct {
+	Kind    newsKind `json:"kind"`
+	Project string   `json:"project"`
+	Subject string   `json:"subject"`
+	Version string   `json:"version,omitempty"`
+	Code    string   `json:"code,omitempty"`
+	Down    bool     `json:"down,omitempty"`
+	Cause   string   `json:"cause,omitempty"`
+	Fix     string   `json:"fix,omitempty"`
+	Link    string   `json:"link"`
+}
+
+func messageAbout(environment string) message {
+	return message{Project: path.Dir(environment), Subject: environment, Link: "/console/environments/" + environment}
+}
+
+// queue stores the message with the facts of its version's commit.
+func (m message) queue(b *pgx.Batch) {
+	b.Queue(`INSERT INTO forge.notifications (id, message) VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`,
+		m.Project, m.Version, m)
+}
+
+// message announces the alarm's problems, or its end if it has none.
+func (a alarm) message(s record.Snapshot) message {
+	m := messageAbout(a.Name)
+	var raised, ended newsKind
+	switch a.topic {
+	case judge.TopicService:
+		raised, ended = serviceFailing, serviceMended
+		if a.State != "" { // the other topics are no matter of a commit
+			m.Version = a.Environment.Live.Revision.Version
+		}
+	case judge.TopicHosts:
+		raised, ended = hostLost, hostMended
+		m.Cause = a.leftBehind(s)
+	case judge.TopicDisks:
+		raised, ended = diskLow, diskMended
+	case judge.TopicBackup:
+		raised, ended = taskFailed, taskMended
+		m.Subject = "the backup of " + a.Name
+	default:
+		raised, ended = certificateExpiring, certificateReplaced
+		m.Subject = strings.TrimPrefix(string(a.topic), string(judge.TopicCertificate))
+	}
+	if len(a.problems) == 0 {
+		m.Kind = ended
+		return m
+	}
+	worst := a.problems[0]
+	m.Kind = raised
+	m.Code, m.Down, m.Fix = worst.Code, worst.Down, worst.Fix
+	m.Cause = a.cause()
+	return m
+}
+
+// cause lists the problems, with those first that people have not heard of. The description of an outage covers all the others.
+func (a alarm) cause() string {
+	if worst := a.problems[0]; worst.Down && !a.knows(worst) {
+		return worst.Detail
+	}
+	var fresh, known []string
+	for _, p := range a.problems {
+		if a.knows(p) {
+			known = append(known, p.Detail)
+		} else {
+			fresh = append(fresh, p.Detail)
+		}
+	}
+	const most = 5
+	details := append(fresh, known...)
+	if len(details) > most {
+		details = append(details[:most], fmt.Sprintf("and %d more", len(details)-most))
+	}
+	return strings.Join(details, "; ")
+}
+
+// leftBehind names the hosts without which the environment has recovered; "" if all of them are back.
+func (a alarm) leftBehind(s record.Snapshot) string {
+	_, gone := s.Select(a.Environment.Live.Selector)
+	for _, cause := range a.told {
+		if host, wasAbsent := strings.CutPrefix(cause, judge.CodeAbsent+":"); wasAbsent && !s.Host(host).Present {
+			gone = append(gone, host)
+		}
+	}
+	if len(gone) == 0 {
+		return ""
+	}
+	slices.Sort(gone)
+	return "still absent, or removed: " + record.Names(slices.Compact(gone))
+}
+
+// restoredMessage announces a restore that has gone live.
+func restoredMessage(r model.Receipt, home string) message {
+	m := messageAbout(r.Environment)
+	m.Kind = environmentRestored
+	m.Cause = fmt.Sprintf("%s has restored the snapshot %s on %s", r.RequestedBy, r.Snapshot, home)
+	m.Link += "?rollout=" + r.Rollout
+	return m
+}

@@ -1,0 +1,177 @@
+// Whether a live environment serves its users: by its hosts' reports, and by the outcome of its requests.
+
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (p Place) judgeAvailability(j *Judgement) {
+	j.State = model.Healthy
+	j.Changing = p.Running != nil
+	var present []string
+	var absent []model.Host
+	for _, h := range p.members() {
+		r := p.Reports[h.Name]
+		current := r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching
+		if !h.Present || !current || !r.Healthy {
+			j.State = model.Degraded
+		}
+		if !h.Present {
+			absent = append(absent, h)
+			continue
+		}
+		present = append(present, h.Name)
+		j.Changing = j.Changing || r.Watching
+		if !current || !r.Healthy || r.Restarts > 0 {
+			j.Unsettled[TopicService] = true
+		}
+	}
+	outage := p.outage(present, absent)
+	if outage.Detail == "" {
+		return
+	}
+	outage.Code = CodeDown
+	outage.Recent = slices.ContainsFunc(absent, p.justLeft)
+	j.add(outage)
+	j.State = model.Degraded
+	if outage.Down {
+		j.State = model.Down
+		j.Unsettled[TopicService] = true
+	}
+}
+
+// outage says why no host runs the service or one of its processes. Its Detail is "" if all of them run.
+func (p Place) outage(present []string, absent []model.Host) Problem {
+	if len(present) == 0 {
+		return Problem{Down: true, Topic: TopicHosts, Detail: p.whyNoHost(absent), Fix: p.regainHost(absent)}
+	}
+	processes := p.Live.Revision.Service.Processes
+	web, hasWeb := processes[model.Web]
+	serves := func(host string) bool {
+		runsWeb := !hasWeb || len(web.Hosts) == 0 || p.Host(host).Carries(web.Hosts)
+		return runsWeb && !p.hasStopped(p.Reports[host])
+	}
+	down := !slices.ContainsFunc(present, serves)
+	if unplaced := p.Unplaced(present, model.Service{Processes: processes}); unplaced != "" {
+		return Problem{Down: down, Topic: TopicHosts, Detail: unplaced}
+	}
+	if !down {
+		return Problem{}
+	}
+	r := p.Reports[present[0]]
+	return Problem{
+		Down: true, Topic: TopicService, Fix: "forgeyard env logs " + p.Name,
+		Detail: fmt.Sprintf("it is healthy on no host; on %s: %s", present[0], cmp.Or(r.Refusal, r.Problem, "it is not running")),
+	}
+}
+
+// hasStopped reports whether a present host fails to serve. One that serves an older version, or lacks only a worker, still serves.
+func (p Place) hasStopped(r wire.Report) bool {
+	if r.Healthy || mainProcessRuns(r.Processes) {
+		return false
+	}
+	return p.settled() || p.quiet() && isUnhealthy(r)
+}
+
+// mainProcessRuns reads a report's "web 1/1, worker 0/2". Without a web process any healthy copy counts.
+func mainProcessRuns(processes string) (runs bool) {
+	for part := range strings.SplitSeq(processes, ", ") {
+		name, copies, ok := strings.Cut(part, " ")
+		healthy := ok && !strings.HasPrefix(copies, "0/")
+		if name == model.Web {
+			return healthy
+		}
+		runs = runs || healthy
+	}
+	return runs
+}
+
+func (p Place) whyNoHost(absent []model.Host) string {
+	const mayServe = "; a host that is only cut off from the fleet may still be serving"
+	switch {
+	case len(absent) == 0 && p.HasHome():
+		return "its home " + p.Home.Host + " was removed, or lacks the environment's labels"
+	case len(absent) == 0:
+		return "no host has the labels " + strings.Join(p.Live.Selector, ", ")
+	case len(absent) == 1 && absent[0].KeeperError != "":
+		return "its only host " + describeAbsent(absent[0])
+	case len(absent) == 1:
+		return "its only host " + describeAbsent(absent[0]) + mayServe
+	}
+	return "all its hosts are absent: " + record.Names(namesOf(absent)) + mayServe
+}
+
+func namesOf(hosts []model.Host) (names []string) {
+	for _, h := range hosts {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+// regainHost returns the advice for an environment without a present host. Its commands name only hosts that are present.
+func (p Place) regainHost(absent []model.Host) string {
+	label := func(host string) string {
+		return "forgeyard host label " + host + " " + strings.Join(p.Live.Selector, " ")
+	}
+	if p.Host(p.Home.Host).Present {
+		return "give the labels back: " + label(p.Home.Host)
+	}
+	// A host without the labels is not named, because the new labels could take it away from another environment.
+	target, prepare := "HOST", label("HOST")+", then "
+	if waiting, _ := p.Select(p.Live.Selector); len(waiting) > 0 {
+		target, prepare = waiting[0], ""
+	}
+	advice := "use another host: " + label(target)
+	if p.Settings.Backup != nil {
+		advice = fmt.Sprintf("restore the last backup on another host: %sforgeyard env restore %s --to %s", prepare, p.Name, target)
+	} else if p.HasHome() {
+		advice = fmt.Sprintf("start on another host without the data, which has no backup: %sforgeyard env home %s %s", prepare, p.Name, target)
+	}
+	if len(absent) == 0 {
+		return advice
+	}
+	return "bring " + record.Names(namesOf(absent)) + " back; if that is not possible, " + advice
+}
+
+// judgeRequests leaves a rollout and its watch to judge for themselves. A recovery needs more than the end of the failure.
+func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
+	since := *p.Live.FinishedAt
+	if n := p.Newest; n != nil && (n.State == model.Reverted || n.State == model.Failed) && n.FinishedAt.After(since) {
+		since = *n.FinishedAt // its canary may have answered with errors
+	}
+	if since.Sub(p.Now) > time.Minute { // the clock was wrong then
+		since = time.Time{}
+	}
+	j.Changing = j.Changing || p.Now.Sub(since) < time.Minute // the first minute that counts has not begun
+	switch requests, errors := latestRequests(counts, since, p.Now); {
+	case j.Changing:
+	case requests >= wire.MinRequests && errors*2 > requests:
+		j.add(serviceFailure(CodeRequests, "%d of its last %d requests got no answer, or one of 500 or above", errors, requests))
+		if j.State != model.Down {
+			j.State = model.Failing
+		}
+	case errors*4 > requests:
+		j.Unsettled[TopicService] = true
+	}
+}
+
+// latestRequests sums the present minute and the one before, and as many earlier ones as it takes to have
+// wire.MinRequests. It leaves out the minutes that began before since.
+func latestRequests(counts []record.RequestCount, since, now time.Time) (requests, errors int64) {
+	for _, c := range slices.Backward(counts) {
+		if c.Minute.Before(since) || requests >= wire.MinRequests && now.Sub(c.Minute) >= 2*time.Minute {
+			break
+		}
+		requests, errors = requests+c.Requests, errors+c.Errors
+	}
+	return requests, errors
+}

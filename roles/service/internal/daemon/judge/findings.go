@@ -1,0 +1,115 @@
+// The kinds of problem, and the findings in which doctor and the metrics sum them up.
+
+package judge
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+)
+
+// The codes of the findings.
+const (
+	CodeDomainFailing = "FY-DOMAIN-020"
+	CodeDomainWarning = "FY-DOMAIN-021"
+	CodeCrashing      = "FY-SVC-020"
+	CodeNotSwitched   = "FY-SVC-021"
+	CodeHolds         = "FY-SVC-022"
+	CodeAbsent        = "FY-SVC-023"
+	CodeWaiting       = "FY-SVC-024"
+	CodeBehind        = "FY-SVC-025"
+	CodeTroubled      = "FY-SVC-026"
+	CodeDown          = "FY-SVC-028"
+	CodeDiskLow       = "FY-SVC-030"
+	CodeDiskFull      = "FY-SVC-031"
+	CodeRequests      = "FY-SVC-032"
+	CodeTask          = "FY-SVC-040"
+	CodeHomeBlocked   = "FY-SVC-050"
+	CodeHostWaits     = "FY-SVC-051"
+	CodeNoBackup      = "FY-SVC-052"
+)
+
+const (
+	failure = health.SeverityFailure
+	warning = health.SeverityWarning
+)
+
+// kinds has the most urgent first. The environment's name completes each Fix.
+var kinds = []health.Finding{
+	{Code: CodeRequests, Severity: failure, Summary: "environments whose requests fail or hang", Fix: "forgeyard env logs"},
+	{Code: CodeDown, Severity: failure, Summary: "environments with a process that no host runs", Fix: "forgeyard env status"},
+	{Code: CodeHomeBlocked, Severity: failure, Summary: "environments whose home is lost or in doubt", Fix: "forgeyard env status"},
+	{Code: CodeDiskFull, Severity: failure, Summary: "full disks of hosts"},
+	{Code: CodeCrashing, Severity: failure, Summary: "services that crash or are unhealthy", Fix: "forgeyard env logs"},
+	{Code: CodeNotSwitched, Severity: failure, Summary: "hosts that do not serve what is live", Fix: "forgeyard env status"},
+	{Code: CodeHolds, Severity: failure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
+	{Code: CodeDomainFailing, Severity: failure, Summary: "domains whose visitors get an error", Fix: "forgeyard env status"},
+	{Code: CodeAbsent, Severity: warning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
+	{Code: CodeDiskLow, Severity: warning, Summary: "disks of hosts that are nearly full"},
+	{Code: CodeNoBackup, Severity: warning, Summary: "backups that have failed, are overdue or are in doubt", Fix: "forgeyard env status"},
+	{Code: CodeWaiting, Severity: warning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
+	{Code: CodeBehind, Severity: warning, Summary: "environments that are behind their channel", Fix: "forgeyard env status"},
+	{Code: CodeTroubled, Severity: warning, Summary: "hosts that serve what is live, and have a problem", Fix: "forgeyard env status"},
+	{Code: CodeTask, Severity: warning, Summary: "tasks whose last start failed, or was lost or missed", Fix: "forgeyard env tasks"},
+	{Code: CodeDomainWarning, Severity: warning, Summary: "certificates that expire soon or cannot be renewed", Fix: "forgeyard env status"},
+	{Code: CodeHostWaits, Severity: warning, Summary: "hosts that wait, because another one is the home", Fix: "forgeyard env status"},
+}
+
+func rank(code string) int {
+	return slices.IndexFunc(kinds, func(f health.Finding) bool { return f.Code == code })
+}
+
+// Summary has the fleet's problems, the most urgent first. Each Detail begins with the environment, or with the host of a disk.
+type Summary []Problem
+
+// Summarize lists the problems that have lasted. It lists each disk once, whether many environments use it or none.
+func Summarize(s record.Snapshot, counts []record.RequestCount) (all Summary) {
+	for _, j := range Fleet(s, counts) {
+		for _, p := range j.Problems {
+			if !p.Recent && p.Topic != TopicDisks {
+				p.Detail = fmt.Sprintf("%s: %.300s", j.Name, p.Detail)
+				all = append(all, p)
+			}
+		}
+	}
+	for _, h := range s.Hosts {
+		all = append(all, diskProblems(h.Name, h.Disks)...)
+	}
+	slices.SortStableFunc(all, func(a, b Problem) int { return a.urgency() - b.urgency() })
+	return all
+}
+
+// Counts returns the number of cases of every code.
+func (s Summary) Counts() map[string]int {
+	counts := map[string]int{}
+	for _, f := range kinds {
+		counts[f.Code] = 0
+	}
+	for _, p := range s {
+		counts[p.Code]++
+	}
+	return counts
+}
+
+// Findings returns one finding for each code that has a case. Its evidence and its fix are those of the most urgent case.
+func (s Summary) Findings() (found []health.Finding) {
+	unreported := s.Counts()
+	for _, p := range s {
+		cases, isFirst := unreported[p.Code]
+		if !isFirst {
+			continue
+		}
+		delete(unreported, p.Code)
+		f := kinds[rank(p.Code)]
+		if p.Down {
+			f.Summary = "environments that are down"
+		} else if p.Recovered {
+			f.Severity = warning
+			f.Summary = "services that were restarted, and are healthy again"
+		}
+		found = append(found, health.Finding{Code: f.Code, Severity: f.Severity, Summary: fmt.Sprintf("%s: %d", f.Summary, cases), Evidence: p.Detail, Fix: p.Fix})
+	}
+	return found
+}

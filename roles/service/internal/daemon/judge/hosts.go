@@ -1,0 +1,140 @@
+// The problems of each host of an environment, and of its disks.
+
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (p Place) judgeHosts(j *Judgement) {
+	for _, h := range p.Hosts {
+		if problem := p.hostProblem(h); problem.Code != "" {
+			problem.About = h.Name
+			j.add(problem)
+		}
+		if h.Present || !p.live() || !p.Member(h) {
+			continue
+		}
+		absent := Problem{Code: CodeAbsent, About: h.Name, Detail: describeAbsent(h), Recent: p.justLeft(h)}
+		// A host can get its labels before it is installed. One of the first rollout can be lost before it has reported that it serves.
+		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name); ranHere {
+			absent.Topic = TopicHosts
+		}
+		j.add(absent)
+	}
+}
+
+func describeAbsent(h model.Host) string {
+	if h.KeeperError != "" {
+		return h.Name + " is absent: " + h.KeeperError
+	}
+	return h.Name + " is absent"
+}
+
+// justLeft reports whether an absent host may only be reconnecting to another daemon.
+func (p Place) justLeft(h model.Host) bool {
+	return h.LastSeen != nil && p.Now.Sub(*h.LastSeen).Abs() <= patience
+}
+
+// quiet reports whether no rollout is about to replace what is live.
+func (p Place) quiet() bool {
+	return p.Running == nil || p.Live != nil && p.Running.Ordinal < p.Live.Ordinal
+}
+
+// settled reports whether the hosts have had the time to serve what is live.
+func (p Place) settled() bool {
+	return p.Live != nil && p.quiet() && p.Now.Sub(*p.Live.FinishedAt).Abs() > patience
+}
+
+// hostProblem returns the worst problem in a host's report, or the zero value.
+func (p Place) hostProblem(h model.Host) Problem {
+	r := p.Reports[h.Name]
+	_, ordered := p.Orders[h.Name]
+	switch {
+	case p.Holds(r) && (p.Selects(h.Name) || ordered):
+		return serviceFailure(CodeHolds, "%s runs %s, by a decision that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
+	case !h.Present:
+	case p.Deleted || !p.Member(h):
+		if !ordered && r.Serving != "" { // no rollout reaches it
+			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
+		}
+	case r.Serving != p.Live.Instance && (p.settled() || r.GaveUp && p.quiet()):
+		return serviceFailure(CodeNotSwitched, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
+			cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
+	default:
+		return p.processProblem(h.Name, r)
+	}
+	return Problem{}
+}
+
+func (p Place) processProblem(host string, r wire.Report) Problem {
+	troubled := func(detail string) Problem { return Problem{Code: CodeTroubled, Detail: host + ": " + detail} }
+	switch process, restarts := r.MostRestarted(); {
+	case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
+		return troubled(r.Version + " has failed its watch, with nothing to switch back to: " + r.WatchFailure)
+	case r.Serving != "" && restarts >= wire.CrashLimit:
+		return serviceFailure(CodeCrashing, "%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
+	case r.Serving != "" && isUnhealthy(r):
+		return serviceFailure(CodeCrashing, "it is not healthy on %s: %s", host, r.Problem)
+	case strings.Contains(r.Warning, wire.SharedUser):
+		return troubled(r.Warning[strings.Index(r.Warning, wire.SharedUser):])
+	case strings.Contains(r.Warning, wire.FewUsers):
+		return troubled(r.Warning[strings.Index(r.Warning, wire.FewUsers):])
+	case r.Problem != "" && p.settled():
+		return troubled(r.Problem)
+	case r.Serving != "" && r.Restarts > 0:
+		return Problem{Code: CodeCrashing, Recovered: true, Detail: fmt.Sprintf("%s: restarts within ten minutes: %d; it is healthy now", host, r.Restarts)}
+	}
+	return Problem{}
+}
+
+// isUnhealthy is false for a process that is starting for the first time.
+func isUnhealthy(r wire.Report) bool { return !r.Healthy && (r.Restarts > 0 || r.Problem != "") }
+
+func serviceFailure(code, format string, args ...any) Problem {
+	return Problem{Code: code, Topic: TopicService, Detail: strings.TrimSuffix(fmt.Sprintf(format, args...), ": ")}
+}
+
+func diskProblems(host string, disks []model.Disk) (found []Problem) {
+	for _, d := range disks {
+		code := CodeDiskLow
+		if d.Full() {
+			code = CodeDiskFull
+		} else if !d.Low() {
+			continue
+		}
+		found = append(found, Problem{Code: code, About: host, Topic: TopicDisks, Detail: host + ": " + d.String(), Fix: "free space on the host " + host})
+	}
+	return found
+}
+
+// judgeDisks takes a disk for recovered only well above the limit.
+func (p Place) judgeDisks(j *Judgement) {
+	nearlyLow := func(d model.Disk) bool {
+		d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
+		return d.Low()
+	}
+	for _, h := range p.members() {
+		disks := h.DisksOf(p.Name)
+		j.Problems = append(j.Problems, diskProblems(h.Name, disks)...)
+		if !h.Present || slices.ContainsFunc(disks, nearlyLow) {
+			j.Unsettled[TopicDisks] = true
+		}
+	}
+}
+
+// members returns the hosts that are to run what is live.
+func (p Place) members() (hosts []model.Host) {
+	for _, h := range p.Hosts {
+		if p.Member(h) {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
