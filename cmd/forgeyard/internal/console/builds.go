@@ -21,7 +21,7 @@ type homePage struct {
 	Forks        []model.Build
 	Builds       []model.Build
 	Environments []service.Environment
-	Troubled     []service.Environment // those that do not run what they should
+	Troubled     []service.Environment // those that serve, and have a problem
 	Runs         []runner.Run          // that have not ended
 }
 
@@ -39,7 +39,9 @@ func (v *visit) home() any {
 	}
 	page.Environments = readAllowed(v, api.Environments).Environments
 	page.Troubled = slices.DeleteFunc(slices.Clone(page.Environments), func(e service.Environment) bool {
-		return !slices.Contains([]string{"reverted", "rolled back", "behind", "degraded"}, environmentState(e))
+		hasProblem := e.Health != nil && len(e.Health.Problems) > 0
+		runsAsIntended := !slices.Contains([]string{"reverted", "rolled back", "behind", "degraded"}, environmentState(e))
+		return e.Outage() != nil || runsAsIntended && !hasProblem
 	})
 	page.Runs = readAllowed(v, with(api.Runs, client.RunFilter{State: runner.RunRunning, Page: client.Page{Limit: few}})).Runs
 	page.Forks = slices.DeleteFunc(readAllowed(v, with(api.Builds, client.BuildFilter{State: model.Waiting, Page: client.Page{Limit: few}})).Builds,

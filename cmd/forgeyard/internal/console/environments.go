@@ -28,9 +28,11 @@ func (v *visit) environments() any {
 	}{read(v, v.console.api.Environments).Environments, readAllowed(v, v.console.api.Hosts).Hosts}
 }
 
-// environmentState is an environment in one word. A rollout in flight comes first, then one that has failed, then trouble on a host.
+// environmentState is an environment in one word. An outage comes first, then a rollout in flight, then one that has failed, then trouble on a host.
 func environmentState(e model.Environment) string {
 	switch {
+	case e.Outage() != nil:
+		return string(e.HealthState())
 	case e.Latest != nil && !e.Latest.State.Final(), e.Live != nil && !e.Live.State.Final():
 		return "rolling"
 	case e.Latest != nil && e.Latest.AbortedBy == "" && (e.Latest.State == model.Reverted || e.Latest.State == model.Failed):
@@ -41,7 +43,7 @@ func environmentState(e model.Environment) string {
 		return "behind"
 	case e.Live == nil || e.Live.Action == model.Stop:
 		return "stopped"
-	case len(e.Hosts) == 0, slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return hostState(h) != "healthy" }):
+	case e.HealthState() == model.Degraded:
 		return "degraded"
 	}
 	return "live"
@@ -82,6 +84,8 @@ func (p environmentPage) StateOf(r model.Rollout) string {
 		return "rolled back"
 	case r.State == model.Live && p.Live != nil && p.Live.RequestedAt.After(r.RequestedAt):
 		return "replaced"
+	case r.State == model.Live && p.Outage() != nil:
+		return "deployed"
 	}
 	return string(r.State)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -18,6 +19,7 @@ import (
 
 func functions() template.FuncMap {
 	return template.FuncMap{
+		"quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath,
 		"buildName": buildName, "attemptState": attemptState,
@@ -43,11 +45,11 @@ func tone(state string) string {
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready",
 			"added", "present", "used"},
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
-			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed"},
+			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed", "down"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
 		"idle": {
 			"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched",
-			"built", "filtered", "no_file", "replaced", "stopped", "not deployed", "",
+			"built", "filtered", "no_file", "replaced", "stopped", "deployed", "not deployed", "",
 		},
 	} {
 		if slices.Contains(states, strings.ToLower(state)) {
@@ -85,6 +87,26 @@ func verdict(s health.ClusterStatus) string {
 		return "The fleet works, but would not survive the loss of a voter."
 	}
 	return fmt.Sprintf("The fleet works, and can lose %d of its %d voters.", s.Quorum.CanLose, s.Quorum.VotersTotal)
+}
+
+// quorumTrouble says in plain words why the quorum is not healthy. The status's reasons have the errors behind it.
+func quorumTrouble(s health.ClusterStatus) string {
+	var sentences []string
+	for _, f := range s.Findings {
+		aboutMember := slices.ContainsFunc(s.Members, func(m health.MemberRow) bool { return m.Name == f.Subject })
+		if aboutMember && f.Severity != health.SeverityNote {
+			sentences = append(sentences, f.Summary+".")
+		}
+	}
+	switch q := s.Quorum; {
+	case s.Headline != health.Degraded:
+		sentences = append(sentences, verdict(s))
+	case q.CanLose == 0:
+		sentences = append(sentences, "The fleet stops if one more daemon fails.")
+	default:
+		sentences = append(sentences, fmt.Sprintf("The fleet can still lose %s.", count(q.CanLose, "daemon")))
+	}
+	return strings.Join(sentences, " ")
 }
 
 // span writes milliseconds for people; a negative number is unknown.

@@ -168,6 +168,8 @@ func hostsServing(e model.Environment) (n int) {
 
 func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 	switch {
+	case e.Outage() != nil:
+		return p.Bad(string(e.HealthState()))
 	case e.Latest != nil && !e.Latest.State.Final():
 		return p.Warn("changing")
 	case e.Live == nil && e.Failure != "":
@@ -176,8 +178,8 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 		return shell.Plain("new")
 	case e.Live.Action == model.Stop:
 		return shell.Plain("stopped")
-	case len(e.Hosts) == 0 || hostsServing(e) < len(e.Hosts):
-		return p.Bad("degraded")
+	case e.HealthState() == model.Degraded:
+		return p.Warn("degraded")
 	}
 	return p.Good("live")
 }
@@ -186,6 +188,10 @@ func environmentResult(e model.Environment) shell.Result {
 	return shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s", environmentStateCell(p, e), e.Name)
 		facts := [][2]string{{"labels", strings.Join(e.Settings.Hosts, ", ")}, {"listen", e.Settings.Listen}, {"follows", e.Settings.Follow}}
+		outage := e.Outage()
+		if outage != nil {
+			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
+		}
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
@@ -205,6 +211,7 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		facts = append(facts, dataFacts(e.Data)...)
 		switch {
+		case outage != nil: // its fix is the next step
 		case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
 			facts = append(facts, [2]string{
 				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),

@@ -1,0 +1,35 @@
+// Finding the commands in a text, so that they can be shown in a form that people can copy.
+
+package diagnosis
+
+import "regexp"
+
+// AdvicePart is a command, or the prose between commands.
+type AdvicePart struct {
+	Text    string
+	Command bool
+}
+
+// A command begins a text or a clause, and ends with its clause.
+var (
+	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run) )((?:forgeyard|systemctl) [a-z])`)
+	commandEnd   = regexp.MustCompile(`[;,.:]\s| \(|\)|\n|\.?$`)
+)
+
+// SplitAdvice splits a finding's fix or evidence into prose and commands. Together the parts are the whole text.
+func SplitAdvice(text string) (parts []AdvicePart) {
+	for text != "" {
+		match := commandStart.FindStringSubmatchIndex(text)
+		if match == nil {
+			return append(parts, AdvicePart{Text: text})
+		}
+		start := match[2]
+		end := start + commandEnd.FindStringIndex(text[start:])[0]
+		if start > 0 {
+			parts = append(parts, AdvicePart{Text: text[:start]})
+		}
+		parts = append(parts, AdvicePart{Text: text[start:end], Command: true})
+		text = text[end:]
+	}
+	return parts
+}
