@@ -43,6 +43,9 @@ func Build(in Input) ClusterStatus {
 	symptoms := in.symptoms()
 	s.conclude(in, why, symptoms)
 	s.Findings = s.findings(symptoms)
+	if in.Installed {
+		s.adviseFleetCommands()
+	}
 	return s
 }
 

@@ -38,6 +38,8 @@ type Input struct {
 	RoleNames map[fsm.Role]string
 	// LastBackup is when the fleet has last backed itself up; zero if that is unknown.
 	LastBackup time.Time
+	// Installed says that forgeyard init has made the fleet, so that its machines are changed with forgeyard fleet.
+	Installed bool
 }
 
 // Facts are what only the leader knows, in a form that travels: ages, not times.

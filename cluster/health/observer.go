@@ -47,6 +47,7 @@ type Config struct {
 	Now       func() time.Time
 	Logger    *slog.Logger        // hears of a lost quorum; may be nil
 	RoleNames map[fsm.Role]string // of embedders' roles
+	Installed bool                // see Input
 }
 
 // Observer is safe for concurrent use.
@@ -199,7 +200,7 @@ func (o *Observer) Local() Input {
 	v := o.look()
 	in := Input{
 		Self: o.cfg.Coordination.Self(), View: v, Own: o.cfg.Own(), Facts: o.Facts(), Election: o.cfg.Election, Now: o.cfg.Now(),
-		RoleNames: o.cfg.RoleNames,
+		RoleNames: o.cfg.RoleNames, Installed: o.cfg.Installed,
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

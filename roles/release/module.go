@@ -82,13 +82,16 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 	fleet := notify.Fleet{Host: host, Doctor: cfg.Doctor, PublicURL: n.PublicURL}
 	for _, r := range n.Receivers {
 		if cfg.Doctor != nil && r.WantsFleet() {
-			loops, services = []actors.Loop{fleet.Loop()}, append(services, fleet.OutageService(r))
+			services = append(services, fleet.OutageService(r))
 		}
+	}
+	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) { // every receiver is told of another one that is dead
+		loops = []actors.Loop{fleet.Loop()}
 	}
 	if cfg.Heartbeat.IsZero() {
 		return loops, services, nil
 	}
-	heartbeat, err := notify.Heartbeat(host, cfg.Heartbeat, cmp.Or(cfg.ToReceivers, network))
+	heartbeat, err := n.Heartbeat(host, cfg.Heartbeat, cmp.Or(cfg.ToReceivers, network))
 	if err != nil {
 		return nil, nil, &config.Error{
 			Code: config.CodeInvalid, Path: "notify.heartbeat", Err: fmt.Errorf("notify.heartbeat: %w", err), Hint: "put the URL of your monitor there",

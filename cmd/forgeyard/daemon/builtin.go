@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -168,7 +169,7 @@ func (b *moduleBuilder) addRoles(
 
 	m, releases, err := release.Module(host, release.ModuleConfig{
 		Configured: b.cfg.Release.Publishers, Own: b.out.Release, Runnable: runnable(fsm.ReleaseCoordinator), Admit: admitPromotion, Warn: b.warnOfConfig,
-		Receivers: b.cfg.Notify.Receivers, PublicURL: b.cfg.API.PublicURL, ToReceivers: b.out.Receivers, Retention: b.cfg.Retention.Releases,
+		Receivers: b.cfg.Notify.Receivers, PublicURL: consoleURL(b.cfg), ToReceivers: b.out.Receivers, Retention: b.cfg.Retention.Releases,
 		Doctor: examiner, Heartbeat: b.cfg.Notify.Heartbeat,
 	})
 	if err != nil {
@@ -218,6 +219,19 @@ func (b *moduleBuilder) addRoles(
 	}
 	b.set.add(m)
 	return deploys, nil
+}
+
+// consoleURL begins the links of notifications. Without api.public_url it names this daemon, which is alive when it sends one.
+// It is "" if the API has no certificate for browsers.
+func consoleURL(cfg config.Config) string {
+	if cfg.API.PublicURL != "" || cfg.API.Cert.IsZero() {
+		return cfg.API.PublicURL
+	}
+	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // the configuration has checked both addresses
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(cfg.Cluster.Advertise)
+	}
+	return "https://" + net.JoinHostPort(host, port)
 }
 
 // addDoctor adds doctor and the routes of the audit log.

@@ -3,10 +3,8 @@
 package daemon
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -35,16 +33,16 @@ func (r *revokedHosts) refused(host string) {
 	r.refusedAt[host] = time.Now()
 }
 
-func (r *revokedHosts) findings() []health.Finding {
+func (r *revokedHosts) findings() (found []health.Finding) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.refusedAt, func(_ string, at time.Time) bool { return time.Since(at) > revokedHostMemory })
-	if len(r.refusedAt) == 0 {
-		return nil
+	for _, host := range slices.Sorted(maps.Keys(r.refusedAt)) {
+		found = append(found, health.Finding{
+			Code: codeRevokedHost, Severity: health.SeverityWarning, Subject: "host/" + host,
+			Summary: "the removed host " + host + " may still run services", Evidence: host + " tries to connect with a revoked certificate",
+			Fix: "switch the host off, or run there: systemctl disable --now forgeyard-host forgeyard-keeper",
+		})
 	}
-	return []health.Finding{{
-		Code: codeRevokedHost, Severity: health.SeverityWarning, Evidence: fmt.Sprintf("%.300s", strings.Join(slices.Sorted(maps.Keys(r.refusedAt)), ", ")),
-		Summary: fmt.Sprintf("hosts with a revoked certificate that try to connect, and may still run services: %d", len(r.refusedAt)),
-		Fix:     "switch the host off, or run there: systemctl disable --now forgeyard-host forgeyard-keeper",
-	}}
+	return found
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
@@ -33,6 +34,7 @@ type fleetStatus struct {
 func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *fleetStatus {
 	_, cfg.Election, _ = c.cfg.Cluster.Timers.Scaled()
 	cfg.Coordination, cfg.Now, cfg.Logger = c.backend, c.out.Now, c.log
+	cfg.Installed = doctor.SettingsOf(c.cfg).Installed
 	if c.nodes != nil {
 		calls := statusCalls{nodes: c.nodes, commits: commits}
 		cfg.Ask, cfg.Probe = calls.askFacts, calls.echo

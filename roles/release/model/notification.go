@@ -14,6 +14,7 @@ const (
 	RolloutReverted     News = "rollout.reverted"
 	RolloutRolledBack   News = "rollout.rolled_back"
 	EnvironmentMended   News = "environment.mended"
+	EnvironmentRestored News = "environment.restored" // its volumes were replaced by a backup
 	ApprovalWanted      News = "approval.wanted"
 	GateHeld            News = "gate.held"   // by an absent host that has not reported the end of its watch
 	TaskFailed          News = "task.failed" // also lost and missed
@@ -22,7 +23,7 @@ const (
 	CertificateMended   News = "certificate.mended"
 	CertificateExpiring News = "certificate.expiring" // one of tls: own
 	CertificateReplaced News = "certificate.replaced"
-	ServiceFailing      News = "service.failing" // after its watch it keeps crashing, is unhealthy, or answers mostly with errors
+	ServiceFailing      News = "service.failing" // after its watch it keeps crashing, is unhealthy, serves another version, or fails most requests
 	ServiceMended       News = "service.mended"
 	HostLost            News = "host.lost" // the subject is the environment
 	HostMended          News = "host.mended"
@@ -31,6 +32,7 @@ const (
 	FleetFailing        News = "fleet.failing" // doctor has found a failure of the fleet itself
 	FleetWarning        News = "fleet.warning" // doctor warns of a coming failure
 	FleetMended         News = "fleet.mended"
+	FleetRestored       News = "fleet.restored" // from its backup, or by a recovery of its database or its quorum
 	TestNews            News = "test"
 )
 
@@ -43,12 +45,13 @@ type Notification struct {
 	Project string    `json:"project,omitempty"`
 	Version string    `json:"version,omitempty"`
 	Cause   string    `json:"cause,omitempty"`
-	Link    string    `json:"link,omitempty"` // to the console; receivers get it only if api.public_url is set
+	Link    string    `json:"link,omitempty"` // to the console
 
-	// These are present if the notification is about the fleet itself.
+	// These are present if the notification is about a finding of doctor. Only one about the fleet itself has a summary.
 	Code    string `json:"code,omitempty"` // of doctor's finding
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`
+	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment
 
 	// These are absent if no build has made the version.
 	Repository string `json:"repository,omitempty"`

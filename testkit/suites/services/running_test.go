@@ -51,9 +51,9 @@ func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
 		require.Equal(t, 50, load(w.Hosts[:2]...))
 		failures := []release.News{release.ServiceFailing, release.HostLost, release.CertificateExpiring}
 		heard := w.hears(failures...)
-		require.Equal(t, "50 of its last 50 requests were answered with 500 or above", heard[release.ServiceFailing].Cause)
+		require.Equal(t, "50 of its last 50 requests got no answer, or one of 500 or above", heard[release.ServiceFailing].Cause)
 		require.Equal(t, bad.Version, heard[release.ServiceFailing].Version)
-		require.Equal(t, "absent: web3; present: 2 of 3 hosts", heard[release.HostLost].Cause)
+		require.Equal(t, "web3 is absent", heard[release.HostLost].Cause)
 		require.Contains(t, heard[release.CertificateExpiring].Cause, "forgeyard domain set "+ownName)
 		require.Equal(t, bad.ID, w.environment().Live.ID, "nothing is rolled back after the watch")
 
@@ -88,7 +88,7 @@ func TestHostLostBeforeItsFirstSwitchIsReportedAbsent(t *testing.T) {
 		resume()
 		w.ends(r, model.Live)
 		require.Zero(t, w.count(`SELECT count(*) FROM forge.host_reports WHERE host = 'web3' AND report->>'serving' <> ''`))
-		require.Equal(t, "absent: web3; present: 2 of 3 hosts", w.hears(release.HostLost)[release.HostLost].Cause)
+		require.Equal(t, "web3 is absent", w.hears(release.HostLost)[release.HostLost].Cause)
 	})
 }
 

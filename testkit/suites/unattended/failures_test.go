@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// roomy is just above the size at which doctor warns of an empty store.
-const roomy = "280m"
+// roomy is just above the free space at which the warning about a store ends.
+const roomy = "420m"
 
 // The scenarios wait for minutes and use little CPU, so they all run at once, whatever -parallel says.
 func TestFleetThatIsLeftAlone(t *testing.T) {
@@ -84,7 +84,7 @@ func deadPostgres(t *testing.T) {
 func comingFailures(t *testing.T) {
 	w := start(t, fleet.Options{Nodes: 1, Hosts: 1}, roomy)
 	const renew = "forgeyard pki renew api/api.crt node-a/tls/node-a.crt agent-1/tls/agent-1.crt host-1/tls/host.crt"
-	w.sh(`forgeyard pki issue api --host localhost --out api; head -c 30M /dev/zero >$STORE/ballast
+	w.sh(`forgeyard pki issue api --host localhost --out api; head -c 170M /dev/zero >$STORE/ballast
 		sed -i "s|^    data_dir|api: (tls: true, cert: File(\"$PWD/api/api.crt\"), key: File(\"$PWD/api/api.key\")),\n&|" node-a/forgeyard.ron`)
 	_, err := pki.ExtendAuthorities(w.path("pki"), pki.Validity{NotAfter: time.Now().AddDate(0, 3, 0)})
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func expiredHost(t *testing.T) {
 		forgeyard release create app 1 --file app; forgeyard env deploy app/live 1 --wait`)
 	_, err := pki.Renew(w.path("pki"), w.path("host-1/tls/host.crt"), pki.Validity{NotAfter: time.Now().Add(30 * time.Second)})
 	require.NoError(t, err)
-	w.hears(model.HostLost, `host-1 \(its certificate expired on .*fleet renew`)
+	w.hears(model.HostLost, `host-1 is absent: its certificate expired on .*fleet renew`)
 	require.Contains(t, w.sh("forgeyard host list"), "its certificate expired")
 	require.Len(t, w.messages(), 1)
 }

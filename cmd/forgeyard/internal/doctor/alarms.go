@@ -17,11 +17,13 @@ const (
 	codeFeatureInactive = "FY-SVC-027"
 	codeSecretKeys      = "FY-SECRET-021"
 	codeMigrationFails  = "FY-MIGRATE-002"
+	codeRevokedHost     = "FY-SVC-055"
+	codeUndelivered     = "FY-NOTIFY-010"
 )
 
 // comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
 // describe planned work such as a drain or an upgrade.
-var comingFailures = []string{codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails}
+var comingFailures = []string{codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered}
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
 var causes = map[string][]string{
@@ -34,7 +36,7 @@ var causes = map[string][]string{
 
 func isAlarm(f health.Finding) bool {
 	aboutApplication := strings.HasPrefix(f.Code, "FY-SVC-") || strings.HasPrefix(f.Code, "FY-DOMAIN-")
-	if aboutApplication && f.Code != codeFeatureInactive { // environments and domains have their own kinds of notification
+	if aboutApplication && f.Code != codeFeatureInactive && f.Code != codeRevokedHost { // environments and domains have their own kinds of notification
 		return false
 	}
 	announcesFailure := !f.Expires.IsZero() || slices.Contains(comingFailures, f.Code)
@@ -76,14 +78,14 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 	return a
 }
 
-// examined reports whether the input has the facts about a finding's subject.
+// examined reports whether the input has the facts about a finding's subject. Free space must also be well above its limit.
 func (in Input) examined(f health.Finding) bool {
 	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
 	if needsDatabase && noDatabase(in) != "" {
 		return false
 	}
 	if f.Code == codeStoreSpace {
-		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" })
+		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" && hasRecovered(n.StoreSpace) })
 	}
 	if name, isToken := strings.CutPrefix(f.Subject, "token/"); isToken { // doctor stops warning of an expired token, which is no recovery
 		tokens := slices.DeleteFunc(slices.Clone(in.View.ServiceTokens), func(t fsm.ServiceToken) bool { return t.Name != name })
@@ -97,8 +99,11 @@ func (in Input) examined(f health.Finding) bool {
 		node = name
 	}
 	_, silent := in.Silent[node]
-	diskHangs := slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.Name == node && n.Machine.DiskError != "" })
-	return !silent && !diskHangs
+	diskInDoubt := slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool {
+		nearItsLimit := f.Code == codeDisk && n.Machine.DiskFree/3*2 < diskWarning
+		return n.Name == node && (n.Machine.DiskError != "" || nearItsLimit)
+	})
+	return !silent && !diskInDoubt
 }
 
 // Outage implements diagnosis.AlarmSource.

@@ -94,3 +94,25 @@ func TestRetentionIsSuggestedWhenTheStoreGrows(t *testing.T) {
 	in.Settings.KeepsAllReleases = true
 	require.Contains(t, storeSpace(in)[0].Fix, retentionAdvice)
 }
+
+func TestAlarmAboutSpaceEndsOnlyWellAboveTheLimit(t *testing.T) {
+	for tenthsOfLimit, want := range map[uint64]bool{9: false, 11: false, 16: true} {
+		w := healthy()
+		for i := range w.Nodes {
+			w.Nodes[i].StoreSpace = diagnosis.Space{Size: 100 << 30, Free: tenthsOfLimit << 30}
+			w.Nodes[i].Machine.DiskFree = diskWarning * tenthsOfLimit / 10
+		}
+		require.Equal(t, want, alarmsOf(w.input()).Ended(health.Finding{Code: codeStoreSpace}))
+		require.Equal(t, want, alarmsOf(w.input()).Ended(health.Finding{Code: codeDisk, Subject: "b"}))
+	}
+}
+
+func TestAdviceForALostDaemonFitsTheInstallation(t *testing.T) {
+	w := healthy()
+	w.health.Facts.Peers[1].ContactMS = 9000
+	w.health.View.Members[1].Endpoint = "[fd00::12]:7443"
+	require.Contains(t, alarmsOf(w.input()).Active[0].Fix, "forgeyard cluster remove --force b")
+	w.health.Installed = true
+	require.Contains(t, alarmsOf(w.input()).Active[0].Fix, "forgeyard fleet remove fd00::12 --lost")
+	require.NotContains(t, w.input().Status.Findings[0].Fix, "cluster remove")
+}

@@ -66,6 +66,12 @@ func spaceSeverity(s diagnosis.Space) health.Severity {
 	return ""
 }
 
+// hasRecovered reports whether a file system has half as much room again as its limit, so that its alarm will not return at once.
+func hasRecovered(s diagnosis.Space) bool {
+	s.Free, s.FreeInodes = s.Free/3*2, s.FreeInodes/3*2
+	return spaceSeverity(s) == ""
+}
+
 // storeSpace gives one finding for all nodes, because they share the store.
 func storeSpace(in Input) []health.Finding {
 	for _, n := range in.Nodes {

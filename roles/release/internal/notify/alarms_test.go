@@ -4,6 +4,7 @@ package notify
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,4 +111,17 @@ func TestFilteredReceiverGetsTheFleetsMessagesOnlyIfItAsks(t *testing.T) {
 		require.Equal(t, c.fleet, r.wants(model.Notification{Kind: model.FleetMended}), "%v", r)
 		require.Equal(t, c.project, r.wants(model.Notification{Kind: model.HostLost, Project: "shop"}), "%v", r)
 	}
+}
+
+func TestLastingNewCauseOfAnOutageIsNews(t *testing.T) {
+	var o outage
+	got := ""
+	for i, code := range strings.Split("PPPPQPQQQQ", "") {
+		now, sent := start.Add(time.Duration(i)*newsAfter/2), "-"
+		if news, _ := o.due(diagnosis.Alarms{Active: []health.Finding{{Code: code}}}, true, now); news != nil {
+			o.told, sent = alarm{news[0], now}, code
+		}
+		got += sent
+	}
+	require.Equal(t, "--P-----Q-", got)
 }

@@ -4,6 +4,7 @@ package notify
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
 const (
@@ -45,12 +47,16 @@ func (f Fleet) Loop() actors.Loop {
 // examinations is the state of one run of the loop.
 type examinations struct {
 	Fleet
-	pending pending
+	pending    pending
+	generation fsm.Generation // that announceRestore has stored
 }
 
 func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	if e.Host.Coordination.View().Feature < fsm.Feature7 {
 		return examineEvery, nil
+	}
+	if err := e.announceRestore(ctx, g); err != nil {
+		return confirmEvery, loop.Tolerated(err)
 	}
 	var told []alarm
 	if err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`) }); err != nil {
@@ -69,6 +75,33 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 		return confirmEvery, nil
 	}
 	return examineEvery, nil
+}
+
+// The position of the condition "generation" is the last generation in which the fleet has sent notifications.
+const (
+	restoredSQL   = `INSERT INTO forge.notifications (id, message) SELECT $2, $3 FROM forge.conditions WHERE subject = 'generation' AND position < $1`
+	generationSQL = `INSERT INTO forge.conditions VALUES ('generation', '', $1) ON CONFLICT (subject) DO UPDATE SET position = $1`
+)
+
+// announceRestore stores one notification when the fleet has begun a new generation, as every restore and recovery does.
+func (e *examinations) announceRestore(ctx context.Context, g cluster.RoleGuard) error {
+	v := e.Host.Coordination.View()
+	if v.Feature < fsm.Feature8 || e.generation == g.Generation() {
+		return nil
+	}
+	n := model.Notification{
+		ID: rand.Text(), Kind: model.FleetRestored, Subject: v.ClusterName, Link: "/console/",
+		Cause: fmt.Sprintf("generation %d has begun, on %s", g.Generation(), e.Host.Self.Name), Fix: "see what is left to do: forgeyard cluster doctor",
+	}
+	err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(restoredSQL, int64(g.Generation()), n.ID, n)
+		b.Queue(generationSQL, int64(g.Generation()))
+	})
+	if err != nil {
+		return fmt.Errorf("store the fleet's generation: %w", err)
+	}
+	e.generation = g.Generation()
+	return nil
 }
 
 func queueNews(b *pgx.Batch, news alarmNews, now time.Time) {

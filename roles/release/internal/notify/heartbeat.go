@@ -5,8 +5,10 @@ package notify
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
@@ -23,7 +25,7 @@ const (
 )
 
 // Heartbeat reads the URL, and returns the service that calls it.
-func Heartbeat(host module.Host, url config.SecretRef, transport http.RoundTripper) (actors.Service, error) {
+func (n Notifier) Heartbeat(host module.Host, url config.SecretRef, transport http.RoundTripper) (actors.Service, error) {
 	target, err := readSecret(url)
 	if err != nil {
 		return actors.Service{}, err
@@ -41,7 +43,11 @@ func Heartbeat(host module.Host, url config.SecretRef, transport http.RoundTripp
 		call, cancel := context.WithTimeout(ctx, publish.CallTimeout)
 		defer cancel()
 		next = now.Add(beatPause)
-		err := sender.Get(call)
+		if n.reachesNobody(call) {
+			actors.ReportEvery(ctx, time.Minute, errors.New("the heartbeat is withheld, because notifications reach no receiver"))
+			return
+		}
+		err := callMonitor(call, sender)
 		if err != nil {
 			next, err = now.Add(beatRetryPause), fmt.Errorf("call the URL of notify.heartbeat: %w", err)
 		}
@@ -50,10 +56,26 @@ func Heartbeat(host module.Host, url config.SecretRef, transport http.RoundTripp
 	return actors.Service{Name: "heartbeat", Run: func(ctx context.Context) error { return watch(ctx, beat) }}, err
 }
 
+// callMonitor also fails for the answers with which Healthchecks and Uptime Kuma say that they have no such check.
+func callMonitor(ctx context.Context, sender publish.Sender) error {
+	answer, err := sender.Get(ctx)
+	if err == nil && (strings.Contains(answer, "OK (not found)") || strings.Contains(answer, `"ok":false`)) {
+		return fmt.Errorf("the monitor has no such check, so nobody watches the fleet; it answered %s", answer)
+	}
+	return err
+}
+
+// silencedTooLong reports whether a maintenance has stopped all notifications for more than an hour.
+func silencedTooLong(v fsm.View, now time.Time) bool {
+	note := v.MaintenanceNote
+	return v.Maintenance == fsm.FullMaintenance && now.Sub(time.UnixMilli(int64(note.Since))).Abs() > time.Hour
+}
+
 // beats reports whether the fleet works and this daemon is the one to say so. The role's owner is preferred to the leader,
 // because a role moves away from a daemon that cannot write.
 func beats(host module.Host) bool {
 	v := host.Coordination.View()
 	writable, _ := host.Store.Writable()
-	return writable && !v.Stale(host.Now()) && cmp.Or(v.Role(fsm.ReleaseCoordinator).Owner, v.KnownLeader) == host.Self.Node
+	works := writable && !v.Stale(host.Now()) && !silencedTooLong(v.View, host.Now())
+	return works && cmp.Or(v.Role(fsm.ReleaseCoordinator).Owner, v.KnownLeader) == host.Self.Node
 }

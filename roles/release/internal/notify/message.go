@@ -4,9 +4,7 @@ package notify
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
-	"unicode"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -17,20 +15,30 @@ const (
 	maxCause = 400
 )
 
-// chatText is the same for Slack, Mattermost and Discord, so it uses only code spans and a bare link.
-func chatText(n model.Notification) string {
+func headline(n model.Notification) string {
 	subject, version := inert(n.Subject, maxName), inert(n.Version, maxName)
 	branch := inert(n.Repository, maxName) + " " + inert(strings.TrimPrefix(n.Ref, "refs/heads/"), maxName)
 	if n.Subject != "" {
 		branch = "The schedule " + subject + " of " + branch
 	}
 	finding := inert(n.Summary, maxCause) + " " + inert(n.Code, maxName)
-	lines := []string{map[model.News]string{
+	switch {
+	case n.Down:
+		return "🔴 The environment " + subject + " is DOWN"
+	case n.Kind == model.HostMended && n.Cause != "":
+		return "🟢 The environment " + subject + " runs on other hosts now"
+	case n.Kind == model.ServiceFailing && n.Version == "":
+		return "🔴 A host runs the environment " + subject + ", although nothing is live there"
+	case n.Kind == model.TaskFailed && n.Code != "":
+		return "🔴 There is a problem with " + subject
+	}
+	known := map[model.News]string{
 		model.BranchBroken:        "🔴 " + branch + " is broken",
 		model.BranchMended:        "🟢 " + branch + " is fixed",
 		model.RolloutReverted:     fmt.Sprintf("🔴 %s did not go live in the environment %s", version, subject),
 		model.RolloutRolledBack:   fmt.Sprintf("🔴 %s was rolled back in the environment %s", version, subject),
 		model.EnvironmentMended:   fmt.Sprintf("🟢 The environment %s is fixed: %s is live", subject, version),
+		model.EnvironmentRestored: "🟡 The data of the environment " + subject + " was restored from a backup",
 		model.ApprovalWanted:      fmt.Sprintf("🟡 %s waits for approval to the channel %s", version, subject),
 		model.GateHeld:            fmt.Sprintf("🟡 %s cannot pass the gate of the channel %s while a host is absent", version, subject),
 		model.TaskFailed:          "🔴 The task " + subject + " has failed or was missed",
@@ -48,48 +56,31 @@ func chatText(n model.Notification) string {
 		model.FleetFailing:        "🔴 The fleet has a failure: " + finding,
 		model.FleetWarning:        "🟡 The fleet needs attention: " + finding,
 		model.FleetMended:         "🟢 The fleet no longer reports: " + finding,
+		model.FleetRestored:       "🟡 The fleet " + subject + " was restored or recovered, and may lack its latest changes",
 		model.TestNews:            "Forgeyard can send notifications here",
-	}[n.Kind]}
-	if lines[0] == "" { // a newer build has stored it
-		lines[0] = inert(string(n.Kind), maxName) + " " + subject
+	}[n.Kind]
+	if known == "" { // a newer build has stored it
+		return inert(string(n.Kind), maxName) + " " + subject
 	}
+	return known
+}
+
+// chatText is the same for Slack, Mattermost and Discord, so it uses only code spans and a bare link.
+func chatText(n model.Notification) string {
+	lines := []string{headline(n)}
 	if n.Commit != "" && n.Author+n.Title == "" { // a CI job may know only the hash
 		lines = append(lines, fmt.Sprintf("Commit %.7s", n.Commit))
 	} else if n.Commit != "" {
 		lines = append(lines, fmt.Sprintf("Commit %.7s by %s: %s", n.Commit, inert(n.Author, maxName), inert(n.Title, maxName)))
 	}
 	if n.Cause != "" {
-		lines = append(lines, "Cause: "+inert(n.Cause, maxCause))
+		lines = append(lines, "Cause: "+inertAdvice(n.Cause, maxCause))
 	}
 	if n.Fix != "" {
-		lines = append(lines, "Fix: "+inert(n.Fix, maxCause))
+		lines = append(lines, "Fix: "+inertAdvice(n.Fix, maxCause))
 	}
 	if n.Link != "" {
 		lines = append(lines, n.Link)
 	}
 	return strings.Join(lines, "\n")
-}
-
-// Chats find mentions, links and entities also inside a code span. An invisible character keeps them from matching.
-var active = regexp.MustCompile(`(@|&|:/|\pL\.|\d\.\pL)`)
-
-const wordJoiner = "\u2060"
-
-// inert returns a text as a code span of one line in which no mention, link or markup takes effect.
-func inert(text string, limit int) string {
-	chars := []rune(strings.Join(strings.Fields(text), " "))
-	if len(chars) > limit {
-		chars = append(chars[:limit-1], '…')
-	}
-	for i, c := range chars {
-		if twin, syntax := map[rune]rune{'`': '\'', '<': '‹', '>': '›', '\\': '∖'}[c]; syntax {
-			chars[i] = twin
-		} else if !unicode.IsGraphic(c) {
-			chars[i] = '?'
-		}
-	}
-	if len(chars) == 0 {
-		return "?"
-	}
-	return "`" + active.ReplaceAllString(string(chars), "${1}"+wordJoiner) + "`"
 }

@@ -3,6 +3,8 @@
 package notify
 
 import (
+	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -34,4 +36,39 @@ func TestTitlesStayText(t *testing.T) {
 	require.Equal(t, "🔴   is broken\nCommit 0123456 by : \nCause: ", own, "nothing of the title is outside a code span")
 	require.Contains(t, strings.ReplaceAll(text, wordJoiner, ""), "@everyone @here '*bold*'", "people still read it")
 	require.Less(t, utf8.RuneCountInString(text), 2000)
+}
+
+func TestCommandsReachAProgramAsTheyWereWritten(t *testing.T) {
+	arguments := func(command string) string {
+		out, err := exec.Command("sh", "-fc", `printf '[%s]' `+command).Output()
+		require.NoError(t, err)
+		return string(out)
+	}
+	for _, command := range []string{
+		"forgeyard token create shop-ci --permission 'env.read:shop,release.create:shop'",
+		"forgeyard token create www.evil.example --permission 'run.read:@everyone/*'",
+		"forgeyard env tasks shop/live --log @here",
+		"forgeyard build why http://evil.example/x",
+		"forgeyard fleet remove 10.0.0.13 --lost",
+	} {
+		text := chatText(model.Notification{Kind: model.FleetWarning, Cause: "it is old (run: " + command + ")", Fix: "if so: " + command + ", then wait"})
+		spans := regexp.MustCompile("`(forgeyard [^`]*)`").FindAllStringSubmatch(text, -1)
+		require.Len(t, spans, 2, text)
+		for _, span := range spans {
+			require.Equal(t, arguments(command), arguments(span[1]))
+		}
+		require.NotRegexp(t, `@\w|://|evil\.example|env\.'`, text)
+	}
+}
+
+func TestCommandsAreNeitherShortenedNorMarkup(t *testing.T) {
+	require.Equal(t, "`run:` …", inertAdvice("run: forgeyard release prune shop --keep 100", 45))
+	require.Equal(t, "`forgeyard x '‹!here›`", inertAdvice("forgeyard x `<!here>", 100))
+	require.Less(t, len(inertAdvice(strings.Repeat("run: forgeyard a.b; ", 1000), maxCause)), 2*maxCause)
+}
+
+func TestHeadlineSaysWhatIsKnown(t *testing.T) {
+	require.Equal(t, "🔴 The environment `a/b` is DOWN", headline(model.Notification{Kind: model.HostLost, Subject: "a/b", Down: true}))
+	require.Contains(t, headline(model.Notification{Kind: model.HostMended}), "all its hosts")
+	require.NotContains(t, headline(model.Notification{Kind: model.HostMended, Cause: "still absent, or removed: web1"}), "all its hosts")
 }

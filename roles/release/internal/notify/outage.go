@@ -25,17 +25,24 @@ import (
 // watchEvery is how often a daemon looks for an outage, and whether a heartbeat is due.
 const watchEvery = 10 * time.Second
 
-// outage is what one receiver has been told by this daemon. An outage whose cause changes remains the same outage.
+// outage is what one receiver has been told by this daemon. An outage whose cause changes remains the same outage,
+// and a cause that lasts is a new message.
 type outage struct {
 	told            alarm // zero if no outage is open
 	began, overFrom time.Time
+	cause           string // the code of the last examination
+	causeFrom       time.Time
 }
 
 // due returns the finding of which the receiver must be told now, if any, and whether the news is its end.
 func (o *outage) due(found diagnosis.Alarms, ours bool, now time.Time) (news []health.Finding, ended bool) {
 	if len(found.Active) > 0 {
 		o.began, o.overFrom = cmp.Or(o.began, now), time.Time{}
-		if ours && now.Sub(o.began) >= newsAfter && reminderDue(found.Active[0], o.told.ToldAt, now) {
+		if code := found.Active[0].Code; code != o.cause {
+			o.cause, o.causeFrom = code, now
+		}
+		newCause := o.cause != o.told.Finding.Code && now.Sub(o.causeFrom) >= newsAfter
+		if ours && now.Sub(o.began) >= newsAfter && (newCause || reminderDue(found.Active[0], o.told.ToldAt, now)) {
 			return found.Active, false
 		}
 		return nil, false
@@ -92,6 +99,7 @@ func (s *outageSender) step(ctx context.Context) {
 		actors.ReportEvery(ctx, pause, err)
 		return
 	}
+	s.id = ""
 	if ended {
 		s.told = alarm{}
 		actors.Report(ctx, os.RemoveAll(s.file))

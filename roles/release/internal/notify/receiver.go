@@ -76,7 +76,10 @@ func (r Receiver) wants(n model.Notification) bool {
 			return ok || pattern == "*"
 		})
 	}
-	if slices.Contains([]model.News{model.FleetFailing, model.FleetWarning, model.FleetMended}, n.Kind) {
+	if n.Code == CodeUndelivered { // the dead receiver may be the only one for the fleet
+		return true
+	}
+	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
 	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet

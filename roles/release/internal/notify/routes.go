@@ -1,4 +1,4 @@
-// The routes of notifications, and the finding of a receiver that gets none.
+// The routes of notifications.
 
 package notify
 
@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -15,15 +14,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
-
-// CodeUndelivered is the finding of a receiver that has failed for minutes.
-const CodeUndelivered = "FY-NOTIFY-010"
 
 // testTimeout lets the answer to a test come within a client's usual 10 seconds.
 const testTimeout = 6 * time.Second
@@ -90,31 +85,8 @@ func (n Notifier) test(w http.ResponseWriter, r *http.Request) (int, model.Notif
 		})
 	}
 	sending.Wait()
+	n.noteTested(r.Context(), results)
 	message.Deliveries = results
 	l.Notifications = []model.Notification{message}
 	return http.StatusOK, l, nil
-}
-
-// undeliveredSQL selects the receivers whose last attempt has failed, at a message that is minutes old.
-const undeliveredSQL = `
-SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
-  SELECT d.state, d.detail, n.at FROM forge.notification_deliveries d JOIN forge.notifications n ON n.ordinal = d.notification
-   WHERE d.receiver = r.name AND d.attempts > 0 ORDER BY d.notification DESC LIMIT 1) last
- WHERE last.state = 'Failed' OR last.state = 'Pending' AND last.at < coordination.clock() - interval '5 min'`
-
-// Findings names the receivers that get nothing. A database that is away has a finding of its own.
-func (n Notifier) Findings(ctx context.Context) (findings []health.Finding) {
-	var failing []struct{ Receiver, Detail string }
-	if writable, _ := n.Store.Writable(); !writable || len(n.Receivers) == 0 ||
-		n.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &failing, undeliveredSQL, n.emptyList().Receivers) }) != nil {
-		return nil
-	}
-	for _, f := range failing {
-		findings = append(findings, health.Finding{
-			Code: CodeUndelivered, Severity: health.SeverityWarning, Subject: "receiver/" + f.Receiver,
-			Summary: fmt.Sprintf("notifications do not reach %s",
-				f.Receiver), Evidence: f.Detail, Fix: "correct the receiver, and try it: forgeyard notify test " + f.Receiver,
-		})
-	}
-	return findings
 }

@@ -130,13 +130,13 @@ func (w Sender) Post(ctx context.Context, key string, body []byte) error {
 	return a.failure("the receiver")
 }
 
-// Get calls the URL once, without a body.
-func (w Sender) Get(ctx context.Context) error {
+// Get calls the URL once, without a body. It returns the status and the start of the answer.
+func (w Sender) Get(ctx context.Context) (string, error) {
 	a, err := w.send(ctx, http.MethodGet, w.url, "", nil)
 	if err != nil || a.status/100 == 2 {
-		return err
+		return a.text, err
 	}
-	return a.failure("the server")
+	return "", a.failure("the server")
 }
 
 // Received implements model.Inspector.

@@ -1,0 +1,23 @@
+// The advice for a fleet of forgeyard init. A command of "forgeyard cluster" would change its members and leave its folder behind.
+
+package health
+
+import (
+	"net"
+	"strings"
+)
+
+func (s *ClusterStatus) adviseFleetCommands() {
+	for i, f := range s.Findings {
+		replacements := []string{"forgeyard cluster add --help", "forgeyard fleet add daemon MACHINE"}
+		for _, m := range s.Members {
+			if machine, _, err := net.SplitHostPort(string(m.Endpoint)); err == nil && m.Name == f.Subject {
+				replacements = append(replacements,
+					"start its daemon with the join token", "install it: forgeyard fleet apply",
+					"forgeyard cluster remove --force "+m.Name, "forgeyard fleet remove "+machine+" --lost",
+					"forgeyard cluster remove "+m.Name, "forgeyard fleet remove "+machine)
+			}
+		}
+		s.Findings[i].Fix = strings.NewReplacer(replacements...).Replace(f.Fix)
+	}
+}

@@ -1,0 +1,71 @@
+// The receivers that get no messages.
+
+package notify
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// CodeUndelivered is the finding of a receiver that has failed for minutes.
+const CodeUndelivered = "FY-NOTIFY-010"
+
+// testedSQL stores the time of a receiver's last successful test as the position of a condition.
+const testedSQL = `
+INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
+ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
+
+// undeliveredSQL selects the receivers whose last attempt has failed, at a message that is minutes old. A successful test
+// outweighs the messages that were given up before it, and a pending one until the longest pause between attempts has passed.
+const undeliveredSQL = `
+SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
+  SELECT d.state, d.detail, n.at FROM forge.notification_deliveries d JOIN forge.notifications n ON n.ordinal = d.notification
+   WHERE d.receiver = r.name AND d.attempts > 0 ORDER BY d.notification DESC LIMIT 1) last
+ WHERE (last.state = 'Failed' OR last.state = 'Pending' AND last.at < coordination.clock() - interval '5 min')
+   AND NOT EXISTS (
+     SELECT FROM forge.conditions c, to_timestamp(c.position / 1000.0) tested
+      WHERE c.subject = 'receiver/' || r.name AND tested BETWEEN last.at AND coordination.clock() + interval '1 s'
+        AND (last.state = 'Failed' OR tested > coordination.clock() - interval '80 min'))`
+
+// noteTested ends the finding about each receiver that has taken a test message. A test also works without PostgreSQL.
+func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDelivery) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	for _, r := range results {
+		if r.State != model.Published {
+			continue
+		}
+		if _, err := n.Store.Exec(ctx, testedSQL, r.Receiver); err != nil {
+			n.Logger.Warn("cannot store that a receiver has taken its test message", "receiver", r.Receiver, "err", err)
+		}
+	}
+}
+
+// Findings names the receivers that get nothing. A database that is away has a finding of its own.
+func (n Notifier) Findings(ctx context.Context) (findings []health.Finding) {
+	var failing []struct{ Receiver, Detail string }
+	if writable, _ := n.Store.Writable(); !writable || len(n.Receivers) == 0 ||
+		n.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &failing, undeliveredSQL, n.emptyList().Receivers) }) != nil {
+		return nil
+	}
+	for _, f := range failing {
+		findings = append(findings, health.Finding{
+			Code: CodeUndelivered, Severity: health.SeverityWarning, Subject: "receiver/" + f.Receiver,
+			Summary: fmt.Sprintf("notifications do not reach %s",
+				f.Receiver), Evidence: f.Detail, Fix: "correct the receiver, and try it: forgeyard notify test " + f.Receiver,
+		})
+	}
+	return findings
+}
+
+// reachesNobody reports whether the fleet has receivers, and none of them gets its messages.
+func (n Notifier) reachesNobody(ctx context.Context) bool {
+	return len(n.Receivers) > 0 && len(n.Findings(ctx)) == len(n.Receivers)
+}
