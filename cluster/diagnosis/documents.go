@@ -212,15 +212,20 @@ type WhatIf struct {
 	// QuorumHolds is what Raft would do. Allowed is stricter: it also counts drained voters as gone.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
+	// Effects is absent if the daemon is of an earlier release, which looks only at the quorum.
+	Effects *Effects `json:"effects,omitempty"`
 }
 
-// Sentences puts the result in words, the verdict first.
-func (w WhatIf) Sentences() []string {
+func (w WhatIf) quorumSentences() []string {
 	count := fmt.Sprintf("%d of %d voters remain and the quorum needs %d", w.After.Reachable, w.After.Voters, w.After.Needed)
 	if !w.QuorumHolds {
 		return []string{"NO QUORUM: " + count + ".", "No job would start and nothing would be promoted or deployed. Running jobs would go on."}
 	}
-	out := []string{fmt.Sprintf("The cluster keeps working: %s. It could lose %d more.", count, w.After.CanLose)}
+	verdict := "The cluster keeps working"
+	if w.Effects.Outage() {
+		verdict = "The daemons keep their quorum"
+	}
+	out := []string{fmt.Sprintf("%s: %s. It could lose %d more.", verdict, count, w.After.CanLose)}
 	if w.LeaderMoves {
 		out = append(out, "Another leader is elected.")
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
@@ -51,6 +52,12 @@ type ModuleConfig struct {
 type Coordinated struct {
 	loops     []actors.Loop
 	reconcile func(context.Context, cluster.RoleGuard) (string, error)
+	placement func(context.Context) (diagnosis.Placement, error)
+}
+
+// Placement reads where the services run. It works on any daemon.
+func (c Coordinated) Placement(ctx context.Context) (diagnosis.Placement, error) {
+	return c.placement(ctx)
 }
 
 // AddTo adds the loops to a role, and a report on rollouts to the role's reconciliation.
@@ -116,6 +123,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	}
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
+	coordinated.placement = routes.Placement
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
 		Services:    []actors.Service{{Name: "host-links", Run: links.Run}},

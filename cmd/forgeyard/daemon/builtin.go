@@ -183,6 +183,7 @@ func (b *moduleBuilder) addRoles(
 	if err != nil {
 		return nil, err
 	}
+	examiner.Services = rollouts.Placement
 	aboutServices := m.Findings
 	m.Findings = func(ctx context.Context) []health.Finding {
 		return append(aboutServices(ctx), b.consensus.endpoints.revokedHosts.findings()...)
@@ -238,7 +239,7 @@ func consoleURL(cfg config.Config) string {
 func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
 		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
-		Settings: doctor.SettingsOf(b.cfg), Running: b.life.ctx, Go: b.life.aside,
+		Settings: doctor.SettingsOf(b.cfg), Postgres: b.cfg.Postgres.App, StoreURL: b.cfg.CAS.URL, Running: b.life.ctx, Go: b.life.aside,
 	}
 	if b.distributed() {
 		cfg.SnapshotEvery = uint64(b.cfg.Cluster.Snapshots.Entries)

@@ -117,9 +117,10 @@ func (v *visit) quorum() any {
 		WhatIf *diagnosis.WhatIf
 	}{Lose: map[string]bool{}}
 	lose := v.request.URL.Query()["lose"]
-	if w, err := doctor.Lose(v.status, v.console.cfg.Backend.View().View, lose); err != nil {
-		v.problems = append(v.problems, *problemOf(err))
-	} else if len(w.Lose) > 0 {
+	if len(lose) == 0 {
+		return page
+	}
+	if w := readWith(v, v.console.api.WhatIf, lose); len(w.Lose) > 0 {
 		page.WhatIf = &w
 		for _, name := range w.Lose {
 			page.Lose[name] = true

@@ -86,6 +86,7 @@ func checks() []check {
 		{id: "answers", category: diagnosis.Nodes, find: answers},
 		{id: "readiness", category: diagnosis.Nodes, find: eachNode(readiness)},
 		{id: "versions", category: diagnosis.Nodes, find: versions},
+		{id: "single-points", category: diagnosis.Nodes, find: singlePoints},
 		{id: "receivers", category: diagnosis.Nodes, find: receivers},
 		{id: "modules", category: diagnosis.Nodes, find: moduleFindings},
 	}

@@ -87,6 +87,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View
+	in.Locations = e.locate(in.Database)
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
 	slices.SortFunc(in.Nodes, func(a, b diagnosis.NodeFacts) int { return strings.Compare(a.Name, b.Name) })
 	return in

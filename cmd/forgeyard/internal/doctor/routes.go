@@ -25,13 +25,14 @@ type Source interface {
 	// Probe asks the members now. A status may still show a member as healthy that stopped a second ago.
 	Probe(ctx context.Context) membership.Reachable
 	Gather(ctx context.Context) Input
+	Survey(ctx context.Context) Survey
 	History(ctx context.Context) diagnosis.History
 }
 
 // The parameters of the routes, for their descriptions.
 var (
 	roleParameter    = access.Query[string]("role", "A role, such as scheduler.")
-	loseParameter    = access.Query[[]string]("lose", "The names or ids of the nodes.")
+	loseParameter    = access.Query[[]string]("lose", "The names or ids of daemons, or the names of hosts.")
 	subjectParameter = access.Query[string]("subject", "Only what concerns this subject or one below it.")
 	sinceParameter   = access.Query[time.Time]("since", "Nothing older than this.")
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")
@@ -54,6 +55,7 @@ func Routes(src Source) []access.Route {
 			Parameters: []access.Parameter{roleParameter},
 		}),
 		get("/v1/cluster/whatif", access.ClusterRead, func(r *http.Request) (diagnosis.WhatIf, error) {
+			survey := src.Survey(r.Context())
 			answers := src.Probe(r.Context())
 			s, v := src.Status(r.Context())
 			for i, m := range s.Members {
@@ -61,9 +63,9 @@ func Routes(src Source) []access.Route {
 					s.Members[i].Health = health.MemberUnreachable
 				}
 			}
-			return Lose(s, v, r.URL.Query()["lose"])
+			return survey.Lose(s, v, r.URL.Query()["lose"])
 		}, &access.Doc{
-			Summary: "What losing nodes would do", Response: access.JSONOf[diagnosis.WhatIf](),
+			Summary: "What losing machines would do", Response: access.JSONOf[diagnosis.WhatIf](),
 			Parameters: []access.Parameter{loseParameter},
 		}),
 		get("/v1/cluster/history", access.ClusterRead, func(r *http.Request) (diagnosis.History, error) { return history(src, r) }, &access.Doc{

@@ -54,7 +54,8 @@ func drawRoleWhy(p *shell.Painter, w diagnosis.Why) {
 func (a *app) whatIfCommand() *cobra.Command {
 	var lose []string
 	c := &cobra.Command{
-		Use: "whatif --lose NODE...", Short: "Show what would happen if nodes were lost now",
+		Use: "whatif --lose MACHINE...", Short: "Show what would happen if machines were lost now",
+		Long:    "Show what the loss would do to the quorum, PostgreSQL, the artifact store, each environment and deployments.",
 		Example: "  forgeyard cluster whatif --lose node-b\n  forgeyard cluster whatif --lose node-b node-c",
 		RunE: func(c *cobra.Command, more []string) error {
 			if len(lose) == 0 {
@@ -73,7 +74,7 @@ func (a *app) whatIfCommand() *cobra.Command {
 			}})
 		},
 	}
-	c.Flags().StringSliceVar(&lose, "lose", nil, "`nodes` that are lost, by name or id")
+	c.Flags().StringSliceVar(&lose, "lose", nil, "`machines` that are lost: daemons by name or id, or hosts")
 	return c
 }
 
@@ -102,6 +103,9 @@ func (a *app) canStopCommand() *cobra.Command {
 				}
 				p.Prose("%s: without %s, %d of %d voters are available and the quorum needs %d",
 					p.Good("yes"), strings.Join(w.Lose, " and "), w.After.Available, w.After.Voters, w.After.Needed)
+				if w.Effects.Outage() {
+					p.Prose("%s: stopping the whole machine causes an outage; see: forgeyard cluster whatif --lose %s", p.Warn("note"), strings.Join(w.Lose, " "))
+				}
 			}})
 			if err == nil && !w.Allowed {
 				return shell.Verdict{Code: shell.ExitRefused}

@@ -11,11 +11,14 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // CodeInactive is the code of the finding that the feature version does not allow the work which the database has.
@@ -67,11 +70,30 @@ func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
 // Findings lists what keeps hosts from serving what is live.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	found = a.inactiveFeatures(ctx)
-	_, problems, ok := a.state(ctx)
+	s, problems, ok := a.state(ctx)
 	if !ok {
 		return found
 	}
+	if len(a.View().Members) >= 3 { // a smaller fleet is not meant to survive the loss of a machine
+		found = append(found, judge.SinglePoints(s)...)
+	}
 	return slices.Concat(found, problems.Findings(), a.dockerFindings(ctx))
+}
+
+// Placement reads where the services run.
+func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
+	s, err := a.read(ctx, "")
+	if err != nil {
+		return diagnosis.Placement{}, err
+	}
+	p := diagnosis.Placement{Hosts: map[string]string{}, Without: func(lost []string) []diagnosis.EnvironmentEffect { return judge.Without(s, lost) }}
+	for _, h := range s.Hosts {
+		p.Hosts[h.Name] = ""
+		if address := wire.PrivateAddressOf(h); address != model.LocalAddress {
+			p.Hosts[h.Name] = address
+		}
+	}
+	return p, requireReadable(ctx, s, "")
 }
 
 var (

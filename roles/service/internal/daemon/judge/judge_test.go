@@ -4,6 +4,7 @@ package judge
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -145,5 +146,33 @@ func TestWhenAServiceFailsAndRecovers(t *testing.T) {
 			got = undecided
 		}
 		require.Equal(t, c.want, got, name)
+	}
+}
+
+func TestLossSpreadsThroughUsesThatFormACircle(t *testing.T) {
+	p := healthy()
+	homeOnFirst(p)
+	p.Live.Revision.Uses = map[string]string{"x": "c/live"}
+	for user, used := range map[string]string{"b/live": p.Name, "c/live": "b/live", "d/live": "other/live"} {
+		e := healthy().Environment
+		e.Name, e.Live.Revision.Uses = user, map[string]string{"x": used}
+		p.Environments = append(p.Environments, e)
+	}
+	got := ""
+	for _, effect := range Without(p.Snapshot, []string{"web1"}) {
+		got += fmt.Sprintf("%s %s; ", effect.Name, effect.Impact)
+	}
+	require.Equal(t, "b/live indirect; c/live indirect; d/live degraded; shop/live down; ", got)
+	require.True(t, p.Hosts[0].Present, "the snapshot is not changed")
+}
+
+func TestSinglePointsOfFailure(t *testing.T) {
+	require.Equal(t, CodeNeedsAllHosts, SinglePoints(healthy().Snapshot)[0].Code)
+	for _, fault := range []fault{homeOnFirst, onlyOnFirst("worker")} {
+		p := healthy()
+		p.Settings.Rollout.Absent = 1
+		require.Empty(t, SinglePoints(p.Snapshot))
+		fault(p)
+		require.Equal(t, "shop/live on web1", SinglePoints(p.Snapshot)[0].Evidence)
 	}
 }

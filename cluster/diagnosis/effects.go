@@ -1,0 +1,100 @@
+// What the loss of machines does to PostgreSQL, the artifact store and the applications.
+
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Impact is what becomes of one part of the fleet.
+type Impact string
+
+// The impacts.
+const (
+	ImpactNone     Impact = "none"
+	ImpactUnknown  Impact = "unknown"
+	ImpactDegraded Impact = "degraded" // it goes on with fewer machines, possibly after a failover
+	ImpactIndirect Impact = "indirect" // it runs, but an environment that it uses does not work
+	ImpactDown     Impact = "down"
+)
+
+// Effect is an impact with its reason.
+type Effect struct {
+	Impact Impact `json:"impact"`
+	Reason string `json:"reason"`
+}
+
+// EnvironmentEffect is the effect on a live environment.
+type EnvironmentEffect struct {
+	Name string `json:"name"`
+	Effect
+	Obstacle string `json:"obstacle,omitempty"` // why a deployment to it would be refused
+}
+
+// Effects is the part of a WhatIf beyond the quorum.
+type Effects struct {
+	PostgreSQL   Effect              `json:"postgresql"`
+	Store        Effect              `json:"store"`
+	Environments []EnvironmentEffect `json:"environments,omitempty"` // those that are affected
+	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
+}
+
+// Placement is where the services run at one moment.
+type Placement struct {
+	Hosts map[string]string // the private address of each host by its name; "" if it has none
+	// Without returns the environments that the loss of the named hosts affects.
+	Without func(hosts []string) []EnvironmentEffect
+}
+
+// Outage reports whether an environment, PostgreSQL or the artifact store would be down. e may be nil.
+func (e *Effects) Outage() bool {
+	return e != nil && (e.stopsFleet() || slices.ContainsFunc(e.Environments, func(env EnvironmentEffect) bool { return env.Impact == ImpactDown }))
+}
+
+func (e *Effects) stopsFleet() bool {
+	return e.PostgreSQL.Impact == ImpactDown || e.Store.Impact == ImpactDown
+}
+
+// Sentences puts the result in words, the worst first.
+func (w WhatIf) Sentences() []string {
+	e := w.Effects
+	if e == nil {
+		return append(w.quorumSentences(), "Services, PostgreSQL and the artifact store were not examined.")
+	}
+	verbs := map[Impact]string{
+		ImpactDown: "would be DOWN", ImpactIndirect: "would FAIL", ImpactDegraded: "would be degraded",
+		ImpactUnknown: "may be affected", ImpactNone: "is not affected",
+	}
+	byImpact := map[Impact][]string{}
+	add := func(name string, effect Effect) {
+		byImpact[effect.Impact] = append(byImpact[effect.Impact], fmt.Sprintf("%s %s: %s.", name, verbs[effect.Impact], effect.Reason))
+	}
+	for _, env := range e.Environments {
+		add(env.Name, env.Effect)
+	}
+	add("PostgreSQL", e.PostgreSQL)
+	add("The artifact store", e.Store)
+	if e.Unexamined != "" {
+		add("Environments", Effect{ImpactUnknown, e.Unexamined})
+	} else if len(e.Environments) == 0 {
+		byImpact[ImpactNone] = append(byImpact[ImpactNone], "No environment is affected.")
+	}
+	return slices.Concat(byImpact[ImpactDown], byImpact[ImpactIndirect], w.quorumSentences(),
+		byImpact[ImpactDegraded], byImpact[ImpactUnknown], byImpact[ImpactNone], w.deploymentSentences())
+}
+
+func (w WhatIf) deploymentSentences() (sentences []string) {
+	if !w.QuorumHolds || w.Effects.stopsFleet() {
+		return []string{"Deployments would stop. The other hosts keep their services running."}
+	}
+	for _, env := range w.Effects.Environments {
+		if env.Obstacle != "" {
+			sentences = append(sentences, fmt.Sprintf("A deployment to %s would be refused: %s.", env.Name, env.Obstacle))
+		}
+	}
+	if sentences == nil && w.Effects.Unexamined == "" {
+		return []string{"Deployments go on."}
+	}
+	return sentences
+}

@@ -1,0 +1,160 @@
+// On which machines PostgreSQL and the artifact store are, as far as their addresses show.
+
+package doctor
+
+import (
+	"cmp"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Locations has host names or IP addresses. An empty one is unknown.
+type Locations struct {
+	PostgresHosts []string // to which the daemons connect
+	Primary       string
+	Standbys      int
+	Store         string // the server of the share or of the bucket
+}
+
+// amazonS3 is the location of a bucket without an endpoint.
+const amazonS3 = "Amazon S3"
+
+// hostsOf returns nothing for a connection string that cannot be read, with which no daemon starts.
+func hostsOf(dsn config.DSN) []string {
+	text, err := dsn.Read()
+	if err != nil {
+		return nil
+	}
+	cfg, err := pgconn.ParseConfig(text)
+	if err != nil {
+		return nil
+	}
+	hosts := []string{cfg.Host}
+	for _, fallback := range cfg.Fallbacks {
+		hosts = append(hosts, fallback.Host)
+	}
+	return slices.Compact(hosts)
+}
+
+func addressOf(m fsm.Member) string {
+	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // a standalone daemon may have none
+	return host
+}
+
+func isLoopback(host string) bool {
+	return strings.HasPrefix(host, "/") || slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, host)
+}
+
+func (e *Examiner) locate(db DatabaseFacts) Locations {
+	v := e.host.Coordination.View()
+	self, _ := v.Member(e.host.Self.Node)
+	alone := len(v.Members) == 1
+	machine := func(host string) string {
+		switch {
+		case !isLoopback(host):
+			return host
+		case alone:
+			return membership.Name(self)
+		}
+		return "" // each daemon has a proxy of its own, or they all share a machine
+	}
+	l := Locations{Standbys: db.Standbys}
+	for _, host := range e.postgresHosts {
+		l.PostgresHosts = append(l.PostgresHosts, machine(host))
+	}
+	if !isLoopback(db.Address) { // otherwise a pooler runs beside the server
+		l.Primary = db.Address
+	}
+	if dir := e.cfg.Settings.StoreDir; dir == "" {
+		l.Store = machine(bucketServer(e.cfg.StoreURL))
+	} else if mounts, err := os.ReadFile("/proc/self/mounts"); err == nil {
+		server, local := fileServer(string(mounts), dir)
+		l.Store = machine(server)
+		if local && (alone || e.cfg.Settings.Installed) { // this machine exports the directory to the others
+			l.Store = membership.Name(self)
+		}
+	}
+	return l
+}
+
+func bucketServer(storeURL string) string {
+	store, err := url.Parse(storeURL)
+	if err != nil || store.Scheme != "s3" {
+		return ""
+	}
+	endpoint, err := url.Parse("//" + store.Query().Get("endpoint"))
+	if err != nil {
+		return ""
+	}
+	return cmp.Or(endpoint.Hostname(), amazonS3)
+}
+
+// fileServer finds a directory in a table of mounts. A file system that is neither local nor NFS nor SMB has no known server.
+func fileServer(mounts, dir string) (server string, local bool) {
+	var source, point, kind string
+	for line := range strings.Lines(mounts) {
+		fields := strings.Fields(line)
+		if len(fields) < 3 {
+			continue
+		}
+		at := strings.TrimSuffix(strings.ReplaceAll(fields[1], `\040`, " "), "/") + "/"
+		if strings.HasPrefix(dir+"/", at) && len(at) >= len(point) {
+			source, point, kind = fields[0], at, fields[2]
+		}
+	}
+	switch kind {
+	case "nfs", "nfs4":
+		server, _, _ = strings.Cut(source, ":/")
+	case "cifs", "smb3":
+		server, _, _ = strings.Cut(strings.TrimPrefix(source, "//"), "/")
+	case "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay":
+		local = true
+	}
+	return strings.Trim(server, "[]"), local
+}
+
+func effect(impact diagnosis.Impact, reason string) diagnosis.Effect {
+	return diagnosis.Effect{Impact: impact, Reason: reason}
+}
+
+const unknownLocation = "its address does not show on which machine it is"
+
+// postgresWithout says what becomes of PostgreSQL. isLost is false for "".
+func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.Effect {
+	remaining := slices.DeleteFunc(slices.Clone(l.PostgresHosts), isLost)
+	losesHost := len(remaining) < len(l.PostgresHosts)
+	switch {
+	case losesHost && len(remaining) == 0:
+		return effect(diagnosis.ImpactDown, "the daemons reach it only on "+strings.Join(l.PostgresHosts, " and "))
+	case isLost(l.Primary) && l.Standbys == 0:
+		return effect(diagnosis.ImpactDown, "it runs on "+l.Primary+", and has no standby")
+	case isLost(l.Primary):
+		return effect(diagnosis.ImpactDegraded, "its primary runs on "+l.Primary+", so the fleet waits until a standby is promoted")
+	case losesHost:
+		return effect(diagnosis.ImpactDegraded, "its remaining servers are "+strings.Join(remaining, ", "))
+	}
+	if at := cmp.Or(l.Primary, cmp.Or(remaining...)); at != "" {
+		return effect(diagnosis.ImpactNone, "it runs on "+at)
+	}
+	return effect(diagnosis.ImpactUnknown, unknownLocation)
+}
+
+func (l Locations) storeWithout(isLost func(address string) bool) diagnosis.Effect {
+	switch {
+	case l.Store == "":
+		return effect(diagnosis.ImpactUnknown, unknownLocation)
+	case isLost(l.Store):
+		return effect(diagnosis.ImpactDown, "it is on "+l.Store)
+	}
+	return effect(diagnosis.ImpactNone, "it is on "+l.Store)
+}

@@ -1,0 +1,64 @@
+// The notes about what would stop a fleet of three daemons with the loss of one machine. The service module adds those about environments.
+
+package doctor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+)
+
+const codeSinglePoint = "FY-CHECK-070"
+
+func singlePoints(in Input) (found []health.Finding) {
+	if !in.Settings.Installed || len(in.View.Members) < 3 {
+		return nil
+	}
+	add := func(subject, what, evidence, fix string) {
+		found = append(found, health.Finding{
+			Code: codeSinglePoint, Severity: note, Subject: subject, Summary: what + " is a single point of failure", Evidence: evidence, Fix: fix,
+		})
+	}
+	var postgres, store string
+	if in.Database.Error == "" && in.Locations.Standbys == 0 {
+		postgres = "it shows no standby; a managed server may have one all the same"
+	}
+	if in.Settings.StoreDir != "" && in.Locations.Store != "" {
+		store = "it is a directory on " + in.Locations.Store
+	}
+	for _, m := range in.View.Members {
+		isLost := func(location string) bool {
+			return location != "" && (location == membership.Name(m) || location == addressOf(m))
+		}
+		if e := in.Locations.postgresWithout(isLost); e.Impact == diagnosis.ImpactDown {
+			postgres = e.Reason
+		}
+		if e := in.Locations.storeWithout(isLost); e.Impact == diagnosis.ImpactDown {
+			store = e.Reason
+		}
+	}
+	if postgres != "" {
+		add("postgresql", "PostgreSQL", postgres, "use a server with failover, and name all its hosts in the connection strings")
+	}
+	if store != "" {
+		add("store", "the artifact store", store, "move it into an S3 bucket that does not depend on one machine")
+	}
+	if agents := in.agentMachines(); len(agents) == 1 && len(in.Silent) == 0 {
+		add("agents", "the only machine with an agent", "no job starts without "+agents[0], "forgeyard fleet add agent MACHINE")
+	}
+	return found
+}
+
+// agentMachines names the machines of the connected agents. A trusted agent has its machine's name with a suffix.
+func (in Input) agentMachines() (names []string) {
+	for holder := range in.connected() {
+		if name, isAgent := strings.CutPrefix(holder, "agent/"); isAgent {
+			names = append(names, strings.TrimSuffix(name, "-trusted"))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

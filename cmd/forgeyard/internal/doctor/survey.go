@@ -1,0 +1,135 @@
+// What if whole machines were lost: their daemons, their services, and PostgreSQL and the artifact store if they are there.
+
+package doctor
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Survey says what runs where.
+type Survey struct {
+	Locations
+	Services   diagnosis.Placement
+	Unexamined string // why Services is missing or incomplete
+	// Resolve returns the IP addresses of a host name, or nothing.
+	Resolve func(name string) []string
+}
+
+// Survey implements Source.
+func (e *Examiner) Survey(ctx context.Context) Survey {
+	s := Survey{Resolve: resolver(ctx)}
+	if writable, _ := e.host.Store.Writable(); !writable {
+		s.Locations = e.locate(DatabaseFacts{})
+		s.Unexamined = "PostgreSQL does not answer"
+		return s
+	}
+	ask, cancel := context.WithTimeout(ctx, 3*AskTimeout)
+	defer cancel()
+	database, _ := ReadDatabase(ask, e.host.Store, e.host.Now)
+	s.Locations = e.locate(database)
+	var err error
+	if s.Services, err = e.Services(ask); err != nil {
+		s.Unexamined = err.Error()
+	}
+	return s
+}
+
+// resolver looks each name up once, and spends at most AskTimeout on all of them.
+func resolver(ctx context.Context) func(string) []string {
+	known, left := map[string][]string{}, AskTimeout
+	return func(name string) []string {
+		if _, asked := known[name]; !asked {
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(ctx, left)
+			defer cancel()
+			known[name], _ = net.DefaultResolver.LookupHost(ctx, name) // without an answer only the names are compared
+			left -= time.Since(began)
+		}
+		return known[name]
+	}
+}
+
+// machines has the names and the addresses of some machines.
+type machines struct{ names, addresses []string }
+
+func (m *machines) add(name, address string) {
+	m.names = append(m.names, name)
+	if address != "" && !isLoopback(address) {
+		m.addresses = append(m.addresses, address)
+	}
+}
+
+func (m machines) has(name, address string) bool {
+	return slices.Contains(m.names, name) || slices.Contains(m.addresses, address)
+}
+
+// Lose says what would happen if the named machines stopped now. A daemon and a host with one name or address are one machine.
+func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, error) {
+	var lost machines
+	var daemons, hosts []string
+	for _, ref := range refs {
+		if address, isHost := s.Services.Hosts[ref]; isHost {
+			lost.add(ref, address)
+			continue
+		}
+		m, err := membership.Resolve(v, ref)
+		if err != nil {
+			return diagnosis.WhatIf{}, err
+		}
+		lost.add(membership.Name(m), addressOf(m))
+		daemons = append(daemons, ref)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Services.Hosts)) {
+		if address := s.Services.Hosts[name]; lost.has(name, address) {
+			lost.add(name, address)
+			hosts = append(hosts, name)
+		}
+	}
+	for _, m := range v.Members {
+		runsHere := func(host string) bool {
+			return host == membership.Name(m) || lost.has("", addressOf(m)) && s.Services.Hosts[host] == addressOf(m)
+		}
+		if slices.ContainsFunc(hosts, runsHere) {
+			lost.add(membership.Name(m), addressOf(m))
+			daemons = append(daemons, m.Node.String())
+		}
+	}
+	w, err := Lose(status, v, daemons)
+	if err != nil {
+		return w, err
+	}
+	for _, host := range hosts {
+		if !slices.Contains(w.Lose, host) {
+			w.Lose = append(w.Lose, host)
+		}
+	}
+	isLost := func(location string) bool { return s.isOn(lost, location, v) }
+	w.Effects = &diagnosis.Effects{PostgreSQL: s.postgresWithout(isLost), Store: s.storeWithout(isLost), Unexamined: s.Unexamined}
+	if hosts != nil {
+		w.Effects.Environments = s.Services.Without(hosts)
+	}
+	return w, nil
+}
+
+// isOn reports whether a location is one of the machines. It asks DNS only if the names do not decide that.
+func (s Survey) isOn(m machines, location string, v fsm.View) bool {
+	if m.has(location, location) {
+		return true
+	}
+	isOtherDaemon := slices.ContainsFunc(v.Members, func(d fsm.Member) bool { return membership.Name(d) == location })
+	if location == "" || location == amazonS3 || isOtherDaemon {
+		return false
+	}
+	return slices.ContainsFunc(m.addresses, func(address string) bool {
+		return slices.ContainsFunc(s.Resolve(address), func(ip string) bool { return slices.Contains(s.Resolve(location), ip) })
+	})
+}

@@ -1,0 +1,129 @@
+// What the loss of hosts would do. The forecast is the judgement of a fleet in which those hosts are absent.
+
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Without returns the live environments that the loss of the named hosts affects.
+func Without(s record.Snapshot, lost []string) (effects []diagnosis.EnvironmentEffect) {
+	s.Hosts = slices.Clone(s.Hosts)
+	for i, h := range s.Hosts {
+		s.Hosts[i].Present = h.Present && !slices.Contains(lost, h.Name)
+	}
+	byName := map[string]diagnosis.EnvironmentEffect{}
+	for _, e := range s.Environments {
+		p := Place{e, s}
+		gone := slices.DeleteFunc(namesOf(p.members()), func(host string) bool { return !slices.Contains(lost, host) })
+		if p.live() && len(gone) > 0 {
+			byName[e.Name] = p.effectOfLosing(gone)
+		}
+	}
+	for _, e := range s.Environments {
+		if byName[e.Name].Impact == diagnosis.ImpactDown {
+			failUsers(s, e.Name, byName)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		effect := byName[name]
+		effect.Name = name
+		effects = append(effects, effect)
+	}
+	return effects
+}
+
+func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect) {
+	present, _ := p.Place(p.Environment, p.Live.Selector)
+	outage := p.outage(present, nil)
+	effect.Impact = diagnosis.ImpactDegraded
+	if outage.Down {
+		effect.Impact = diagnosis.ImpactDown
+	}
+	switch {
+	case p.HasHome() && p.NewestBackup() == nil:
+		effect.Reason = "its data is on " + p.Home.Host + ", and has no backup"
+	case p.HasHome():
+		effect.Reason = "its data is on " + p.Home.Host + "; its last backup is " + p.NewestBackup().Summary()
+	case len(present) == 0:
+		effect.Reason = "it has no present host but " + record.Names(gone)
+	default:
+		effect.Reason = cmp.Or(outage.Detail, "it goes on serving on "+record.Names(present))
+	}
+	present, absent := p.Place(p.Environment, p.Settings.Hosts) // the next rollout takes the labels of the settings
+	effect.Obstacle = cmp.Or(record.Obstacle(p.Settings.Hosts, present, absent, p.Settings.Rollout.Absent), p.Unplaced(present, p.Live.Revision.Service))
+	return effect
+}
+
+// failUsers marks the environments that use a broken one, directly or through others.
+func failUsers(s record.Snapshot, broken string, byName map[string]diagnosis.EnvironmentEffect) {
+	for _, e := range s.Environments {
+		effect := byName[e.Name]
+		works := Place{e, s}.live() && effect.Impact != diagnosis.ImpactDown && effect.Impact != diagnosis.ImpactIndirect
+		if works && slices.Contains(slices.Collect(maps.Values(e.Live.Revision.Uses)), broken) {
+			effect.Effect = diagnosis.Effect{Impact: diagnosis.ImpactIndirect, Reason: "it uses " + broken}
+			byName[e.Name] = effect
+			failUsers(s, e.Name, byName)
+		}
+	}
+}
+
+// The codes of the notes about single points of failure.
+const (
+	CodeSingleHost    = "FY-SVC-033"
+	CodeNeedsAllHosts = "FY-SVC-034"
+)
+
+// SinglePoints returns notes about the environments that the loss of one host stops, or keeps from being deployed to.
+func SinglePoints(s record.Snapshot) (notes []health.Finding) {
+	var single, strict []string
+	firstHost := ""
+	for _, e := range s.Environments {
+		p := Place{e, s}
+		if !p.live() {
+			continue
+		}
+		if host := p.indispensableHost(); host != "" {
+			single = append(single, e.Name+" on "+host)
+			firstHost = cmp.Or(firstHost, host)
+		} else if e.Settings.Rollout.Absent == 0 && len(p.members()) > 1 {
+			strict = append(strict, e.Name)
+		}
+	}
+	if single != nil {
+		notes = append(notes, health.Finding{
+			Code: CodeSingleHost, Severity: health.SeverityNote, Summary: fmt.Sprintf("environments that depend on a single host: %d", len(single)),
+			Evidence: record.Names(single), Fix: "see what its loss would do: forgeyard cluster whatif --lose " + firstHost,
+		})
+	}
+	if strict != nil {
+		notes = append(notes, health.Finding{
+			Code: CodeNeedsAllHosts, Severity: health.SeverityNote, Evidence: record.Names(strict), Fix: "add rollout: {absent: 1} to the environment's file",
+			Summary: fmt.Sprintf("environments that cannot be deployed to while one host is absent: %d", len(strict)),
+		})
+	}
+	return notes
+}
+
+// indispensableHost returns the only host of the service or of one of its processes; "" if each has several.
+func (p Place) indispensableHost() string {
+	if members := p.members(); len(members) == 1 {
+		return members[0].Name
+	}
+	processes := p.Live.Revision.Service.Processes
+	for _, name := range slices.Sorted(maps.Keys(processes)) {
+		able := slices.DeleteFunc(p.members(), func(h model.Host) bool { return !h.Carries(processes[name].Hosts) })
+		if len(able) == 1 && processes[name].Copies() > 0 {
+			return able[0].Name
+		}
+	}
+	return ""
+}
