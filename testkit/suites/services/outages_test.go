@@ -4,6 +4,7 @@ package services
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -36,7 +37,7 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 		var list model.HostList
 		w.via.Call(http.MethodGet, "/v1/hosts", nil, &list)
 		require.EqualValues(t, 100<<30, list.Hosts[0].Disks[0].Free)
-		require.Contains(t, w.hears(release.DiskLow)[release.DiskLow].Cause, "on web2")
+		require.Contains(t, w.hears(release.DiskLow)[release.DiskLow].Cause, "web2: the disk")
 
 		for _, h := range w.Hosts {
 			require.Empty(t, w.finding("FY-SVC-028").Code)
@@ -47,5 +48,27 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 		require.Contains(t, down.Evidence, production+": no host has the labels")
 		w.decide(model.Stop, "")
 		require.Empty(t, w.finding("FY-SVC-028").Code)
+	})
+}
+
+func TestMessagesLeadFromAnOutageToItsRestore(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.writeRow(w.Hosts[0], "backed-up")
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.giveLabel(w.Hosts[1])
+		w.Hosts[0].Stop()
+		outage := w.hears(release.HostLost)[release.HostLost]
+		require.True(t, outage.Down)
+		require.Equal(t, &model.Problem{Code: outage.Code, Detail: outage.Cause, Fix: outage.Fix}, w.environment().Outage())
+		require.Equal(t, outage.Fix, w.finding(outage.Code).Fix)
+
+		_, command, _ := strings.Cut(outage.Fix, "forgeyard ")
+		(&pipeline{w: w, admin: true}).exits(0, "", strings.Fields(command+" --yes")...)
+		heard := w.hears(release.HostLost, release.EnvironmentRestored, release.HostMended)
+		require.Regexp(t, "has restored the snapshot .+ on web2", heard[release.EnvironmentRestored].Cause)
+		require.Equal(t, "still absent, or removed: web1", heard[release.HostMended].Cause)
 	})
 }

@@ -54,7 +54,9 @@ func TestWhatIfPredictsTheLossOfEachMachine(t *testing.T) {
 			w.via = w.Nodes[(i+1)%len(w.Nodes)]
 			var forecast diagnosis.WhatIf
 			w.Await("the fleet is whole", func() bool {
-				return w.via.Status().Quorum.CanLose == 1 && w.environment().HealthState() == model.Healthy &&
+				var now diagnosis.WhatIf
+				w.via.Call(http.MethodGet, "/v1/cluster/whatif", nil, &now)
+				return now.After.Reachable == len(w.Nodes) && w.environment().HealthState() == model.Healthy &&
 					observe(application, machines[1], machines[3]) == diagnosis.ImpactNone
 			})
 			w.via.Call(http.MethodGet, "/v1/cluster/whatif?lose="+lost.Name, nil, &forecast)

@@ -6,6 +6,7 @@ package unattended
 
 import (
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -90,12 +91,13 @@ func comingFailures(t *testing.T) {
 	require.NoError(t, err)
 	w.sh(renew + " --days 2; forgeyard token create ci --permission run.read --ttl 1m")
 	require.NoError(t, w.Nodes()[0].Replace(t.Context(), scenario.Binary(t)))
-	findings := []string{"FY-CHECK-049.*nearly full", "FY-AUTH-012 token/ci"}
+	findings := []string{"FY-CHECK-049.*nearly full"}
 	for _, subject := range []string{"node-a", "api/node-a", "agent/agent-1", "host/host-1", "authority", "api-authority"} {
 		findings = append(findings, `FY-CHECK-026[^|]* `+subject+"[ ,]")
 	}
 	w.hears(model.FleetWarning, findings...)
-	w.sh("rm $STORE/ballast; forgeyard token create ci --permission run.read --ttl 365d; forgeyard pki extend; " + renew)
+	require.NotContains(t, strings.Join(w.messages(), "\n"), "token/ci", "it was meant to expire")
+	w.sh("rm $STORE/ballast; forgeyard pki extend; " + renew)
 	w.hears(model.FleetMended, findings...)
 }
 

@@ -29,7 +29,7 @@ const MaxLifetime = 366 * 24 * time.Hour
 
 var errToken = &access.Fault{
 	Status: http.StatusUnauthorized, Code: "FY-AUTH-010", Message: "the service token was revoked, or is not of this cluster",
-	Hint: "see: forgeyard token list; an admin makes a new one with: forgeyard token create",
+	Hint: "see: forgeyard token list; an admin makes a new one with: forgeyard token create NAME",
 }
 
 // Tokens are the service tokens of a cluster.
@@ -93,17 +93,17 @@ const CodeExpires = "FY-AUTH-012"
 // warnBefore is how long before a token's expiry doctor warns, but at most for a quarter of the token's life.
 const warnBefore = 30 * 24 * time.Hour
 
-// warnAfter is the least time for which doctor warns after an expiry. It is long enough for a notification.
-const warnAfter = 5 * time.Minute
+// shortLife is the longest life of a token that is meant to expire, such as one for a day of debugging. Doctor does not warn of it.
+const shortLife = 24 * time.Hour
 
 // Findings warns of tokens near their expiry, before and after it, unless a later one has the same name.
 func (t Tokens) Findings(context.Context) (found []health.Finding) {
 	all := t.all()
 	for _, doc := range all {
-		left, notice := doc.ExpiresAt.Sub(t.Now()), min(warnBefore, doc.ExpiresAt.Sub(doc.CreatedAt)/4)
-		near := left < notice && -left < max(notice, warnAfter)
+		life := doc.ExpiresAt.Sub(doc.CreatedAt)
+		near := doc.ExpiresAt.Sub(t.Now()).Abs() < min(warnBefore, life/4)
 		replaced := slices.ContainsFunc(all, func(o model.ServiceToken) bool { return o.Name == doc.Name && o.ExpiresAt.After(doc.ExpiresAt) })
-		if !near || replaced {
+		if !near || replaced || life.Round(time.Minute) <= shortLife {
 			continue
 		}
 		verb := "expires"

@@ -68,4 +68,12 @@ func TestTokenLife(t *testing.T) {
 	_, err = create()
 	require.NoError(t, err)
 	require.Empty(t, tokens.Findings(t.Context()), "it has a successor")
+
+	body := strings.NewReader(`{"name": "debugging", "permissions": ["run.read"], "ttl_seconds": 86400}`)
+	_, _, err = tokens.create(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v1/tokens", body))
+	require.NoError(t, err)
+	for range 30 {
+		now = now.Add(time.Hour)
+		require.Empty(t, tokens.Findings(t.Context()), "it was meant to expire")
+	}
 }

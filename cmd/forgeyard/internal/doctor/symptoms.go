@@ -34,6 +34,7 @@ const (
 type sources struct {
 	symptoms.Asker
 	jobs, channels, peers *symptoms.Look
+	alarms                *symptoms.Look   // what the receivers would be told; only for the metric
 	own                   []*symptoms.Look // of this node
 }
 
@@ -53,6 +54,10 @@ func (e *Examiner) watchSymptoms() {
 		channels: withDatabase(seldom, func(ctx context.Context) []health.Finding {
 			return symptoms.Channels(ctx, e.host.Store, e.cfg.Publishers, func() fsm.View { return e.host.Coordination.View().View })
 		}),
+		alarms: &symptoms.Look{Find: func(ctx context.Context) []health.Finding {
+			// Each daemon exports its own use of the store, and the alert names that daemon.
+			return slices.DeleteFunc(e.Alarms(ctx).Active, func(f health.Finding) bool { return f.Code == CodeContentStore })
+		}},
 		peers: &symptoms.Look{MaxAge: often, Find: e.askSymptoms},
 		own:   []*symptoms.Look{{MaxAge: often, Find: e.unready}, withDatabase(seldom, e.storeSymptoms), {MaxAge: seldom, Find: e.moduleFailures}},
 	}
@@ -154,7 +159,7 @@ func (e *Examiner) Collect(out chan<- prometheus.Metric) {
 	if l := e.sources; e.started() {
 		found = l.Last(time.Second, l.own...)
 		if _, leads := e.host.Coordination.Leadership(); leads {
-			found = slices.Concat(found, l.Last(time.Second, l.jobs), l.Last(time.Minute, l.channels))
+			found = slices.Concat(found, l.Last(time.Second, l.jobs), l.Last(time.Minute, l.channels, l.alarms))
 		}
 	}
 	for _, f := range found {

@@ -48,7 +48,7 @@ func TestEveryAlertFires(t *testing.T) {
 	for _, alert := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(Rules, -1) {
 		require.Contains(t, string(tests), "- alertname: "+alert[1]+"\n")
 	}
-	for _, runbook := range regexp.MustCompile(`forgeyard explain (\S+)`).FindAllStringSubmatch(Rules, -1) {
+	for _, runbook := range regexp.MustCompile(`forgeyard explain ([A-Z]\S+)`).FindAllStringSubmatch(Rules, -1) {
 		_, found, err := codes.Find(runbook[1])
 		require.NoError(t, err)
 		require.True(t, found, runbook[1])

@@ -153,7 +153,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "A live environment has no host."
+          summary: "A live environment is down, or one of its processes has no host."
           runbook: forgeyard explain FY-SVC-028
       - alert: ForgeyardHostDiskLow
         expr: max by (job) (forgeyard_service_problems{code="FY-SVC-030"}) > 0
@@ -232,6 +232,55 @@ groups:
         annotations:
           summary: "A daemon is not ready."
           runbook: forgeyard explain FY-CHECK-032
+      - alert: ForgeyardRequestsFailing
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-032"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Most requests of an environment fail or hang."
+          runbook: forgeyard explain FY-SVC-032
+      - alert: ForgeyardHomeLost
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-050"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The host with an environment's data is lost or in doubt."
+          runbook: forgeyard explain FY-SVC-050
+      - alert: ForgeyardBackupFailing
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-052"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An environment's backup has failed, is overdue or is in doubt."
+          runbook: forgeyard explain FY-SVC-052
+      - alert: ForgeyardTaskFailed
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-040"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A task's last start failed, or was lost or missed."
+          runbook: forgeyard explain FY-SVC-040
+      - alert: ForgeyardFleetBackupFailing
+        expr: max by (job) (forgeyard_finding_active{code="FY-FLEET-010"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The fleet's own backup has failed, is overdue or is in doubt."
+          runbook: forgeyard explain FY-FLEET-010
+      - alert: ForgeyardStoreSpaceLow
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-049"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The artifact store is full, or nearly full."
+          runbook: forgeyard explain FY-CHECK-049
+      - alert: ForgeyardOtherFinding
+        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-6]|3[02]|49)|SVC-0(2[0128]|3[12]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Doctor has a finding that no other alert covers."
+          runbook: forgeyard explain {{ $labels.code }}
       - alert: ForgeyardMaintenanceForgotten
         expr: max by (job) (forgeyard_maintenance_active{scope!="Normal"}) == 1
         for: 4h

@@ -274,7 +274,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {job: f, severity: critical}
-            exp_annotations: {summary: "A live environment has no host.", runbook: forgeyard explain FY-SVC-028}
+            exp_annotations: {summary: "A live environment is down, or one of its processes has no host.", runbook: forgeyard explain FY-SVC-028}
   - interval: 1m
     input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-030"}', values: '0x5 1x60'}
@@ -375,3 +375,73 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, instance: a, severity: warning}
             exp_annotations: {summary: "A loop or a worker of a daemon keeps failing or makes no progress.", runbook: forgeyard explain FY-CHECK-031}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-032"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardRequestsFailing, eval_time: 8m}
+      - alertname: ForgeyardRequestsFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "Most requests of an environment fail or hang.", runbook: forgeyard explain FY-SVC-032}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-050"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardHomeLost, eval_time: 8m}
+      - alertname: ForgeyardHomeLost
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "The host with an environment's data is lost or in doubt.", runbook: forgeyard explain FY-SVC-050}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-052"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardBackupFailing, eval_time: 8m}
+      - alertname: ForgeyardBackupFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "An environment's backup has failed, is overdue or is in doubt.", runbook: forgeyard explain FY-SVC-052}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-040"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardTaskFailed, eval_time: 8m}
+      - alertname: ForgeyardTaskFailed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A task's last start failed, or was lost or missed.", runbook: forgeyard explain FY-SVC-040}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-FLEET-010"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardFleetBackupFailing, eval_time: 8m}
+      - alertname: ForgeyardFleetBackupFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The fleet's own backup has failed, is overdue or is in doubt.", runbook: forgeyard explain FY-FLEET-010}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-049"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardStoreSpaceLow, eval_time: 8m}
+      - alertname: ForgeyardStoreSpaceLow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "The artifact store is full, or nearly full.", runbook: forgeyard explain FY-CHECK-049}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-NOTIFY-010"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardOtherFinding, eval_time: 8m}
+      - alertname: ForgeyardOtherFinding
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning, code: FY-NOTIFY-010}
+            exp_annotations: {summary: "Doctor has a finding that no other alert covers.", runbook: forgeyard explain FY-NOTIFY-010}

@@ -135,6 +135,8 @@ func (p Place) regainHost(absent []model.Host) string {
 		advice = fmt.Sprintf("restore the last backup on another host: %sforgeyard env restore %s --to %s", prepare, p.Name, target)
 	} else if p.HasHome() {
 		advice = fmt.Sprintf("start on another host without the data, which has no backup: %sforgeyard env home %s %s", prepare, p.Name, target)
+	} else if len(p.Live.Revision.Service.Volumes) > 0 {
+		advice = "start on another host without the data, which has no backup: " + label(target)
 	}
 	if len(absent) == 0 {
 		return advice

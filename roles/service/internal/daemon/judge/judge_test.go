@@ -49,6 +49,8 @@ func homeOnFirst(p *Place) {
 
 func backedUp(p *Place) { p.Settings.Backup = &model.Backup{Repository: "/backups"} }
 
+func withVolume(p *Place) { p.Live.Revision.Service.Volumes = map[string]string{"rows": "rows"} }
+
 func unlabelled(p *Place) { p.Hosts[0].Labels = nil }
 
 func onlyOnFirst(process string) fault {
@@ -71,6 +73,7 @@ func TestStateAndAdvice(t *testing.T) {
 		"the spare is absent too":      {[]fault{homeOnFirst, backedUp, absent(0), absent(1)}, model.Down, CodeDown, "--to HOST"},
 		"the home is given up":         {[]fault{homeOnFirst, backedUp, unlabelled, absent(0), absent(1)}, model.Down, CodeDown, "--to HOST"},
 		"a home without a backup":      {[]fault{homeOnFirst, absent(0)}, model.Down, CodeDown, "without the data"},
+		"volumes without a home":       {[]fault{withVolume, absent(0), absent(1)}, model.Down, CodeDown, "without the data"},
 		"a home without its label":     {[]fault{homeOnFirst, unlabelled}, model.Down, CodeDown, "host label web1 web"},
 		"unhealthy everywhere":         {[]fault{reports(wire.Report{Problem: "exit 1"})}, model.Down, CodeDown, "env logs"},
 		"only web is unhealthy":        {[]fault{reports(wire.Report{Problem: "x", Processes: "job 1/1, web 0/1"})}, model.Down, CodeDown, ""},

@@ -53,6 +53,8 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 		effect.Reason = "its data is on " + p.Home.Host + ", and has no backup"
 	case p.HasHome():
 		effect.Reason = "its data is on " + p.Home.Host + "; its last backup is " + p.NewestBackup().Summary()
+	case len(present) == 0 && len(p.Live.Revision.Service.Volumes) > 0 && p.NewestBackup() == nil:
+		effect.Reason = "its data is on " + record.Names(gone) + ", and has no backup"
 	case len(present) == 0:
 		effect.Reason = "it has no present host but " + record.Names(gone)
 	default:

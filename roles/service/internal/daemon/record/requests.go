@@ -163,7 +163,7 @@ func (e *Environment) RollbackRequest(to Rollout) Request {
 func Obstacle(selector, present, absent []string, allowed int) string {
 	switch {
 	case len(present)+len(absent) == 0:
-		return fmt.Sprintf("no host has the labels %s; give them with: forgeyard host label", strings.Join(selector, ", "))
+		return fmt.Sprintf("no host has the labels %s; give them with: forgeyard host label HOST %s", strings.Join(selector, ", "), strings.Join(selector, " "))
 	case len(present) == 0:
 		return "all its hosts are absent: " + Names(absent)
 	case len(absent) > allowed:
