@@ -239,7 +239,7 @@ func consoleURL(cfg config.Config) string {
 func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
 		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
-		Settings: doctor.SettingsOf(b.cfg), Postgres: b.cfg.Postgres.App, StoreURL: b.cfg.CAS.URL, Running: b.life.ctx, Go: b.life.aside,
+		Settings: doctor.SettingsOf(b.cfg), StoreURL: b.cfg.CAS.URL, Running: b.life.ctx, Go: b.life.aside,
 	}
 	if b.distributed() {
 		cfg.SnapshotEvery = uint64(b.cfg.Cluster.Snapshots.Entries)

@@ -10,9 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -28,23 +25,6 @@ type Locations struct {
 
 // amazonS3 is the location of a bucket without an endpoint.
 const amazonS3 = "Amazon S3"
-
-// hostsOf returns nothing for a connection string that cannot be read, with which no daemon starts.
-func hostsOf(dsn config.DSN) []string {
-	text, err := dsn.Read()
-	if err != nil {
-		return nil
-	}
-	cfg, err := pgconn.ParseConfig(text)
-	if err != nil {
-		return nil
-	}
-	hosts := []string{cfg.Host}
-	for _, fallback := range cfg.Fallbacks {
-		hosts = append(hosts, fallback.Host)
-	}
-	return slices.Compact(hosts)
-}
 
 func addressOf(m fsm.Member) string {
 	host, _, _ := net.SplitHostPort(string(m.Endpoint)) // a standalone daemon may have none
@@ -69,7 +49,7 @@ func (e *Examiner) locate(db DatabaseFacts) Locations {
 		return "" // each daemon has a proxy of its own, or they all share a machine
 	}
 	l := Locations{Standbys: db.Standbys}
-	for _, host := range e.postgresHosts {
+	for _, host := range e.host.Store.Hosts() {
 		l.PostgresHosts = append(l.PostgresHosts, machine(host))
 	}
 	if !isLoopback(db.Address) { // otherwise a pooler runs beside the server

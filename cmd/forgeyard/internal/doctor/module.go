@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pointers"
@@ -28,7 +27,6 @@ type Config struct {
 	AuthorityFile string
 	SnapshotEvery uint64 // log entries; 0 in standalone mode
 	Settings      Settings
-	Postgres      config.DSN
 	StoreURL      string
 	Site          *storesite.Keeper
 	Publishers    pointers.Publishers
@@ -52,8 +50,6 @@ type Examiner struct {
 	// Services reads where the services run. It must be set before Bind.
 	Services func(context.Context) (diagnosis.Placement, error)
 
-	postgresHosts []string // of the connection string
-
 	host    module.Host
 	cfg     Config
 	bound   atomic.Pointer[Parts]
@@ -69,7 +65,7 @@ var errStarting = errors.New("no committed view has arrived yet")
 
 // Module makes doctor's routes and metrics. Call Bind on the examiner before they are served.
 func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
-	e := &Examiner{host: host, cfg: cfg, postgresHosts: hostsOf(cfg.Postgres)}
+	e := &Examiner{host: host, cfg: cfg}
 	e.watchSymptoms()
 	if host.Endpoint != nil {
 		host.Endpoint.Handle(transport.FamilyControl, methodDescribe, func(ctx context.Context, _ transport.Peer, _ []byte) (any, error) {
