@@ -116,7 +116,11 @@ func newOutgoing(ctx context.Context, c *conn, fam Family) (*Stream, error) {
 	if err != nil {
 		return nil, c.reason(classify(err))
 	}
-	return newStream(c, qs, fam), nil
+	s := newStream(c, qs, fam)
+	if c.bulk != nil {
+		s.release = c.bulk.hold()
+	}
+	return s, nil
 }
 
 func (e *Endpoint) call(ctx context.Context, c *conn, fam Family, method string, req, resp any) error {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -21,6 +22,9 @@ type conn struct {
 	notAfter time.Time // end of the peer's certificate
 	kept     kept
 	verified pki.Revision // under which the peer was last verified; recheckLoop owns it after registration
+
+	bulk          *bulkUse    // nil unless this side has dialled it as a bulk connection
+	probeAnswered atomic.Bool // a probe of checkPath has returned
 }
 
 func (c *conn) alive() bool { return c.qc.Context().Err() == nil }
@@ -107,10 +111,10 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 }
 
 // greet judges a dialled connection, says hello, and registers it when the hello is answered.
-func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, addr string, id string) (*conn, *Error) {
+func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, *Error) {
 	revision := e.cfg.Identity.Revision()
-	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: id})
-	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, dialled: addr, verified: revision}
+	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: k.id})
+	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, dialled: k.addr, verified: revision}
 	qs, err := qc.OpenStreamSync(ctx)
 	if err != nil {
 		return c, first(refused, asError(err))
@@ -142,6 +146,9 @@ func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, addr string, id str
 	}
 	if err := checkHello(own, c.peer.Hello, peer.Subject); err != nil {
 		return c, err
+	}
+	if k.bulk {
+		c.bulk = newBulkUse(c)
 	}
 	if err := e.register(c); err != nil {
 		return c, err
@@ -202,6 +209,16 @@ func (e *Endpoint) live(c *conn) {
 	if !e.tasks.Go(func() { e.serve(c) }) {
 		c.close(&Error{Code: CodeShutdown})
 		return
+	}
+	if c.qc.ConnectionState().SupportsDatagrams.Remote {
+		e.tasks.Go(c.receivePathProbes)
+		if c.dialled != "" {
+			e.tasks.Go(c.checkPath)
+		}
+	}
+	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // the reader of Raft's socket never pauses
+		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
+		defer untrack()
 	}
 	e.log.Debug("connected", "peer", c.peer.Subject, "remote", c.peer.Remote, "incarnation", c.peer.Hello.Incarnation)
 	select {

@@ -25,7 +25,10 @@ type dialer struct {
 }
 
 // dialKey is what an attempt aims at: an address and, when known, the node that must be there.
-type dialKey struct{ addr, id string }
+type dialKey struct {
+	addr, id string
+	bulk     bool
+}
 
 type attempt struct {
 	done chan struct{} // closed when c or err is set
@@ -67,21 +70,21 @@ func (e *Endpoint) reach(ctx context.Context, n fsm.NodeID) (*conn, error) {
 	if !ok {
 		return nil, &Error{Code: CodeUnknownPeer, Message: n.String()}
 	}
-	return e.dial(ctx, dialKey{addr, n.String()})
+	return e.dial(ctx, dialKey{addr: addr, id: n.String()})
 }
 
 // connAddr returns a live connection that was made to an address, making one if needed.
 func (e *Endpoint) connAddr(ctx context.Context, addr string) (*conn, error) {
-	if c := e.peers.dialled(addr); c != nil {
+	if c := e.peers.dialled(addr, false); c != nil {
 		return c, nil
 	}
-	return e.dial(ctx, dialKey{addr, ""})
+	return e.dial(ctx, dialKey{addr: addr})
 }
 
 // connected returns a live connection that makes an attempt needless, or nil.
 func (e *Endpoint) connected(k dialKey) *conn {
 	if k.id == "" {
-		return e.peers.dialled(k.addr)
+		return e.peers.dialled(k.addr, k.bulk)
 	}
 	return e.peers.get(peerKey{pki.KindNode, k.id})
 }
@@ -199,7 +202,7 @@ func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
 	if err != nil {
 		return nil, asError(err)
 	}
-	c, refused := e.greet(ctx, qc, k.addr, k.id)
+	c, refused := e.greet(ctx, qc, k)
 	if refused != nil {
 		e.reject(qc, c.peer.Subject, refused)
 		return nil, refused

@@ -81,6 +81,7 @@ type Endpoint struct {
 	gate     gate
 	peers    registry
 	dials    dialer
+	backlog  backlog
 	refusals refusalLog
 	routes   routes
 	removed  sync.Map // of fsm.NodeID: the nodes given to BanNode
@@ -117,6 +118,10 @@ func Listen(cfg Config) (*Endpoint, error) {
 			KeepAlivePeriod:       limits.KeepAlive,
 			MaxIncomingStreams:    limits.Streams,
 			MaxIncomingUniStreams: -1,
+
+			InitialPacketSize:       packetSize,
+			DisablePathMTUDiscovery: true,
+			EnableDatagrams:         true, // for checkPath
 		},
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -127,7 +132,7 @@ func Listen(cfg Config) (*Endpoint, error) {
 	// at once. Each socket has its own: one must not reset the other's connections.
 	key := quic.StatelessResetKey(cfg.Identity.ResetKey("accept " + string(cfg.Accept)))
 	e.tr = &quic.Transport{
-		Conn:               quiet(cfg.Conn),
+		Conn:               quiet(cfg.Conn, &e.backlog),
 		ConnectionIDLength: 8,
 		StatelessResetKey:  &key,
 		ConnContext:        e.enter,

@@ -81,25 +81,25 @@ func (r *registry) remove(c *conn) {
 	}
 }
 
-// get returns the newest live connection of a peer, or nil.
+// get returns the newest live ordinary connection of a peer, or nil.
 func (r *registry) get(k peerKey) *conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range slices.Backward(r.conns[k]) {
-		if c.alive() {
+		if c.alive() && c.bulk == nil {
 			return c
 		}
 	}
 	return nil
 }
 
-// dialled returns a live connection that was made to this address, or nil.
-func (r *registry) dialled(addr string) *conn {
+// dialled returns a live ordinary or bulk connection that was made to this address, or nil.
+func (r *registry) dialled(addr string, bulk bool) *conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, cs := range r.conns {
 		for _, c := range cs {
-			if c.dialled == addr && c.alive() {
+			if c.dialled == addr && (c.bulk != nil) == bulk && c.alive() {
 				return c
 			}
 		}

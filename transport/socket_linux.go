@@ -22,6 +22,7 @@ type quietSocket struct {
 	v6  bool // the socket's family; an IPv6 socket may carry IPv4 too
 
 	// For ReadBatch, which only QUIC's one reader calls.
+	backlog *backlog
 	headers [readBatch]mmsghdr
 	vectors [readBatch]unix.Iovec
 	senders [readBatch]unix.RawSockaddrInet6
@@ -35,7 +36,7 @@ type mmsghdr struct {
 }
 
 // quiet returns the socket that QUIC is to use. Anything but a plain UDP socket is returned as it is.
-func quiet(conn net.PacketConn) net.PacketConn {
+func quiet(conn net.PacketConn, pending *backlog) net.PacketConn {
 	udp, ok := conn.(*net.UDPConn)
 	if !ok {
 		return conn
@@ -48,11 +49,12 @@ func quiet(conn net.PacketConn) net.PacketConn {
 	if raw.Control(func(fd uintptr) { family, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DOMAIN) }) != nil || err != nil {
 		return conn
 	}
-	return &quietSocket{UDPConn: udp, raw: raw, v6: family == unix.AF_INET6}
+	return &quietSocket{UDPConn: udp, raw: raw, v6: family == unix.AF_INET6, backlog: pending}
 }
 
 // ReadBatch waits for at least one packet. Each message must have one buffer.
 func (s *quietSocket) ReadBatch(messages []ipv4.Message, flags int) (int, error) {
+	s.backlog.wait()
 	messages = messages[:min(len(messages), readBatch)]
 	for i, m := range messages {
 		s.headers[i].Msghdr = header(&s.senders[i], unix.SizeofSockaddrInet6, &s.vectors[i], m.Buffers[0], m.OOB)
@@ -74,6 +76,7 @@ func (s *quietSocket) ReadBatch(messages []ipv4.Message, flags int) (int, error)
 	for i := range int(n) {
 		m, h := &messages[i], &s.headers[i]
 		m.N, m.NN, m.Flags, m.Addr = int(h.length), int(h.Controllen), int(h.Flags), sender(&s.senders[i])
+		s.backlog.add(m.Addr)
 	}
 	return int(n), nil
 }

@@ -17,7 +17,7 @@ func TestQuietSocket(t *testing.T) {
 	for _, c := range []struct{ listen, ip string }{{"127.0.0.1:0", "127.0.0.1"}, {":0", "127.0.0.1"}} { // the second is IPv6, if there is any
 		conn, err := net.ListenPacket("udp", c.listen)
 		require.NoError(t, err)
-		s := quiet(conn).(*quietSocket)
+		s := quiet(conn, &backlog{}).(*quietSocket)
 		peer, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: net.ParseIP(c.ip), Port: s.LocalAddr().(*net.UDPAddr).Port})
 		require.NoError(t, err)
 		messages := make([]ipv4.Message, readBatch+1)

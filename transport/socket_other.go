@@ -6,4 +6,4 @@ package transport
 
 import "net"
 
-func quiet(conn net.PacketConn) net.PacketConn { return conn }
+func quiet(conn net.PacketConn, _ *backlog) net.PacketConn { return conn }

@@ -16,6 +16,8 @@ type Stream struct {
 	c   *conn
 	qs  *quic.Stream
 	fam Family
+
+	release func() // ends the use of a bulk connection; nil on other connections
 }
 
 func newStream(c *conn, qs *quic.Stream, fam Family) *Stream { return &Stream{c: c, qs: qs, fam: fam} }
@@ -125,6 +127,9 @@ func (s *Stream) Close() { s.end(CodeOK) }
 func (s *Stream) end(code Code) {
 	s.qs.CancelRead(quic.StreamErrorCode(code))
 	_ = s.qs.Close() // fails only when the direction was cancelled, which ends it too
+	if s.release != nil {
+		s.release()
+	}
 }
 
 // cancel ends both directions at once, dropping what was not delivered; the peer learns the reason.

@@ -105,7 +105,7 @@ func (t *Transfers) fetchBlob(ctx context.Context, agent string, f wire.Fetch, s
 	if err != nil {
 		return err
 	}
-	return t.send(ctx, t.cfg.Images, d, s)
+	return t.send(ctx, t.cfg.Images, d, f.Offset, s)
 }
 
 // storeBlob stores and reserves a blob. Until the reservation's commit, the blob is too young to be collected.

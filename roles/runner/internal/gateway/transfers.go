@@ -223,17 +223,23 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wir
 	if err := t.allowed(ctx, fetchSQL, f.Lease, agent, d.Bytes()); err != nil {
 		return err
 	}
-	return t.send(ctx, t.cfg.Blobs, d, s)
+	return t.send(ctx, t.cfg.Blobs, d, f.Offset, s)
 }
 
-// send sends a blob from one of the store's areas.
-func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Digest, s wire.TransferStream) error {
+// send sends a blob from one of the store's areas, beginning at offset.
+func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Digest, offset int64, s wire.TransferStream) error {
 	r, size, err := area.Get(ctx, d)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: size}}); err != nil {
+	if offset < 0 || offset > size {
+		offset = 0
+	}
+	if _, err := io.CopyN(io.Discard, r, offset); err != nil { // the store verifies a blob only as a whole
+		return err
+	}
+	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: size, Offset: offset}}); err != nil {
 		return err
 	}
 	buf := make([]byte, wire.MaxData)

@@ -3,7 +3,6 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -55,8 +54,10 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 		switch {
 		case err == nil || IsFinal(err):
 			return err
+		case ctx.Err() != nil && last != nil:
+			return &TemporaryError{last}
 		case ctx.Err() != nil:
-			return &TemporaryError{cmp.Or(last, err)}
+			return &TemporaryError{err}
 		case errors.Is(err, errStalled):
 			stall = min(4*stall, maxStall) // otherwise a store that is always slow would never finish
 		}
@@ -70,14 +71,22 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 // Fetch writes a source or an input to a file, and verifies it. name describes the blob to people.
 func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file string) error {
 	request := wire.Transfer{Fetch: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
+	hash := sha256.New()
 	return c.retry(ctx, "waiting for "+name, request, func(ctx context.Context, stream Stream, stall time.Duration) error {
-		f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+		flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
+		if stream.Ready.Offset == 0 {
+			flags |= os.O_TRUNC
+			request.Fetch.Offset = 0
+			hash.Reset()
+		}
+		f, err := os.OpenFile(file, flags, 0o600)
 		if err != nil {
 			return &finalError{err}
 		}
-		hash := sha256.New()
-		err = download(ctx, stream, stall, io.MultiWriter(f, hash))
+		resuming := &resumingWriter{w: io.MultiWriter(f, hash), written: request.Fetch.Offset}
+		err = resuming.download(ctx, stream, stall, request.Fetch)
 		if err == nil && artifact.Digest(hash.Sum(nil)) != d {
+			request.Fetch.Offset = 0 // any try may have brought the damaged bytes
 			err = errDigest
 		}
 		return errors.Join(err, f.Close())
@@ -126,8 +135,7 @@ func (c Client) Get(ctx context.Context, d digest.Digest, w io.Writer) error {
 	resuming := &resumingWriter{w: io.MultiWriter(w, verifier)}
 	request := wire.Transfer{FetchBlob: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	err := c.retry(ctx, "waiting for a layer", request, func(ctx context.Context, stream Stream, stall time.Duration) error {
-		resuming.restart()
-		return download(ctx, stream, stall, resuming)
+		return resuming.download(ctx, stream, stall, request.FetchBlob)
 	})
 	if err == nil && !verifier.Verified() {
 		return errDigest

@@ -4,7 +4,10 @@ package transfer
 
 import (
 	"context"
+	"crypto/sha256"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,6 +67,46 @@ func TestDownloadRetries(t *testing.T) {
 				}
 				require.NoError(t, err)
 				require.Equal(t, "layer", got.String())
+			})
+		})
+	}
+}
+
+func TestBrokenDownloadContinuesWhereItStopped(t *testing.T) {
+	const blob = "abcdef"
+	for name, c := range map[string]struct {
+		firstPart string
+		skips     bool // the daemon knows Fetch.Offset
+		offsets   []int64
+	}{
+		"this release":         {"abc", true, []int64{0, 3}},
+		"an earlier daemon":    {"abc", false, []int64{0, 3}},
+		"a damaged first part": {"xyz", true, []int64{0, 3, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var offsets []int64
+				streams := NewStreams(wiretest.Daemon(func(ctx context.Context, request wire.Transfer, s wire.TransferStream) {
+					offsets = append(offsets, request.Fetch.Offset)
+					var ready wire.Ready
+					if c.skips {
+						ready.Offset = request.Fetch.Offset
+					}
+					frames := []wire.Frame{{Ready: &ready}, {Data: []byte(blob[ready.Offset:])}, {End: &wire.End{}}}
+					if len(offsets) == 1 {
+						frames = []wire.Frame{{Ready: &ready}, {Data: []byte(c.firstPart)}}
+					}
+					for _, frame := range frames {
+						_ = s.Send(ctx, frame)
+					}
+				}).Await)
+				client := Client{Streams: streams, Timeout: time.Minute, SetNote: func(string) {}, Logger: slog.Default()}
+				file := filepath.Join(t.TempDir(), "input")
+				require.NoError(t, client.Fetch(t.Context(), "an input", sha256.Sum256([]byte(blob)), file))
+				got, err := os.ReadFile(file)
+				require.NoError(t, err)
+				require.Equal(t, blob, string(got))
+				require.Equal(t, c.offsets, offsets)
 			})
 		})
 	}

@@ -3,6 +3,7 @@
 package transfer
 
 import (
+	"context"
 	"errors"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -33,4 +34,12 @@ func IsFinal(err error) bool {
 	}
 	refused, ok := errors.AsType[*wire.Refused](err)
 	return ok && !refused.Retry
+}
+
+// causeOr returns why ctx has ended, or err if it has not.
+func causeOr(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
 }

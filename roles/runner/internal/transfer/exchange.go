@@ -3,7 +3,6 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +32,7 @@ func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writ
 	r := &progressReader{r: io.LimitReader(stream.Reader(ctx), MaxBytes+1), tick: func() { idle.Reset(stall) }}
 	n, err := io.Copy(diskWriter{w}, r)
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+		return causeOr(ctx, err)
 	}
 	if n > MaxBytes {
 		return &finalError{fmt.Errorf("it has more than %d bytes", int64(MaxBytes))}
@@ -63,8 +62,10 @@ func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.S
 	switch {
 	case refused:
 		return err
-	case sendErr != nil || err != nil:
-		return cmp.Or(context.Cause(ctx), sendErr, err)
+	case sendErr != nil:
+		return causeOr(ctx, sendErr)
+	case err != nil:
+		return causeOr(ctx, err)
 	case answer.Done == nil:
 		return errors.New("the daemon does not say that it is stored")
 	}
@@ -114,14 +115,23 @@ func (d diskWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// resumingWriter passes each byte of a blob on once, although every try of the download begins at the first byte.
+// resumingWriter passes each byte of a blob on once, although a daemon of an earlier release begins every try at the first byte.
 type resumingWriter struct {
 	w       io.Writer
 	written int64
 	skip    int64 // bytes of this try that an earlier try has written
 }
 
-func (r *resumingWriter) restart() { r.skip = r.written }
+// download appends what one try brings, and sets the offset at which the next try continues.
+func (r *resumingWriter) download(ctx context.Context, stream Stream, stall time.Duration, request *wire.Fetch) error {
+	r.skip = r.written - stream.Ready.Offset
+	if r.skip < 0 {
+		return fmt.Errorf("the daemon continues at byte %d, but only %d have arrived", stream.Ready.Offset, r.written)
+	}
+	err := download(ctx, stream, stall, r)
+	request.Offset = r.written
+	return err
+}
 
 func (r *resumingWriter) Write(p []byte) (int, error) {
 	skipped := min(r.skip, int64(len(p)))

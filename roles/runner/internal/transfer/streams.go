@@ -64,14 +64,26 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errStalled)
 	defer cancel()
-	frames, err := uplink.Open(ctx)
+	open := uplink.Open
+	if bulk, ok := uplink.(wire.BulkOpener); ok && mayBeLarge(request) {
+		open = bulk.OpenBulk
+	}
+	frames, err := open(ctx)
 	if err != nil {
 		return Stream{}, err
 	}
 	stream, ready, err := wire.OpenTransfer(ctx, frames, request)
 	if err != nil {
 		frames.Close()
-		return Stream{}, cmp.Or(context.Cause(ctx), err)
+		return Stream{}, causeOr(ctx, err)
 	}
 	return Stream{TransferStream: stream, Ready: ready, Close: func() { frames.Close(); <-s.tokens }}, nil
+}
+
+// mayBeLarge reports whether a transfer may need more than one frame. The size of a download is not known in advance.
+func mayBeLarge(request wire.Transfer) bool {
+	if upload := cmp.Or(request.Store, request.StoreBlob); upload != nil {
+		return upload.Size > wire.MaxData
+	}
+	return request.Fetch != nil || request.FetchBlob != nil
 }

@@ -44,12 +44,27 @@ type quicUplink struct {
 	addr   string
 }
 
-// Open opens a stream on the connection of the link, which is the only live one to that address.
+// Open opens a stream on the connection of the link.
 func (l quicUplink) Open(ctx context.Context) (Frames, error) {
 	stream, err := l.dialer.open(ctx, l.addr, TransferPriority)
 	if err != nil {
 		return nil, err // not a nil *Stream in the interface
 	}
+	return stream, nil
+}
+
+// BulkOpener is an Uplink that has a faster way for large transfers.
+type BulkOpener interface {
+	OpenBulk(ctx context.Context) (Frames, error)
+}
+
+// OpenBulk implements BulkOpener.
+func (l quicUplink) OpenBulk(ctx context.Context) (Frames, error) {
+	stream, _, err := l.dialer.Endpoint.OpenBulkStreamAddr(ctx, l.addr, transport.FamilyAgent)
+	if err != nil {
+		return nil, err
+	}
+	stream.SetPriority(TransferPriority)
 	return stream, nil
 }
 

@@ -62,6 +62,8 @@ type Secret struct {
 type Fetch struct {
 	Lease  string `cbor:"1,keyasint"`
 	Digest string `cbor:"2,keyasint"` // "sha256:<hex>"
+	// Offset is how many bytes the agent has already. Ready.Offset says how many the daemon skips; earlier releases skip none.
+	Offset int64 `cbor:"3,keyasint,omitempty"`
 }
 
 // Store keeps a declared output of the attempt. The lease is active and this
@@ -113,7 +115,7 @@ type Frame struct {
 // Ready lets a transfer begin.
 type Ready struct {
 	Size   int64 `cbor:"1,keyasint,omitempty"` // Fetch: bytes of the blob
-	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length
+	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length; Fetch: the first byte that follows
 	Absent bool  `cbor:"3,keyasint,omitempty"` // ClaimBlob: the job must send the blob
 }
 

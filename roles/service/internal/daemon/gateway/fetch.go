@@ -3,7 +3,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -34,23 +33,30 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 	if err != nil {
 		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF) ||
 			errors.Is(err, vault.ErrNoKey) || errors.Is(err, vault.ErrDamaged)
-		return cmp.Or(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting, NoKey: errors.Is(err, vault.ErrNoKey)}), err)
+		return errors.Join(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting, NoKey: errors.Is(err, vault.ErrNoKey)}), err)
 	}
 	defer body.Close()
-	err = write(ctx, s, wire.FetchAnswer{})
-	for chunk := make([]byte, chunkSize); err == nil; {
+	if err := write(ctx, s, wire.FetchAnswer{}); err != nil {
+		return err
+	}
+	chunk := make([]byte, chunkSize)
+	for {
 		n, readErr := io.ReadFull(body, chunk)
 		if n > 0 {
 			sending, cancel := context.WithTimeout(ctx, 6*frameTimeout)
-			err = s.WriteFrame(sending, chunk[:n])
+			err := s.WriteFrame(sending, chunk[:n])
 			cancel()
+			if err != nil {
+				return err
+			}
 		}
-		if err == nil && (errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF)) {
+		if errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF) {
 			return nil
 		}
-		err = cmp.Or(err, readErr)
+		if readErr != nil {
+			return readErr
+		}
 	}
-	return err
 }
 
 func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadCloser, error) {

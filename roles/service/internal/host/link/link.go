@@ -70,7 +70,11 @@ type session struct {
 func (s *session) open(ctx context.Context, address string, priority int8, opening wire.Opening) (*transport.Stream, []byte, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stream, peer, err := s.Endpoint.OpenStreamAddr(ctx, address, transport.FamilyHost)
+	openStream := s.Endpoint.OpenStreamAddr
+	if isBulk(opening) {
+		openStream = s.Endpoint.OpenBulkStreamAddr
+	}
+	stream, peer, err := openStream(ctx, address, transport.FamilyHost)
 	if err != nil {
 		return nil, nil, "", err
 	}
@@ -84,6 +88,11 @@ func (s *session) open(ctx context.Context, address string, priority int8, openi
 		return nil, nil, "", err
 	}
 	return stream, answer, peer.Subject.Cluster.String(), nil
+}
+
+// isBulk reports whether a stream will carry a file, or the input or output of a command.
+func isBulk(o wire.Opening) bool {
+	return o.Transfer != "" || o.Fetch != nil && strings.HasPrefix(o.Fetch.Digest, "sha256:")
 }
 
 func write[T any](ctx context.Context, stream *transport.Stream, v T) error {

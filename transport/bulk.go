@@ -1,0 +1,61 @@
+// Bulk connections: files for a distant peer travel on a second, short-lived connection.
+//
+// quic-go leaves slow start for good at a connection's first loss or rise in delay. Its window then grows by at most one
+// packet in each round trip, which over a long distance takes minutes. A new connection begins with slow start again.
+
+package transport
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// distantRoundTrip is the round trip from which a peer counts as distant.
+	distantRoundTrip = 3 * time.Millisecond
+	// bulkLinger is how long an unused bulk connection stays open, to deliver its last bytes and to carry the next file.
+	bulkLinger = 2 * time.Second
+)
+
+// OpenBulkStreamAddr is OpenStreamAddr for a stream that may carry many megabytes. The caller must close the stream.
+func (e *Endpoint) OpenBulkStreamAddr(ctx context.Context, addr string, fam Family) (*Stream, Peer, error) {
+	return e.openStream(ctx, fam, func(ctx context.Context) (*conn, error) {
+		ordinary, err := e.connAddr(ctx, addr)
+		if err != nil || !ordinary.distant() {
+			return ordinary, err
+		}
+		if bulk, err := e.dial(ctx, dialKey{addr: addr, bulk: true}); err == nil {
+			return bulk, nil
+		}
+		return ordinary, nil // the peer may have no room for another connection
+	})
+}
+
+func (c *conn) distant() bool { return c.qc.ConnectionStats().SmoothedRTT >= distantRoundTrip }
+
+// bulkUse counts the streams of a bulk connection, and closes the connection when it has had none for bulkLinger.
+type bulkUse struct {
+	mu      sync.Mutex
+	streams int
+	unused  *time.Timer
+}
+
+func newBulkUse(c *conn) *bulkUse {
+	return &bulkUse{unused: time.AfterFunc(bulkLinger, func() { c.close(&Error{Code: CodeOK, Message: "no longer needed"}) })}
+}
+
+// hold keeps the connection open until release is first called.
+func (b *bulkUse) hold() (release func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.streams++
+	b.unused.Stop()
+	return sync.OnceFunc(func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.streams--; b.streams == 0 {
+			b.unused.Reset(bulkLinger)
+		}
+	})
+}

@@ -1,0 +1,86 @@
+// The network path: the size of packets, and the check that packets of that size still arrive.
+
+package transport
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// packetSize is the UDP payload of a full packet. It is the least that QUIC allows, and fits every path with an MTU of
+// 1,280 bytes. Discovery of larger sizes is off, because quic-go never lowers a discovered size when the route changes.
+const packetSize = 1200
+
+const (
+	// pathProbeSize is the largest datagram that quic-go puts into a packet of packetSize.
+	pathProbeSize = packetSize - 37
+	// pathProbeEvery is the number of seconds from an answered probe to the next one.
+	pathProbeEvery = 5
+	// maxLostPathProbes is how many probes in a row may stay unanswered, while other packets arrive, before the connection is closed.
+	maxLostPathProbes = 8
+)
+
+// checkPath closes a dialled connection that carries keep-alives but no full packets, so that its users connect again.
+// It returns when the connection ends.
+//
+// The probes are datagrams, because flow control would hold back a stream behind a slow reader. Releases before 0.8.0
+// accept no datagrams, so connections to them are not checked.
+func (c *conn) checkPath() {
+	tick := tasks.NewTicker(time.Second)
+	defer tick.Stop()
+	var check pathCheck
+	for {
+		select {
+		case <-c.qc.Context().Done():
+			return
+		case <-tick.C:
+		}
+		check.advance(c.probeAnswered.Swap(false), c.qc.ConnectionStats().PacketsReceived)
+		if check.lost >= maxLostPathProbes {
+			c.e.log.Warn("connection closed: small packets arrive, but full ones do not; check the MTU of the path",
+				"peer", c.peer.Subject, "remote", c.peer.Remote, "udp_payload", packetSize)
+			c.close(CodeNetwork.Because("the path drops UDP packets of %d bytes", packetSize))
+			return
+		}
+		if check.probing() && c.qc.SendDatagram(make([]byte, pathProbeSize)) != nil {
+			return
+		}
+	}
+}
+
+// receivePathProbes returns the dialling side's probes, or on that side records their return, until the connection ends.
+func (c *conn) receivePathProbes() {
+	for {
+		probe, err := c.qc.ReceiveDatagram(c.qc.Context())
+		if err != nil {
+			return
+		}
+		if c.dialled != "" {
+			c.probeAnswered.Store(true)
+		} else if c.qc.SendDatagram(probe) != nil {
+			return
+		}
+	}
+}
+
+// pathCheck counts the lost probes of one connection.
+type pathCheck struct {
+	seconds int // since the last answer
+	lost    int
+	packets uint64 // received on the connection so far
+}
+
+func (p *pathCheck) probing() bool { return p.seconds >= pathProbeEvery }
+
+// advance accounts for one second. A second without any packet does not count as a loss, because total silence is a
+// matter for the idle timeout.
+func (p *pathCheck) advance(answered bool, packets uint64) {
+	if answered {
+		*p = pathCheck{}
+	} else if p.probing() && packets > p.packets {
+		p.lost++
+	}
+	p.seconds++
+	p.packets = packets
+}
