@@ -86,6 +86,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
 		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
+	cfg.ConnConfig.DialFunc = s.sockets.track(cfg.ConnConfig.DialFunc)
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}

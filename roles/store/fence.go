@@ -3,7 +3,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +80,10 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	release, err := s.shares.take(wait, g.Role())
 	enough()
 	if err != nil {
-		return cmp.Or(g.Check(), explain(err))
+		if revoked := g.Check(); revoked != nil {
+			return revoked
+		}
+		return explain(err)
 	}
 	defer release()
 	err = s.sendFenced(ctx, s.fenced, authorityOf(g), op.sending(g), fill)

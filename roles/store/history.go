@@ -23,7 +23,7 @@ const serverSQL = `
 SELECT json_build_object(
   'cluster', c.cluster_id, 'generation', c.generation, 'claimed_system', c.system_identifier, 'claimed_timeline', c.timeline,
   'system', coordination.system_identifier(), 'timeline', coordination.timeline(),
-  'instance', concat_ws('/', pg_postmaster_start_time(), 'coordination.witness'::regclass::oid),
+  'instance', concat_ws('/', extract(epoch FROM pg_postmaster_start_time()), 'coordination.witness'::regclass::oid),
   'values', (SELECT json_object_agg(node, json_build_object('value', value, 'at', at)) FROM coordination.witness))
   FROM coordination.cluster c`
 
@@ -115,11 +115,7 @@ func (s *Store) noteVerdict(err error) {
 		if s.history.refusal.Swap(refusal) == nil {
 			s.cfg.Logger.Error("this PostgreSQL server is refused", "err", refusal, "hint", refusal.Hint)
 		}
-		for _, p := range s.pools() {
-			if p.Stat().IdleConns()+p.Stat().AcquiredConns() > 0 {
-				p.Reset()
-			}
-		}
+		s.resetPools()
 	}
 }
 
@@ -134,8 +130,12 @@ func readServer(ctx context.Context, c *pgconn.PgConn) (sv server, err error) {
 // validate is asked of every server that a new connection reaches, before it is used. With several hosts in the DSN a
 // refusal moves on to the next, which passes over an old primary that still runs.
 func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
-	if err := writable(ctx, c); err != nil || s.cfg.Witness == nil {
+	if err := writable(ctx, c); err != nil {
 		return err
+	}
+	if s.cfg.Witness == nil {
+		s.sockets.addSession(c.Conn(), "")
+		return nil
 	}
 	known := s.cfg.Witness.Known()
 	sv, err := readServer(ctx, c)
@@ -152,7 +152,13 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 		return err
 	}
 	s.history.instance.Store(&sv.Instance)
-	return s.accept(ctx, c, sv, known)
+	if err := s.accept(ctx, c, sv, known); err != nil {
+		return err
+	}
+	if replaced := s.sockets.addSession(c.Conn(), sv.Instance); replaced && s.opened.Load() {
+		s.resetPools()
+	}
+	return nil
 }
 
 // accept judges a server, and after a lossless failover moves the fences to its timeline.

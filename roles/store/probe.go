@@ -161,6 +161,7 @@ func (s *Store) writeProbe(ctx context.Context) error {
 		})
 	}
 	s.noteVerdict(err)
+	s.noteSilence(ctx, err)
 	return err
 }
 

@@ -3,7 +3,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -24,6 +23,10 @@ func (s *Store) bounded(ctx context.Context) (context.Context, context.CancelFun
 func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	if refusal := s.Refusal(); refusal != nil {
 		return nil, &notSent{refusal}
+	}
+	// A client can ask another daemon, so requests fail at once. Fenced writes and leases wait, to outlast a short pause.
+	if err := s.checkSilence(); err != nil && p == s.app {
+		return nil, &notSent{err}
 	}
 	return acquire(ctx, p)
 }
@@ -299,11 +302,19 @@ func (r *rows) Close() {
 	if r.batch != nil {
 		r.commit = r.batch.Close()
 	}
-	r.end(cmp.Or(r.Rows.Err(), r.commit))
+	r.end(r.failure())
 	r.end, r.again = nil, nil
 }
 
-func (r *rows) Err() error { return explain(cmp.Or(r.Rows.Err(), r.commit)) }
+func (r *rows) Err() error { return explain(r.failure()) }
+
+// failure returns the error of the query, or else that of its commit.
+func (r *rows) failure() error {
+	if err := r.Rows.Err(); err != nil {
+		return err
+	}
+	return r.commit
+}
 
 type row struct {
 	rows pgx.Rows

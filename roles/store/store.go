@@ -74,7 +74,9 @@ type Store struct {
 	leases   *pgxpool.Pool // agents' leases
 	appProbe *pgxpool.Pool // probes the way of the app DSN; nil where that is the direct one
 	probe    *prober
-	shares   *shares // of fenced
+	sockets  *sockets
+	opened   atomic.Bool // all pools exist
+	shares   *shares     // of fenced
 
 	settings       map[*pgxpool.Pool]settings
 	behindPooler   atomic.Bool // of the app DSN
@@ -104,7 +106,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Observe == nil {
 		cfg.Observe = func(context.Context, Operation) {}
 	}
-	s := &Store{cfg: cfg, shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
+	s := &Store{cfg: cfg, sockets: newSockets(), shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
 	pools := []poolSpec{
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
 		// After a failover all roles reconcile at once, and a new session takes longer to warm than the failover lasts.
@@ -123,6 +125,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 			return nil, err
 		}
 	}
+	s.opened.Store(true)
 	s.probe = newProber(cfg, s.writeProbe)
 	s.probe.start()
 	return s, nil

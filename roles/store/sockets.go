@@ -1,0 +1,142 @@
+// The sockets to PostgreSQL: how long the server has been silent, and the closing of sessions that will never answer.
+//
+// The driver finds dead sessions one at a time, each after a timeout, and keeps each one's place in its pool for up to 15 s
+// more. After a failover from a silent machine, the pools would stay useless for that long.
+
+package store
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// silentAfter is how long no session may have received a byte, when a probe times out, for the server to count as silent.
+	// A server that is only slow, or that cannot write, still answers reads.
+	silentAfter = 2 * time.Second
+	// abandonAfter is the silence after which all sessions are closed. A shorter pause must not end a fenced write.
+	abandonAfter = 5 * time.Second
+)
+
+// sockets tracks the open sockets of one store.
+type sockets struct {
+	created time.Time
+	heard   atomic.Int64 // when a byte last arrived, in nanoseconds since created
+	silent  atomic.Bool  // a probe has found the server silent, and nothing has arrived since
+
+	mu       sync.Mutex
+	sessions map[*socket]struct{} // the sockets whose server has been accepted
+	instance string               // of that server
+}
+
+func newSockets() *sockets { return &sockets{created: time.Now(), sessions: map[*socket]struct{}{}} }
+
+type socket struct {
+	net.Conn
+	of *sockets
+}
+
+func (c *socket) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.of.heard.Store(int64(time.Since(c.of.created)))
+		c.of.silent.Store(false)
+	}
+	return n, err
+}
+
+func (c *socket) Close() error {
+	c.of.mu.Lock()
+	delete(c.of.sessions, c)
+	c.of.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// track returns a dialer whose sockets are tracked.
+func (s *sockets) track(dial Dial) Dial {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return &socket{Conn: conn, of: s}, nil
+	}
+}
+
+func (s *sockets) silence() time.Duration {
+	return time.Since(s.created) - time.Duration(s.heard.Load())
+}
+
+// addSession records that a socket leads to an accepted server. If that server has replaced another one, addSession closes
+// the sessions on the other one and returns true. An empty instance is unknown, and replaces nothing.
+func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
+	if encrypted, ok := conn.(*tls.Conn); ok {
+		conn = encrypted.NetConn()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if instance != "" {
+		replaced = s.instance != "" && s.instance != instance
+		s.instance = instance
+	}
+	if replaced {
+		s.closeSessionsLocked()
+	}
+	if tracked, ok := conn.(*socket); ok {
+		s.sessions[tracked] = struct{}{}
+	}
+	return replaced
+}
+
+// closeSessions spares sockets that are still connecting, because a busy server may need long to begin a session.
+func (s *sockets) closeSessions() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closeSessionsLocked()
+}
+
+func (s *sockets) closeSessionsLocked() {
+	for c := range s.sessions {
+		_ = c.Conn.Close() // the session's user gets the error
+	}
+	clear(s.sessions)
+}
+
+// noteSilence decides after each probe whether the server is silent. ctx is the probe's.
+func (s *Store) noteSilence(ctx context.Context, probeErr error) {
+	silence := s.sockets.silence()
+	// A connection may also fail before the probe's deadline, when an unanswered ARP request ends it.
+	unanswered := errors.Is(ctx.Err(), context.DeadlineExceeded) || s.sockets.silent.Load()
+	if probeErr == nil || !unanswered || silence < silentAfter {
+		return
+	}
+	s.sockets.silent.Store(true)
+	if silence < max(abandonAfter, s.cfg.Timeout) {
+		s.reserved.Reset() // the next probe connects anew, and so finds a server that has taken over the name
+		return
+	}
+	s.sockets.closeSessions()
+	s.resetPools()
+}
+
+// resetPools closes the idle sessions of every pool, and the others when they are released.
+func (s *Store) resetPools() {
+	for _, p := range s.pools() {
+		if stat := p.Stat(); stat.IdleConns()+stat.AcquiredConns() > 0 {
+			p.Reset()
+		}
+	}
+}
+
+// checkSilence returns ErrUnavailable while the server is known to be silent.
+func (s *Store) checkSilence() error {
+	if !s.sockets.silent.Load() {
+		return nil
+	}
+	return ErrUnavailable.Because("PostgreSQL cannot be reached: it has not answered this daemon for %s", s.sockets.silence().Round(time.Second))
+}
