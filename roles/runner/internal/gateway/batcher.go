@@ -126,7 +126,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 		return err
 	}
 	s.metrics.countCompletions(w.ended)
-	if len(w.logged) > 0 {
+	if stores && len(w.ended) > 0 { // a completion also ends a log that is empty or already stored
 		transfers.carried(w.logged)
 	}
 	for _, l := range w.reply() {

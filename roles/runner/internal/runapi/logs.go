@@ -13,15 +13,16 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
+	"golang.org/x/time/rate"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
 	logPoll  = time.Second            // a followed log is looked at so often without being woken,
 	logPace  = 100 * time.Millisecond // and no more often than this when it is
+	logBurst = 3                      // except for so many looks, so that the end of a short job is seen at once
 	logGrace = 30 * time.Second       // how long after its lease ended the rest of a log is waited for
 )
 
@@ -90,8 +91,9 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	pace := newLogPace()
 	for p.lease == "" && follow && !p.finished() { // the attempt is still to begin
-		if err := a.await(r.Context(), grown); err != nil {
+		if err := a.await(r.Context(), pace, grown); err != nil {
 			return access.Abort(err) // the client is gone, or the daemon stops: no answer, so that it asks another
 		}
 		grown = a.grown.wait()
@@ -120,6 +122,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		begun = true
 	}
 	next := offset
+	pace := newLogPace()
 	for {
 		grown := a.grown.wait()
 		tail, err := a.cfg.Logs.Read(ctx, p.lease, next, func(_ int64, raw []byte) error {
@@ -147,7 +150,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			}
 			return nil
 		}
-		if err := a.await(ctx, grown); err != nil {
+		if err := a.await(ctx, pace, grown); err != nil {
 			return access.Abort(err)
 		}
 		if p, err = a.logTarget(ctx, run, job, p.attempt); err != nil {
@@ -156,9 +159,11 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 	}
 }
 
-// await waits until some log has grown, though not less than logPace, or for logPoll.
-func (a *API) await(ctx context.Context, grown <-chan struct{}) error {
-	if err := backoff.Sleep(ctx, logPace); err != nil {
+func newLogPace() *rate.Limiter { return rate.NewLimiter(rate.Every(logPace), logBurst) }
+
+// await waits for the pace, and then until some log has grown, or for logPoll.
+func (a *API) await(ctx context.Context, pace *rate.Limiter, grown <-chan struct{}) error {
+	if err := pace.Wait(ctx); err != nil {
 		return err
 	}
 	t := time.NewTimer(logPoll)

@@ -62,7 +62,7 @@ func (a *app) waitsFor(ctx context.Context, run string) string {
 
 // wait follows a run without its logs and prints it at its end. Ctrl-C leaves the run running.
 func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
-	tell, p := &progress{app: a}, shell.NewPace()
+	tell, p := &progress{app: a}, shell.NewQuickPace()
 	for d.State == runner.RunRunning || d.State == "" {
 		tell.tell(ctx, d)
 		t := time.NewTimer(p.Next)

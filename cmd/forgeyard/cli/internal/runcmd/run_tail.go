@@ -68,7 +68,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 			<-f.ended
 		}
 	}()
-	pace := shell.NewPace()
+	pace := shell.NewQuickPace()
 	for {
 		f.advance(ctx, d)
 		if f.watch != nil {
@@ -97,6 +97,9 @@ func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocumen
 	case ended := <-f.ended:
 		f.running--
 		ended.busy = false
+		if f.running == 0 {
+			p.Next = 0 // the run has probably ended with its last log
+		}
 		var failed *client.Error
 		if f.strict || !errors.As(ended.err, &failed) {
 			return nil, ended.err
