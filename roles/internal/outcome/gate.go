@@ -78,7 +78,7 @@ func (g *Gate) Decide() Verdict {
 	case o.Silent != nil:
 		v := say(Waiting, ", where the end of the watch of %s has not been reported by %s (absent); bring the host back, or: forgeyard host remove %s",
 			version, strings.Join(o.Silent, ", "), o.Silent[0])
-		v.Silent, v.Overdue = o.Silent, f.Now.Sub(f.Rollout.FinishedAt) >= silenceLimit
+		v.Silent, v.Overdue = o.Silent, f.age() >= silenceLimit
 		return v
 	case o.Fate == service.FateDeploying:
 		return say(Waiting, ", which is deploying %s", version)

@@ -126,9 +126,13 @@ func (f Facts) Outcome() Result {
 	return o
 }
 
+// age returns how long ago the rollout was decided. A decision that a wrong clock has left far in the future counts as old,
+// so the hosts' reports alone decide; they time the watch themselves.
+func (f Facts) age() time.Duration { return f.Now.Sub(f.Rollout.FinishedAt).Abs() }
+
 func (f Facts) judgeLive(o *Result) {
 	r, failed := f.Rollout, f.failedWatch()
-	overdue := f.Now.Sub(r.FinishedAt) >= switchTime
+	overdue := f.age() >= switchTime
 	var behind []string
 	present, calm := 0, true
 	for _, h := range f.Hosts {
@@ -148,7 +152,7 @@ func (f Facts) judgeLive(o *Result) {
 		return
 	case failed == nil && present > 0 && behind == nil:
 		o.Fate = service.FateLive
-		o.Watched = calm && !pending && !f.RollingBack && f.Now.Sub(r.FinishedAt) >= r.Policy.WatchTime()
+		o.Watched = calm && !pending && !f.RollingBack && f.age() >= r.Policy.WatchTime()
 	case !overdue:
 		o.Fate = service.FateDeploying
 	case behind == nil:

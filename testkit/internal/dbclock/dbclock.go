@@ -13,15 +13,22 @@ import (
 // that no lease ends in the database before it ends for its agent.
 const Step = 500 * time.Millisecond
 
-// clockSQL makes coordination.clock() read a sequence, which every session and
+// clockSQL makes the sequence for coordination.clock(), which every session and
 // every snapshot sees at once. The function has no FROM clause, so that PostgreSQL
 // inlines it like the real one, instead of planning it again in each statement.
 const clockSQL = `
 CREATE SEQUENCE public.harness_clock MINVALUE 0;
 SELECT setval('public.harness_clock', 0);
-GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;
+GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;`
+
+// OffsetSQL returns the statement that sets the database's clock so far ahead of virtual time.
+func OffsetSQL(ahead time.Duration) string {
+	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(ahead)
+	return fmt.Sprintf(`
 CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE
-AS 'SELECT pg_catalog.timestamptz ''2026-01-01 00:00:00+00'' + pg_catalog.pg_sequence_last_value(''public.harness_clock'') * interval ''1 microsecond'''`
+AS 'SELECT pg_catalog.timestamptz ''%s'' + pg_catalog.pg_sequence_last_value(''public.harness_clock'') * interval ''1 microsecond'''`,
+		zero.Format(time.RFC3339))
+}
 
 // Clock keeps the database's clock.
 type Clock struct {
@@ -37,7 +44,7 @@ func Start(ctx context.Context, dsn string) (*Clock, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := conn.Exec(ctx, clockSQL); err != nil {
+	if _, err := conn.Exec(ctx, clockSQL+OffsetSQL(0)); err != nil {
 		return nil, fmt.Errorf("take over the clock: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)

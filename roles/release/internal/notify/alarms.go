@@ -40,9 +40,9 @@ func keyOf(f health.Finding) alarmKey { return alarmKey{f.Code, f.Subject} }
 // reminderDue reports whether a finding that is still active is to be repeated.
 func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 	if inLastWeek := f.Expires.After(toldAt) && f.Expires.Sub(now) <= week; inLastWeek {
-		return now.Sub(toldAt) >= day
+		return now.Sub(toldAt).Abs() >= day
 	}
-	return now.Sub(toldAt) >= week
+	return now.Sub(toldAt).Abs() >= week
 }
 
 // change is a difference between what doctor finds and what people were told.

@@ -42,7 +42,10 @@ type Notifier struct {
 func (n Notifier) Loop() actors.Loop {
 	cfg := loop.Config{Name: "notify", Wake: loop.NewWake(), Retry: poll, Writable: n.Store.Writable, Logger: n.Logger}
 	return loop.WithPool(cfg, func(pool *loop.Pool[string]) loop.Step {
-		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) { return n.step(ctx, g, pool) }
+		clock := new(retryClock)
+		return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+			return n.step(ctx, g, pool, clock)
+		}
 	})
 }
 
@@ -69,11 +72,12 @@ type delivery struct {
 	Age      time.Duration
 }
 
-func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
+func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string], clock *retryClock) (time.Duration, error) {
 	var fresh []stored
 	var due []delivery
 	var possible candidates
 	err := n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		clock.queueCorrection(b)
 		possible.queueRead(b)
 		b.Queue(`DELETE FROM forge.notifications WHERE at < (SELECT coordination.clock()) - interval '30 days'`)
 		query.Structs(b, &fresh, freshSQL)

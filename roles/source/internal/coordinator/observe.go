@@ -54,6 +54,7 @@ type observer struct {
 	pool      *loop.Pool[int64]
 	polls     map[int64]*pollState
 	stampedAt time.Time
+	clock     loop.Clock
 }
 
 func (c *Coordinator) newObserver(pool *loop.Pool[int64]) loop.Step {
@@ -68,10 +69,12 @@ SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedul
 func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []observed
 	var due []dueSchedule
+	var now time.Time
 	err := o.fenced(ctx, g, func(b *pgx.Batch) {
 		if polled := o.unstamped(); polled != nil {
 			b.Queue(`UPDATE forge.repositories SET polled_at = coordination.clock() WHERE id = ANY ($1)`, polled)
 		}
+		query.Row(b, &now, `SELECT coordination.clock()`)
 		query.Structs(b, &all, observedSQL)
 		if o.hasRepositories.Load() {
 			query.Structs(b, &due, dueSchedulesSQL)
@@ -89,6 +92,12 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	}
 	if o.readOnly() {
 		return poll, nil
+	}
+	if o.clock.Observe(now) {
+		if err := o.rewind(ctx, g); err != nil {
+			o.clock = loop.Clock{} // the next step tries again
+			return 0, err
+		}
 	}
 	next, listed := poll, map[int64]bool{}
 	for _, r := range all {

@@ -11,6 +11,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -99,5 +100,33 @@ func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedu
 	c.At(Due)
 	return c.write(ctx, g, func(b *pgx.Batch) {
 		b.Queue(fireSQL, s.Repository, s.Name, s.Due, next, ulid.Make().String(), maxLateness)
+	})
+}
+
+// A due time that only seemed missed is forgotten, so that it can be built. One that was built early keeps its row, and is not built again.
+const rewindScheduleSQL = `
+WITH moved AS (UPDATE forge.schedules SET next_at = $4 WHERE repository_id = $1 AND name = $2 AND next_at = $3)
+DELETE FROM forge.builds WHERE repository_id = $1 AND cause = 'schedule' AND schedule = $2 AND due_at >= $4 AND state = 'missed'`
+
+const rewindStatusesSQL = `
+UPDATE forge.statuses SET due_at = coordination.clock()
+ WHERE due_at > (SELECT coordination.clock()) AND sent <> version AND greatest(changed_at, due_at - interval '1 hour') > coordination.clock()`
+
+// rewind brings back the schedules and the unsent statuses that a wrong clock has put off.
+func (c *Coordinator) rewind(ctx context.Context, g cluster.RoleGuard) error {
+	var all []dueSchedule
+	err := c.fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(rewindStatusesSQL)
+		query.Structs(b, &all, `SELECT repository_id, name, cron, zone, next_at, coordination.clock() FROM forge.schedules`)
+	})
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return c.fenced(ctx, g, func(b *pgx.Batch) {
+		for _, s := range all {
+			if next, err := (model.Schedule{Cron: s.Cron, Zone: s.Zone}).Next(s.Now); err == nil && next.Before(s.Due) {
+				b.Queue(rewindScheduleSQL, s.Repository, s.Name, s.Due, next)
+			}
+		}
 	})
 }

@@ -55,7 +55,12 @@ func DrawNextPage(p *shell.Painter, next string) {
 	}
 }
 
-func Since(t time.Time) string { return shell.Ago(max(0, time.Since(t).Milliseconds())) }
+func Since(t time.Time) string {
+	if ahead := time.Until(t); ahead > time.Minute { // a clock is or was wrong
+		return shell.Span(ahead.Milliseconds()) + " in the future"
+	}
+	return shell.Ago(max(0, time.Since(t).Milliseconds()))
+}
 
 func (a *app) releaseListCommand() *cobra.Command {
 	var list shell.PageFlags

@@ -23,7 +23,7 @@ import (
 type run struct {
 	*Coordinator
 	workers *workers
-	since   time.Time
+	clock   loop.Clock
 	focus   focus
 	used    bool // there has been an environment
 
@@ -49,11 +49,9 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	}
 	next = poll
 	for _, s := range snapshots {
-		if r.since.IsZero() {
-			r.since = s.Now
-		}
+		r.clock.Observe(s.Now)
 		r.workers.failUnreadable(ctx, s)
-		for _, p := range planners(g, view, s, r.since) {
+		for _, p := range planners(g, view, s, r.clock.Since()) {
 			inFlight := p.Running != nil || p.Waiting != nil
 			if inFlight {
 				next = busyPoll

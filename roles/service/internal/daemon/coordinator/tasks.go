@@ -22,7 +22,7 @@ import (
 type taskRun struct {
 	*Coordinator
 	workers  *workers
-	since    time.Time
+	clock    loop.Clock
 	prunedAt time.Time
 	settled  map[string]string // by environment: the taskOutline.Version for which the last plan had nothing to store
 }
@@ -41,21 +41,32 @@ SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(setti
   FROM forge.environments WHERE NOT deleted OR name IN (
        SELECT environment FROM forge.task_schedules UNION ALL SELECT environment FROM forge.commands WHERE finished_at IS NULL)`
 
+// seenInFutureSQL corrects the hosts that were last seen while the clock was ahead. They would never count as absent.
+const seenInFutureSQL = `
+UPDATE forge.hosts SET last_seen = coordination.clock()
+ WHERE name IN (SELECT name FROM forge.hosts WHERE last_seen > coordination.clock() FOR NO KEY UPDATE SKIP LOCKED)`
+
 func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
 	view := r.View()
 	if view.Feature < fsm.Feature3 {
 		return idlePoll, nil
 	}
 	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
+	var now time.Time
 	var outlines []taskOutline
 	err = fenced(func(b *pgx.Batch) {
-		if r.since.IsZero() {
-			query.Row(b, &r.since, `SELECT coordination.clock()`)
-		}
+		query.Row(b, &now, `SELECT coordination.clock()`)
 		query.Structs(b, &outlines, taskOutlinesSQL)
 	})
 	if err != nil {
 		return 0, err
+	}
+	if r.clock.Observe(now) && len(outlines) > 0 {
+		r.settled = nil // every schedule is planned again
+		if err := fenced(func(b *pgx.Batch) { b.Queue(seenInFutureSQL) }); err != nil {
+			r.clock = loop.Clock{} // the next step tries again
+			return 0, err
+		}
 	}
 	if time.Since(r.prunedAt) >= pruneEvery {
 		r.prunedAt = time.Now()
@@ -81,7 +92,7 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 		return 0, err
 	}
 	for _, s := range snapshots {
-		for _, p := range planners(g, view, s, r.since) {
+		for _, p := range planners(g, view, s, r.clock.Since()) {
 			delete(settled, p.Name)
 			k, inFlight := key{environment: p.Name}, len(p.Commands) > 0
 			r.workers.Plan(ctx, k, inFlight, func() loop.Work {
@@ -119,11 +130,12 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.cl
 	scheduleSQL = `
 INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
 ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
-	// pruneCommandsSQL always keeps the last start of each task, because doctor reports its result.
+	// pruneCommandsSQL always keeps the last start of each task, because doctor reports its result. It also keeps a start
+	// that ran early under a wrong clock until its due time is over, because only that row prevents a second start.
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
-  SELECT id FROM (SELECT id, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
-   WHERE finished_at IS NOT NULL
+  SELECT id FROM (SELECT id, due_at, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
+   WHERE finished_at IS NOT NULL AND NOT coalesce(due_at > coordination.clock() - interval '10 min', false)
      AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
 	keptCommands = 200 // of each task
 )
@@ -131,6 +143,9 @@ DELETE FROM forge.commands WHERE id IN (
 func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {
 	for _, u := range c.Updated {
 		b.Queue(updateCommandSQL, u.ID, u.Was, u.Lease, u.State, u.Host, u.OfferedAt, u.ExitCode, u.Reason, u.Log)
+	}
+	for _, s := range c.Rewound {
+		b.Queue(`DELETE FROM forge.commands WHERE (environment, task) = ($1, $2) AND state = 'missed' AND due_at >= $3`, environment, s.Task, s.NextAt)
 	}
 	for _, a := range c.Added {
 		b.Queue(addCommandSQL, a.ID, environment, a.Task, a.DueAt, record.BySchedule, a.State, a.Reason)

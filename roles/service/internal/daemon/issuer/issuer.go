@@ -107,18 +107,21 @@ func (a *attempt) choose(answered bool) loop.Work {
 	needed := a.Certificate == nil || s.IssuedBy != s.Directory || s.Order != "" || !now.Before(s.RenewAt)
 	switch {
 	case a.TLS != model.TLSAuto || s.Directory == "":
-	case now.Before(s.RetryAt) && (s.Error != "" || a.Certificate != nil): // a certificate whose key was lost is replaced at once
+	case pausedUntil(s.RetryAt, now) && (s.Error != "" || a.Certificate != nil): // a certificate whose key was lost is replaced at once
 	case needed && s.Directory == localDirectory:
 		return a.signLocally
 	case needed && a.Thumbprint == "":
 		return func(ctx, _ context.Context) error { _, err := a.accountKey(ctx); return err }
 	case needed && answered:
 		return a.order
-	case !needed && !s.AskAt.IsZero() && !now.Before(s.AskAt):
+	case !needed && !s.AskAt.IsZero() && !pausedUntil(s.AskAt, now):
 		return a.askForRenewal
 	}
 	return nil
 }
+
+// pausedUntil reports whether a pause still lasts. No pause is longer than a week, so a later end comes from a wrong clock.
+func pausedUntil(end, now time.Time) bool { return now.Before(end) && end.Sub(now) < 8*24*time.Hour }
 
 // refusal is an error with which the authority has rejected an order for good.
 type refusal struct{ error }

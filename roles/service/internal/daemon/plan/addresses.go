@@ -57,7 +57,7 @@ func (p *Planner) watched() bool {
 		return false
 	}
 	watches := func(h model.Host) bool { return h.Present && p.Member(h) && p.Reports[h.Name].Watching }
-	return p.Live.FinishedAt == nil || p.now().Sub(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
+	return p.Live.FinishedAt == nil || p.age(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
 }
 
 // addressesInPlace returns record.Wanted.Addresses for a host. A host that has got new addresses keeps them until the restart.
@@ -88,7 +88,7 @@ func (p *Planner) AddressRestart() (_ record.Request, due bool) {
 		return record.Request{}, false
 	}
 	last := p.Newest
-	justFailed := last.RequestedBy == record.ByAddress && last.State != model.Live && p.now().Sub(*last.FinishedAt) < readdressPause
+	justFailed := last.RequestedBy == record.ByAddress && last.State != model.Live && p.age(*last.FinishedAt) < readdressPause
 	present, _ := p.snapshot.Place(p.Environment, p.Live.Selector)
 	return record.Request{
 		Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector,

@@ -32,6 +32,9 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	if until.IsZero() {
 		return false
 	}
+	if longest := p.now().Add(lease(r)); until.After(longest) { // the clock was ahead
+		until = longest
+	}
 	host := r.Progress.Hosts[0]
 	report := p.Reports[host]
 	mine := report.Rollout == r.ID

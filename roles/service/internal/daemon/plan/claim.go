@@ -79,7 +79,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	if !r.Wins() {
 		obstacle, absent = p.obstacle(r)
 	}
-	patient := absent && p.now().Sub(later(r.RequestedAt, p.term.Since)) < reconnectTime
+	patient := absent && p.age(later(r.RequestedAt, p.term.Since)) < reconnectTime
 	switch {
 	case p.term.Gated:
 		obstacle = "the cluster is in maintenance"

@@ -26,6 +26,8 @@ const (
 	offerTime = 10 * time.Second
 	// dueAtOnce limits how many due times of one task a single step records.
 	dueAtOnce = 200
+	// maxCatchUp limits the record of missed starts: the due times before it are recorded as one.
+	maxCatchUp = 24 * time.Hour
 )
 
 // CommandChanges is what a step stores about commands.
@@ -33,7 +35,8 @@ type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	Removed   []string // tasks
+	Rewound   []record.Schedule // those of Schedules whose due times from NextAt on only seemed missed, because the clock was ahead
+	Removed   []string          // tasks
 	Backup    *record.LastBackup
 	Snapshots []model.Snapshot // replace the stored list, unless they are nil
 }
@@ -113,7 +116,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		report = p.Reports[c.Host].Commands[i]
 	}
 	task, live := p.Tasks()[c.Task]
-	running, waited := c.State == model.CommandRunning, p.now().Sub(c.RequestedAt)
+	running, waited := c.State == model.CommandRunning, p.age(c.RequestedAt)
 	switch {
 	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running:
 		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
@@ -152,14 +155,18 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 // leaseEnded reports whether a command's lease has expired. It first gives the hosts time to report to a new coordinator,
 // since the command may have succeeded long ago.
 func (p *commandPlanner) leaseEnded(c *record.Command) bool {
-	return p.now().After(later(*c.LeaseUntil, p.term.Since.Add(2*reconnectTime)))
+	until := *c.LeaseUntil
+	if c.StartedAt != nil {
+		until = p.notInFuture(*c.StartedAt).Add(until.Sub(*c.StartedAt))
+	}
+	return p.now().After(later(until, p.term.Since.Add(2*reconnectTime)))
 }
 
 // offer chooses a host for a task that waits, and reports whether that is a new one. The hosts take turns.
 func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
 	hosts := p.snapshot.Runners(p.Environment, c.Task)
 	i := slices.Index(hosts, c.Host)
-	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.now().Sub(*c.OfferedAt) < offerTime {
+	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.age(*c.OfferedAt) < offerTime {
 		return false
 	}
 	if i < 0 {
@@ -199,8 +206,18 @@ func (p *commandPlanner) schedule(name string, task model.Task) {
 		return nil // it has no cron
 	}
 	changed := s.Generation != p.term.Generation
-	if p.restored(name) {
-		s.UnsureUntil = new(p.now().Add(wire.ClaimedCommand{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision)))
+	stored := model.Task{Cron: s.Cron, Zone: s.Zone}
+	first := next(stored, p.now())
+	clockWasAhead := first != nil && s.NextAt != nil && first.Before(*s.NextAt)
+	if clockWasAhead {
+		s.NextAt = first
+		changed = true
+		p.commands.Rewound = append(p.commands.Rewound, s)
+	}
+	leaseEnd := p.now().Add(wire.ClaimedCommand{ExecRequest: model.ExecRequest{Timeout: task.Timeout}}.Lease(p.Live.Revision))
+	unsureTooLong := clockWasAhead && s.UnsureUntil != nil && s.UnsureUntil.After(leaseEnd)
+	if p.restored(name) || unsureTooLong {
+		s.UnsureUntil = &leaseEnd
 	}
 	for n := 0; s.NextAt != nil && !s.NextAt.After(p.now()); n++ {
 		if n == dueAtOnce {
@@ -208,7 +225,8 @@ func (p *commandPlanner) schedule(name string, task model.Task) {
 			return
 		}
 		c := record.Command{Command: model.Command{ID: ulid.Make().String(), Task: name, DueAt: s.NextAt, State: model.CommandMissed}}
-		s.NextAt, changed = next(model.Task{Cron: s.Cron, Zone: s.Zone}, *s.NextAt), true
+		s.NextAt = next(stored, later(*s.NextAt, p.now().Add(-maxCatchUp)))
+		changed = true
 		switch open := p.OpenStart(name); {
 		case p.restored(name):
 			c.Reason = mayHaveRun

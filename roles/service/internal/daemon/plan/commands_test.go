@@ -116,3 +116,35 @@ func TestWhatBecomesOfAStart(t *testing.T) {
 		})
 	}
 }
+
+func TestScheduleContinuesFromNowAfterAWrongClock(t *testing.T) {
+	changes := newTaskPlanner(noon.Add(9 * time.Hour)).CommandChanges()
+	require.Empty(t, changes.Added)
+	require.WithinDuration(t, noon.Add(time.Hour), *changes.Schedules[0].NextAt, 0)
+	require.Len(t, changes.Rewound, 1)
+
+	changes = newTaskPlanner(time.Unix(0, 0)).CommandChanges()
+	require.Len(t, changes.Added, 1+24, "the decades before the last day are one record")
+	require.WithinDuration(t, noon.Add(time.Hour), *changes.Schedules[0].NextAt, 0)
+}
+
+func TestWaitsThatBeganInTheFutureCountFromTheClocksCorrection(t *testing.T) {
+	future := noon.Add(8 * time.Hour)
+	for _, c := range []struct {
+		from, want model.CommandState
+		corrected  time.Duration // so long ago
+	}{
+		{model.CommandRunning, model.CommandRunning, 59 * time.Second},
+		{model.CommandRunning, model.CommandLost, 61 * time.Second},
+		{model.CommandWaiting, model.CommandWaiting, taskPatience},
+		{model.CommandWaiting, model.CommandMissed, taskPatience + time.Second},
+	} {
+		p := newTaskPlanner(noon.Add(time.Hour))
+		p.term.Since = noon.Add(-c.corrected)
+		start := p.addStart(c.from)
+		start.RequestedAt, start.StartedAt = future, &future
+		start.LeaseUntil = new(future.Add(time.Minute))
+		p.CommandChanges()
+		require.Equal(t, c.want, start.State, "%s for %s", c.from, c.corrected)
+	}
+}

@@ -40,7 +40,7 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 		case !member && !ordered && !p.mustYield(h.Name):
 		case !member && current && report.Left && report.Stamp.Compare(old.Stamp) >= 0 && !p.keepsOrder(h.Name):
 			done = append(done, h.Name)
-		case !current, wanted.Rollout != "" && p.now().Sub(old.StampedAt) >= renewEvery:
+		case !current, wanted.Rollout != "" && p.now().Sub(old.StampedAt).Abs() >= renewEvery:
 			stamp = append(stamp, Order{h.Name, wanted})
 		}
 	}

@@ -24,7 +24,7 @@ const reconnectTime = 5 * time.Second
 // Term describes the coordinator that plans.
 type Term struct {
 	Generation, Epoch uint64
-	Since             time.Time // when this coordinator first read the database
+	Since             time.Time // when this coordinator first read the database, or last saw its clock go back
 	Feature           fsm.FeatureVersion
 	Gated             bool // maintenance forbids a new rollout
 }
@@ -98,6 +98,18 @@ func (p *Planner) WantsToFollow() bool {
 func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }
+
+// notInFuture returns a stored time. If a wrong clock has left it in the future, it returns the time since which the clock
+// has been right, so that a wait continues from there.
+func (p *Planner) notInFuture(t time.Time) time.Time {
+	if t.After(p.now()) {
+		return p.term.Since
+	}
+	return t
+}
+
+// age returns how long ago a stored time was.
+func (p *Planner) age(t time.Time) time.Duration { return p.now().Sub(p.notInFuture(t)) }
 
 // report returns what a host has said about a rollout under this epoch. An older report may be outdated.
 func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {

@@ -68,7 +68,7 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		behind = append(behind, r.Progress.OldHome)
 	}
 	f := p.failure(r)
-	waited, limit := p.now().Sub(r.Progress.Since), timeout(r)+restoreTime(r)
+	waited, limit := p.age(r.Progress.Since), timeout(r)+restoreTime(r)
 	switch {
 	case f.reason != "":
 	case r.Progress.Epoch != p.term.Epoch: // time without a coordinator does not count towards a timeout
@@ -222,7 +222,7 @@ func (p *rolloutPlanner) awaitRevert(r *record.Rollout) {
 	if old := r.Progress.OldHome; (oldHome{p.Planner, r}).down() {
 		unconfirmed, expected = append(unconfirmed, old), expected || !p.lost(old)
 	}
-	if expected && p.now().Sub(later(r.Progress.Since, p.term.Since)) <= timeout(r) {
+	if expected && p.age(later(r.Progress.Since, p.term.Since)) <= timeout(r) {
 		return
 	}
 	state := model.Reverted

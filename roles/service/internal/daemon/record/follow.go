@@ -124,5 +124,5 @@ func (e *Environment) obstacle(now time.Time) (due bool, behind string) {
 	if p.Last.Number > quietAttempts {
 		behind = fmt.Sprintf("%d rollouts have failed, and the next begins %s after the last: %s", p.Last.Number, pause, p.Last.Reason)
 	}
-	return now.Sub(p.Last.EndedAt) >= pause, behind
+	return now.Sub(p.Last.EndedAt).Abs() >= pause, behind
 }

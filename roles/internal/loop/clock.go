@@ -1,0 +1,23 @@
+// Noticing that the database's clock has been set back.
+
+package loop
+
+import "time"
+
+// Clock follows the database's clock from step to step. After the clock has been set back, stored times lie in the
+// future, and the work that waits for them must be planned again. The zero value is ready.
+type Clock struct{ since, last time.Time }
+
+// Observe records a reading. It reports whether stored times must be checked: after the clock has gone back, and at the
+// first reading, because the clock may have gone back before the loop began.
+func (c *Clock) Observe(now time.Time) (restarted bool) {
+	restarted = c.last.IsZero() || now.Before(c.last)
+	if restarted {
+		c.since = now
+	}
+	c.last = now
+	return restarted
+}
+
+// Since returns the last reading for which Observe reported true.
+func (c *Clock) Since() time.Time { return c.since }
