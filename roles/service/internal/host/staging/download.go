@@ -61,7 +61,7 @@ func (s Job) downloadAll(ctx context.Context, files []model.File) error {
 }
 
 func (s Job) download(ctx context.Context, f model.File) error {
-	out, err := os.OpenFile(s.downloaded(f), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	out, err := os.OpenFile(s.downloaded(f), os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
@@ -69,11 +69,15 @@ func (s Job) download(ctx context.Context, f model.File) error {
 	s.copyFromPrior(out, f)
 	// The second round starts from nothing, since what an earlier try left may be damaged.
 	for range 2 {
-		if err := s.complete(ctx, out, f); err != nil {
+		sum := sha256.New()
+		if _, err := io.Copy(sum, io.NewSectionReader(out, 0, f.Size+1)); err != nil {
 			return err
 		}
-		if found, err := hashFile(filepath.Split(out.Name())); err != nil || found.Digest == f.Digest {
+		if err := s.complete(ctx, out, sum, f); err != nil {
 			return err
+		}
+		if fmt.Sprintf("sha256:%x", sum.Sum(nil)) == f.Digest {
+			return nil
 		}
 		if err := out.Truncate(0); err != nil {
 			return err
@@ -98,8 +102,8 @@ func (s Job) copyFromPrior(out *os.File, f model.File) {
 	}
 }
 
-// complete appends what out lacks. It retries until ctx ends, unless the disk fails or the daemon refuses for good.
-func (s Job) complete(ctx context.Context, out *os.File, f model.File) error {
+// complete appends what out lacks, and adds it to sum. It retries until ctx ends, unless the disk fails or the daemon refuses for good.
+func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.File) error {
 	for failures, had := 0, int64(-1); ; {
 		size, err := out.Seek(0, io.SeekEnd)
 		if err != nil || size >= f.Size {
@@ -114,7 +118,7 @@ func (s Job) complete(ctx context.Context, out *os.File, f model.File) error {
 		if err != nil {
 			continue
 		}
-		if err := receive(ctx, d, out, f.Size-size); err != nil {
+		if err := receive(ctx, d, io.MultiWriter(out, sum), f.Size-size); err != nil {
 			return err
 		}
 		if d.Answer.Error != "" {
@@ -124,7 +128,7 @@ func (s Job) complete(ctx context.Context, out *os.File, f model.File) error {
 }
 
 // receive copies up to most bytes. A connection that breaks is no error.
-func receive(ctx context.Context, d uplink.Delivery, out *os.File, most int64) error {
+func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) error {
 	defer d.Conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
 	if d.Answer.Error != "" && !d.Answer.Retry {
