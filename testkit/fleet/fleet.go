@@ -57,6 +57,8 @@ type Options struct {
 	// Unrelayed lets daemons, agents and hosts reach each other directly, so no link can be cut. It is for measuring
 	// throughput: the relay costs more than the daemons do. It excludes Namespaces.
 	Unrelayed bool
+	// DaemonsAt is the address at which the agents and hosts of an unrelayed fleet reach the daemons, if it is not their own.
+	DaemonsAt netip.Addr
 	// DataSpace gives each daemon's data directory so many bytes, on a file system in
 	// memory; this process must be privileged. 0: no bound.
 	DataSpace int64

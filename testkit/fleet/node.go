@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +112,7 @@ func (n *Node) open(f *Fleet) (err error) {
 // frontFor returns the address at which an agent or a host reaches the daemon.
 func (f *Fleet) frontFor(n *Node, party string) (netip.AddrPort, error) {
 	if f.opts.Unrelayed {
-		return n.ownAgents, nil
+		return netip.AddrPortFrom(cmp.Or(f.opts.DaemonsAt, n.ownAgents.Addr()), n.ownAgents.Port()), nil
 	}
 	return f.relay.ServeAlone(n.Name, n.ownAgents, party)
 }

@@ -1,0 +1,116 @@
+//go:build e2e
+
+// Files to a distant host and from a distant agent, beside curl over the same line.
+
+package benchmarks
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+)
+
+// transferSite is a fleet whose host and agent are distant, and a web server at the same distance.
+type transferSite struct {
+	b        *testing.B
+	fleet    *fleet.Fleet
+	dir, url string
+	versions int
+}
+
+// transfers returns the commands that move a new file of the given size, by the name of their figure.
+// Like Forgeyard, curl's side hashes the file and syncs it.
+func (s *transferSite) transfers(size int) map[string]*exec.Cmd {
+	s.versions++
+	version := fmt.Sprint(s.versions)
+	dir := filepath.Join(s.dir, version)
+	file, content := filepath.Join(dir, "file"), make([]byte, size)
+	rand.Read(content)
+	require.NoError(s.b, os.Mkdir(dir, 0o755))
+	require.NoError(s.b, os.WriteFile(file, content, 0o644))
+	require.NoError(s.b, os.WriteFile(filepath.Join(dir, "service.yaml"), []byte("run: [sleep, '3000']\nhealth: {steady: 0s}\ndrain: 1s\n"), 0o644))
+	timeCommand(s.b, command(s.b, s.fleet, "release", "create", "shop", version, "--file", dir))
+	timeCommand(s.b, exec.Command("sync", file))
+	const download = `curl -fsS --noproxy '*' "$0" | tee "$1" | sha256sum && sync "$1"`
+	return map[string]*exec.Cmd{
+		"host":  command(s.b, s.fleet, "env", "deploy", "shop/production", version, "--wait"),
+		"agent": command(s.b, s.fleet, "run", "exec", "--artifact", "out=file", "--", "ln", file, "file"),
+		"curl":  exec.Command("bash", "-o", "pipefail", "-c", download, s.url+"/"+version+"/file", filepath.Join(s.dir, "copy")),
+	}
+}
+
+// medians moves three files in each way, one transfer at a time.
+func (s *transferSite) medians(size int) map[string]time.Duration {
+	times, medians := map[string][]time.Duration{}, map[string]time.Duration{}
+	for range 3 {
+		for name, cmd := range s.transfers(size) {
+			times[name] = append(times[name], timeCommand(s.b, cmd))
+			medians[name] = middle(times[name])
+		}
+	}
+	s.b.Logf("%d bytes: %v", size, times)
+	return medians
+}
+
+// together moves one file in all ways at once. Under loss they take minutes, and compete for neither the line nor the CPU.
+func (s *transferSite) together(size int) map[string]time.Duration {
+	times := map[string]time.Duration{}
+	var mu sync.Mutex
+	var running sync.WaitGroup
+	for name, cmd := range s.transfers(size) {
+		running.Go(func() {
+			took := timeCommand(s.b, cmd)
+			mu.Lock()
+			defer mu.Unlock()
+			times[name] = took
+		})
+	}
+	running.Wait()
+	return times
+}
+
+// BenchmarkRoughTransfers moves 200 MB over a round trip of 50 ms, without loss and with 0.1 % in each direction. From a
+// rollout and a job it subtracts the time that they take with a tiny file. With -short it leaves out the loss.
+func BenchmarkRoughTransfers(b *testing.B) {
+	const size = 200_000_000
+	inOwnNetwork(b)
+	line := newDistantLine(b, 50*time.Millisecond)
+	s := &transferSite{b: b, dir: b.TempDir()}
+	s.fleet = startFleetWith(b, fleet.Options{Agents: 1, Hosts: 1, Unrelayed: true, DaemonsAt: distantLoopback})
+	web := httptest.NewServer(http.FileServer(http.Dir(s.dir)))
+	defer web.Close()
+	s.url = strings.Replace(web.URL, "127.0.0.1", distantLoopback.String(), 1)
+	timeCommand(b, command(b, s.fleet, "host", "label", s.fleet.Hosts()[0].Name, "web"))
+	set := command(b, s.fleet, "env", "set", "-")
+	set.Stdin = strings.NewReader("{name: shop/production, hosts: [web], rollout: {watch: 0s}}")
+	timeCommand(b, set)
+
+	overhead := s.medians(16)
+	report := func(prefix string, took map[string]time.Duration) {
+		b.ReportMetric(took["curl"].Seconds(), prefix+"curl-s")
+		for _, name := range []string{"host", "agent"} {
+			seconds := (took[name] - overhead[name]).Seconds()
+			b.ReportMetric(seconds, prefix+name+"-s")
+			b.ReportMetric(seconds/took["curl"].Seconds(), prefix+name+"-x-curl")
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	report("", s.medians(size))
+	if !testing.Short() {
+		line.lossPerMille.Store(1)
+		report("lossy-", s.together(size))
+		require.Positive(b, line.lost.Load())
+	}
+}
