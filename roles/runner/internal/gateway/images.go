@@ -120,7 +120,8 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
 	}
-	b, err := t.receive(ctx, t.cfg.Images, d, o.Size, s)
+	o.Name = "" // or it could continue the upload of an output, which goes to another area
+	b, err := t.receive(ctx, t.cfg.Images, d, o, s)
 	if err == nil {
 		t.verified.add(b)
 		err = t.allowed(ctx, reserveSQL, o.Lease, agent, d.String(), b.Size)

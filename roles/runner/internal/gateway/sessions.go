@@ -99,6 +99,9 @@ func (s *Sessions) Agents() []string {
 func (s *Sessions) Run(ctx context.Context) error {
 	s.entry.Store(new(actors.EntryOf(ctx)))
 	defer s.assemblies.workers.Wait()
+	if transfers, ok := s.cfg.Transfers.(*Transfers); ok {
+		defer transfers.uploads.abortAll()
+	}
 	parts := []actors.Service{{Name: "dispatch", Run: s.dispatch}}
 	for i, in := range s.batcher.in {
 		parts = append(parts, actors.Service{Name: fmt.Sprint("batcher-", i+1), Run: func(ctx context.Context) error {

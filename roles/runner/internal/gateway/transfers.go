@@ -68,13 +68,14 @@ type TransfersConfig struct {
 	Secrets   LeaseSecrets // nil refuses them
 }
 
-// Transfers serves the agents' transfer streams. It keeps no state of a transfer, so an agent can resume on
+// Transfers serves the agents' transfer streams. An agent can repeat any transfer on
 // another daemon. While the artifact store is down it refuses with Retry; links and leases are not
 // affected.
 type Transfers struct {
 	cfg      TransfersConfig
 	metrics  *transferMetrics
 	verified verifiedBlobs
+	uploads  uploads
 	mu       sync.Mutex
 	active   map[string]int // streams by agent
 }
@@ -327,7 +328,7 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path, image); err != nil {
 		return err
 	}
-	b, err := t.receive(ctx, t.cfg.Blobs, want, o.Size, s)
+	b, err := t.receive(ctx, t.cfg.Blobs, want, o, s)
 	if err == nil && image {
 		err = t.keepImage(ctx, agent, o, b)
 	} else if err == nil {
@@ -340,13 +341,23 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 }
 
 // receive lets the agent send a blob, and puts it into one of the store's areas.
-func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifact.Digest, size int64, s wire.TransferStream) (artifact.Blob, error) {
+func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifact.Digest, o wire.Store, s wire.TransferStream) (artifact.Blob, error) {
+	put := func(ctx context.Context, r io.Reader) (artifact.Blob, error) {
+		b, err := area.Put(ctx, r, artifact.Want{Digest: want, Limit: max(o.Size, 1)})
+		t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))
+		return b, err
+	}
+	if o.Resumable {
+		turn, interrupt := context.WithCancel(ctx)
+		defer interrupt()
+		if u := t.uploads.join(uploadKey{o.Lease, o.Name, o.Digest}, put, interrupt); u != nil {
+			return u.feed(turn, s)
+		}
+	}
 	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{}}); err != nil {
 		return artifact.Blob{}, err
 	}
-	b, err := area.Put(ctx, &idleTimeoutReader{ctx: ctx, s: s}, artifact.Want{Digest: want, Limit: max(size, 1)})
-	t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))
-	return b, err
+	return put(ctx, &idleTimeoutReader{ctx: ctx, s: s})
 }
 
 // idleTimeoutReader reads Data frames, each within transferPause of the one before.

@@ -44,9 +44,10 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 	c.SetNote(note)
 	defer c.SetNote("")
 	var last error
+	var holder wire.Uplink // the daemon that has the first part of an interrupted upload
 	pause, stall := Backoff(), StallTimeout
 	for {
-		stream, err := c.Streams.Open(ctx, request, stall)
+		stream, err := c.Streams.openAt(ctx, holder, request, stall)
 		if err == nil {
 			err = f(ctx, stream, stall)
 			stream.Close()
@@ -62,6 +63,10 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 			stall = min(4*stall, maxStall) // otherwise a store that is always slow would never finish
 		}
 		last = err
+		holder = nil
+		if isResumableUpload(request) && connectionBroke(err) {
+			holder = stream.daemon
+		}
 		c.SetNote(note + ": " + err.Error())
 		c.Logger.Debug(note, "lease", c.Lease, "err", err)
 		_ = pause.Sleep(ctx) // the next try notices the end of ctx
@@ -96,6 +101,7 @@ func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file 
 // Store keeps a file as a declared output of the lease.
 func (c Client) Store(ctx context.Context, output wire.Store, file string) error {
 	output.Lease = c.Lease
+	output.Resumable = output.Size > wire.MaxData
 	return c.retry(ctx, "storing the output "+output.Name, wire.Transfer{Store: &output}, func(ctx context.Context, stream Stream, stall time.Duration) error {
 		return upload(ctx, stream, stall, output, file)
 	})
@@ -123,7 +129,7 @@ func (c Client) Claim(ctx context.Context, d digest.Digest) (size int64, present
 
 // Put stores a file as a blob of an image.
 func (c Client) Put(ctx context.Context, d digest.Digest, size int64, file string) error {
-	blob := wire.Store{Lease: c.Lease, Size: size, Digest: d.String()}
+	blob := wire.Store{Lease: c.Lease, Size: size, Digest: d.String(), Resumable: size > wire.MaxData}
 	return c.retry(ctx, "storing a layer", wire.Transfer{StoreBlob: &blob}, func(ctx context.Context, stream Stream, stall time.Duration) error {
 		return upload(ctx, stream, stall, blob, file)
 	})

@@ -5,9 +5,12 @@ package transfer
 import (
 	"context"
 	"errors"
+	"io"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
+
+var errStalled = errors.New("the daemon does not answer")
 
 // TemporaryError is a failure that had not passed when the time for retries ran out. It is not the job's fault.
 type TemporaryError struct{ Err error }
@@ -42,4 +45,10 @@ func causeOr(ctx context.Context, err error) error {
 		return cause
 	}
 	return err
+}
+
+// connectionBroke reports whether a try has failed through no fault of the daemon.
+func connectionBroke(err error) bool {
+	_, refused := errors.AsType[*wire.Refused](err)
+	return !refused && !errors.Is(err, errStalled) && !errors.Is(err, io.EOF)
 }

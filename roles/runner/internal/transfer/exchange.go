@@ -47,6 +47,9 @@ func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.S
 		return &finalError{err}
 	}
 	defer f.Close()
+	if _, err := f.Seek(stream.Ready.Offset, io.SeekStart); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idle := time.AfterFunc(stall, func() { cancel(errStalled) })
@@ -55,7 +58,7 @@ func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.S
 	if sendErr == nil {
 		sendErr = stream.Send(ctx, wire.Frame{End: &wire.End{Size: blob.Size, Digest: blob.Digest}})
 	}
-	idle.Reset(stall + access.StoreTime(sent)) // a store does much of its work after the last byte
+	idle.Reset(stall + access.StoreTime(stream.Ready.Offset+sent)) // a store does much of its work after the last byte
 	// Read even after a failed write: a daemon that refuses mid-transfer sends its reason before it closes.
 	answer, err := stream.Receive(ctx)
 	_, refused := errors.AsType[*wire.Refused](err)

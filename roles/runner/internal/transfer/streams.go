@@ -7,7 +7,6 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -20,8 +19,6 @@ const (
 	// StallTimeout is how long a transfer may make no progress before it is restarted.
 	StallTimeout = 30 * time.Second
 )
-
-var errStalled = errors.New("the daemon does not answer")
 
 // Backoff returns the pauses between the tries of one transfer.
 func Backoff() backoff.Pause {
@@ -44,10 +41,17 @@ type Stream struct {
 	wire.TransferStream
 	Ready wire.Ready
 	Close func()
+
+	daemon wire.Uplink
 }
 
 // Open waits for a free stream and for a daemon, which then has timeout to accept the transfer.
-func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
+func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.Duration) (Stream, error) {
+	return s.openAt(ctx, nil, request, timeout)
+}
+
+// openAt is Open at the daemon of an earlier link, unless that is nil. It still waits for a link, which shows that the network works.
+func (s *Streams) openAt(ctx context.Context, earlier wire.Uplink, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
 	select {
 	case s.tokens <- struct{}{}:
 	case <-ctx.Done():
@@ -61,6 +65,9 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	uplink, err := s.awaitUplink(ctx)
 	if err != nil {
 		return Stream{}, err
+	}
+	if earlier != nil {
+		uplink = earlier
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errStalled)
 	defer cancel()
@@ -77,13 +84,15 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 		frames.Close()
 		return Stream{}, causeOr(ctx, err)
 	}
-	return Stream{TransferStream: stream, Ready: ready, Close: func() { frames.Close(); <-s.tokens }}, nil
+	return Stream{TransferStream: stream, Ready: ready, daemon: uplink, Close: func() { frames.Close(); <-s.tokens }}, nil
 }
 
 // mayBeLarge reports whether a transfer may need more than one frame. The size of a download is not known in advance.
 func mayBeLarge(request wire.Transfer) bool {
-	if upload := cmp.Or(request.Store, request.StoreBlob); upload != nil {
-		return upload.Size > wire.MaxData
-	}
-	return request.Fetch != nil || request.FetchBlob != nil
+	return isResumableUpload(request) || request.Fetch != nil || request.FetchBlob != nil
+}
+
+func isResumableUpload(request wire.Transfer) bool {
+	upload := cmp.Or(request.Store, request.StoreBlob)
+	return upload != nil && upload.Resumable
 }

@@ -82,6 +82,8 @@ type Store struct {
 	// Blobs are the digests of all that an image consists of. Its index follows in place of an archive.
 	// The pointer keeps Store comparable, as released programs may expect.
 	Blobs *[]string `cbor:"6,keyasint,omitempty"`
+	// Resumable says that the agent begins at Ready.Offset, so the daemon may keep what an interrupted stream has brought.
+	Resumable bool `cbor:"7,keyasint,omitempty"`
 }
 
 // Log appends to the attempt's log. The lease is this agent's, active or ended
@@ -115,7 +117,7 @@ type Frame struct {
 // Ready lets a transfer begin.
 type Ready struct {
 	Size   int64 `cbor:"1,keyasint,omitempty"` // Fetch: bytes of the blob
-	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length; Fetch: the first byte that follows
+	Offset int64 `cbor:"2,keyasint,omitempty"` // Log: stored length; Fetch and Store: the first byte that follows
 	Absent bool  `cbor:"3,keyasint,omitempty"` // ClaimBlob: the job must send the blob
 }
 

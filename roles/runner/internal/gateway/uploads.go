@@ -1,0 +1,158 @@
+// Uploads that outlast their stream, so that an agent whose connection was replaced continues where it stopped.
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// uploadPatience is how long an interrupted upload waits for its agent.
+	uploadPatience = 30 * time.Second
+	// maxResumable limits the resumable uploads of one daemon. Further ones end with their streams.
+	maxResumable = 64
+)
+
+var errUploadAbandoned = errors.New("the upload was not continued")
+
+// uploadKey names a blob of a lease. The output is "" for a blob of an image.
+type uploadKey struct{ lease, output, digest string }
+
+// putFunc stores the bytes of one upload.
+type putFunc func(context.Context, io.Reader) (artifact.Blob, error)
+
+// uploads holds the resumable uploads. The zero value is ready.
+type uploads struct {
+	mu   sync.Mutex
+	open map[uploadKey]*upload
+}
+
+// upload is one call of a putFunc, which one stream after another feeds.
+type upload struct {
+	pipe  *io.PipeWriter
+	abort func()
+
+	done chan struct{} // closed when blob and err are set
+	blob artifact.Blob
+	err  error
+
+	interrupt func() // ends the newest stream's turn; guarded by uploads.mu
+
+	turn     chan struct{} // held by the stream that feeds the upload; guards the following fields
+	received int64
+	expiry   *time.Timer
+}
+
+// join returns the upload with this key, and starts it if there is none. It interrupts the upload's previous stream, whose
+// connection may be dead without this daemon knowing. It returns nil if there is no room.
+func (us *uploads) join(key uploadKey, put putFunc, interrupt func()) *upload {
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	u := us.open[key]
+	switch {
+	case u != nil:
+		u.interrupt()
+	case len(us.open) >= maxResumable:
+		return nil
+	default:
+		u = us.start(key, put)
+	}
+	u.interrupt = interrupt
+	return u
+}
+
+// start must be called with the mutex held.
+func (us *uploads) start(key uploadKey, put putFunc) *upload {
+	ctx, cancel := context.WithCancel(context.Background())
+	r, w := io.Pipe()
+	u := &upload{pipe: w, done: make(chan struct{}), turn: make(chan struct{}, 1)}
+	u.abort = func() {
+		w.CloseWithError(&streamError{errUploadAbandoned})
+		cancel()
+	}
+	u.expiry = time.AfterFunc(uploadPatience, u.abort)
+	if us.open == nil {
+		us.open = map[uploadKey]*upload{}
+	}
+	us.open[key] = u
+	tasks.Async(func() error {
+		defer close(u.done)
+		u.err = tasks.Protect(func() (err error) {
+			u.blob, err = put(ctx, r)
+			return err
+		})
+		u.abort() // releases a stream that is still writing
+		us.mu.Lock()
+		defer us.mu.Unlock()
+		delete(us.open, key)
+		return nil
+	})
+	return u
+}
+
+// abortAll ends the uploads, and waits for the store to give them up.
+func (us *uploads) abortAll() {
+	us.mu.Lock()
+	all := slices.Collect(maps.Values(us.open))
+	us.mu.Unlock()
+	for _, u := range all {
+		u.abort()
+		<-u.done
+	}
+}
+
+// feed tells the agent where to continue, and passes its bytes on. If the stream breaks, the upload waits for another one.
+func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob, error) {
+	select {
+	case u.turn <- struct{}{}:
+		defer func() { <-u.turn }()
+	case <-ctx.Done():
+		return artifact.Blob{}, &streamError{ctx.Err()}
+	}
+	u.expiry.Stop()
+	if err := u.copyFrom(ctx, s); err != nil {
+		u.expiry.Reset(uploadPatience)
+		return artifact.Blob{}, err
+	}
+	_ = u.pipe.Close() // it always returns nil
+	defer context.AfterFunc(ctx, u.abort)()
+	<-u.done
+	if p, panicked := u.err.(*tasks.Panic); panicked {
+		panic(p)
+	}
+	return u.blob, u.err
+}
+
+// copyFrom returns nil after the last byte, or when the store takes no more.
+func (u *upload) copyFrom(ctx context.Context, s wire.TransferStream) error {
+	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Offset: u.received}}); err != nil {
+		return err
+	}
+	frames := &idleTimeoutReader{ctx: ctx, s: s}
+	buffer := make([]byte, wire.MaxData)
+	for {
+		n, err := frames.Read(buffer)
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		stop := context.AfterFunc(ctx, u.abort) // an agent that gives up on a hanging store must be able to begin anew
+		_, err = u.pipe.Write(buffer[:n])
+		stop()
+		if err != nil {
+			return nil
+		}
+		u.received += int64(n)
+	}
+}
