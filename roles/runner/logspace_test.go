@@ -46,6 +46,9 @@ func spooled(t *testing.T, dir string) (bytes int64) {
 	require.NoError(t, err)
 	for _, e := range logs {
 		info, err := e.Info()
+		if os.IsNotExist(err) { // the agent has just removed it
+			continue
+		}
 		require.NoError(t, err)
 		bytes += info.Size()
 	}
