@@ -5,7 +5,9 @@ package servicecmd
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -21,8 +23,8 @@ var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rol
 // noCommit is the value of --commit that ignores the CI system's variables.
 const noCommit = "none"
 
-// commitOf returns the commit that the flag or else the CI system names, or nil.
-func commitOf(flag string, getenv func(string) string) (*release.Commit, error) {
+// commitOf returns the commit that the flag or else the CI system names, or nil. head returns the commit that is checked out.
+func commitOf(flag string, getenv func(string) string, head func() string) (*release.Commit, error) {
 	var c release.Commit
 	var pipeline string
 	if id := getenv("CI_COMMIT_SHA"); id != "" {
@@ -32,6 +34,14 @@ func commitOf(flag string, getenv func(string) string) (*release.Commit, error) 
 	} else if id := getenv("GITHUB_SHA"); id != "" {
 		c = release.Commit{ID: id, Repository: strings.Trim(getenv("GITHUB_SERVER_URL")+"/"+getenv("GITHUB_REPOSITORY"), "/")}
 		pipeline = getenv("GITHUB_RUN_ID") // a repeated job keeps its number
+		// In these events GITHUB_SHA is the newest commit of the default or base branch, whatever has triggered the job.
+		event := getenv("GITHUB_EVENT_NAME")
+		indirect := event == "workflow_run" || event == "pull_request_target"
+		if indirect && flag == "" && head() != id {
+			if c.ID = triggeringCommit(getenv("GITHUB_EVENT_PATH")); c.ID == "" {
+				return nil, shell.Usagef("name it with --commit, or write --commit "+noCommit, "the commit of this %s job is not known", event)
+			}
+		}
 	}
 	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // without a number the order is not checked
 	if flag != "" && flag != c.ID {
@@ -45,6 +55,26 @@ func commitOf(flag string, getenv func(string) string) (*release.Commit, error) 
 		return nil, shell.Usagef("give --commit the output of git rev-parse HEAD, or "+noCommit, "%.80q is not the full hash of a commit", c.ID)
 	}
 	return &c, nil
+}
+
+// triggeringCommit reads the commit from GitHub's description of an event. It returns "" if that fails.
+func triggeringCommit(file string) string {
+	var event struct {
+		Run struct {
+			SHA string `json:"head_sha"`
+		} `json:"workflow_run"`
+		PullRequest struct{ Head struct{ SHA string } } `json:"pull_request"`
+	}
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &event) != nil {
+		return ""
+	}
+	return cmp.Or(event.Run.SHA, event.PullRequest.Head.SHA)
+}
+
+// checkedOut returns the commit of the working directory, or "" if that is not a checkout.
+func checkedOut(ctx context.Context) string {
+	out, _ := exec.CommandContext(ctx, "git", "rev-parse", "--verify", "HEAD").Output() // a failure prints nothing there
+	return strings.TrimSpace(string(out))
 }
 
 // describeCommit adds the title and the author, if the working directory is a checkout that has the commit.

@@ -3,6 +3,8 @@
 package servicecmd
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -26,12 +28,35 @@ func TestCommitComesFromTheFlagOrTheCISystem(t *testing.T) {
 		"another commit": {strings.ToUpper(b), gitlab, &release.Commit{ID: b, Pipeline: 7}},
 		"none":           {noCommit, gitlab, nil},
 	} {
-		got, err := commitOf(c.flag, func(name string) string { return c.variables[name] })
+		got, err := commitOf(c.flag, func(name string) string { return c.variables[name] }, nil)
 		require.NoError(t, err, name)
 		require.Equal(t, c.want, got, name)
 	}
-	_, err := commitOf(a[:7], func(string) string { return "" })
+	_, err := commitOf(a[:7], func(string) string { return "" }, nil)
 	require.ErrorContains(t, err, "not the full hash")
+}
+
+func TestIndirectGitHubJobRecordsTheCommitThatItBuilt(t *testing.T) {
+	newest, tested := strings.Repeat("a", 40), strings.Repeat("b", 40)
+	run := `{"workflow_run": {"head_sha": "` + tested + `"}}`
+	for name, c := range map[string]struct{ event, payload, head, want string }{
+		"the tested commit is checked out": {"workflow_run", run, tested, tested},
+		"nothing is checked out":           {"workflow_run", run, "", tested},
+		"the default checkout":             {"workflow_run", run, newest, newest},
+		"a pull request":                   {"pull_request_target", `{"pull_request": {"head": {"sha": "` + tested + `"}}}`, tested, tested},
+		"the event cannot be read":         {"workflow_run", "{", tested, ""},
+	} {
+		file := filepath.Join(t.TempDir(), "event.json")
+		require.NoError(t, os.WriteFile(file, []byte(c.payload), 0o600))
+		variables := map[string]string{"GITHUB_SHA": newest, "GITHUB_EVENT_NAME": c.event, "GITHUB_EVENT_PATH": file}
+		got, err := commitOf("", func(name string) string { return variables[name] }, func() string { return c.head })
+		if c.want == "" {
+			require.ErrorContains(t, err, "is not known", name)
+			continue
+		}
+		require.NoError(t, err, name)
+		require.Equal(t, c.want, got.ID, name)
+	}
 }
 
 func TestOnlyAnOlderPipelineOfAnotherCommitIsOvertaken(t *testing.T) {
