@@ -12,7 +12,7 @@ type AdvicePart struct {
 
 // A command begins a text or a clause, and ends with its clause.
 var (
-	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run) )((?:forgeyard|systemctl) [a-z])`)
+	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run|with) )((?:forgeyard|systemctl) [a-z])`)
 	commandEnd   = regexp.MustCompile(`[;,.:]\s| \(|\)|\n|\.?$`)
 )
 

@@ -36,6 +36,8 @@ type Finding struct {
 	Fix      string   `json:"fix,omitempty"`
 	// Expires is set if the finding is about something that expires, such as a certificate.
 	Expires time.Time `json:"expires,omitzero"`
+	// Down says that an application is down, which people should read before anything else.
+	Down bool `json:"down,omitempty"`
 }
 
 // The codes of the findings that a status alone shows.

@@ -10,14 +10,17 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/websocket"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // openLongRequests opens a slow response and a WebSocket. The returned function checks that both still work, and ends them.
@@ -124,6 +127,33 @@ func TestErrorsUnderTrafficSwitchBack(t *testing.T) {
 	exceed()
 	m.await("the rejection", func(r wire.Report) bool { return r.Rejected != "" })
 	require.Equal(t, "1", m.get("/"))
+}
+
+func TestLongPollsSocketsAndImpatientVisitorsPassTheWatch(t *testing.T) {
+	sample.Long(t)
+	t.Parallel()
+	m := startMachine(t)
+	m.deploy(m.web("1"), 0)
+	m.deploy(m.web("2"), time.Hour)
+	var finish []func()
+	for range wire.MinRequests {
+		finish = append(finish, m.openLongRequests("2"))
+	}
+	var visitors sync.WaitGroup
+	for range wire.MinRequests {
+		visitors.Go(func() { assert.Equal(t, "2", m.get("/poll")) })
+		visitors.Go(func() {
+			_, err := (&http.Client{Timeout: 300 * time.Millisecond}).Get("http://" + m.public + "/poll")
+			assert.Error(t, err)
+		})
+	}
+	visitors.Wait()
+	for _, f := range finish {
+		f()
+	}
+	require.True(t, m.report().Watching)
+	require.Empty(t, m.report().Rejected)
+	require.Equal(t, "2", m.get("/"))
 }
 
 func TestPriorProcessDiesBeforeTheRollback(t *testing.T) {

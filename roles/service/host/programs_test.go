@@ -75,6 +75,10 @@ func service(faults []string) error {
 		}
 		fmt.Fprint(w, " done")
 	})
+	http.HandleFunc("/poll", func(w http.ResponseWriter, _ *http.Request) { // it waits longer than the proxy allows a page
+		<-time.After(14 * time.Second)
+		fmt.Fprint(w, version)
+	})
 	http.Handle("/socket", websocket.Handler(func(c *websocket.Conn) {
 		for text := ""; websocket.Message.Receive(c, &text) == nil; {
 			_ = websocket.Message.Send(c, version+" "+text)

@@ -64,9 +64,14 @@ func TestMessagesLeadFromAnOutageToItsRestore(t *testing.T) {
 		require.True(t, outage.Down)
 		require.Equal(t, &model.Problem{Code: outage.Code, Detail: outage.Cause, Fix: outage.Fix}, w.environment().Outage())
 		require.Equal(t, outage.Fix, w.finding(outage.Code).Fix)
+		operator := &pipeline{w: w, admin: true}
+		for _, question := range []string{"status", "doctor"} {
+			_, out := operator.try(t.Context(), "cluster", question)
+			require.Regexp(t, "^DOWN - "+production, out)
+		}
 
 		_, command, _ := strings.Cut(outage.Fix, "forgeyard ")
-		(&pipeline{w: w, admin: true}).exits(0, "", strings.Fields(command+" --yes")...)
+		operator.exits(0, "", strings.Fields(command+" --yes")...)
 		heard := w.hears(release.HostLost, release.EnvironmentRestored, release.HostMended)
 		require.Regexp(t, "has restored the snapshot .+ on web2", heard[release.EnvironmentRestored].Cause)
 		require.Equal(t, "still absent, or removed: web1", heard[release.HostMended].Cause)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -46,4 +47,24 @@ func TestAGreenRunOpensOnAJobThatRan(t *testing.T) {
 	var page runPage
 	page.choose(&visit{request: httptest.NewRequest(http.MethodGet, "/", nil)}, jobs)
 	require.Equal(t, "build", page.Job.Name)
+}
+
+func TestPagesOpenWithAnOutage(t *testing.T) {
+	e := model.Environment{Name: "shop/production", Live: &model.Rollout{State: model.Live, Version: "1"}, Health: &model.EnvironmentHealth{
+		State: model.Down, Problems: []model.Problem{{Detail: "web1 is absent", Fix: "restore it: forgeyard env restore shop/production"}},
+	}}
+	status := health.ClusterStatus{
+		Headline: health.Degraded, Reasons: []string{"context deadline exceeded"}, Findings: []health.Finding{{Down: true, Evidence: "web1 is absent"}},
+	}
+	for page, data := range map[string]any{
+		"home":        homePage{Environments: []model.Environment{e}},
+		"environment": environmentPage{Environment: e, Rollout: e.Live, History: model.RolloutList{Rollouts: []model.Rollout{*e.Live}}},
+		"members":     nil,
+	} {
+		var html strings.Builder
+		require.NoError(t, templates()[page].ExecuteTemplate(&html, "layout", view{Status: status, Data: data}))
+		_, first, _ := strings.Cut(html.String(), `class="banner bad" role="alert" hidden`)
+		require.Regexp(t, `(?is)banner bad.*down.*web1 is absent.*DEGRADED.*<details>.*context deadline exceeded`, first, page)
+		require.NotContains(t, first, ">live<", page)
+	}
 }

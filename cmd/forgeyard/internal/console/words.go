@@ -19,7 +19,7 @@ import (
 
 func functions() template.FuncMap {
 	return template.FuncMap{
-		"quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
+		"clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath,
 		"buildName": buildName, "attemptState": attemptState,
@@ -94,7 +94,7 @@ func quorumTrouble(s health.ClusterStatus) string {
 	var sentences []string
 	for _, f := range s.Findings {
 		aboutMember := slices.ContainsFunc(s.Members, func(m health.MemberRow) bool { return m.Name == f.Subject })
-		if aboutMember && f.Severity != health.SeverityNote {
+		if aboutMember && f.Severity != health.SeverityNote && f.Code != health.CodeCannotTell {
 			sentences = append(sentences, f.Summary+".")
 		}
 	}

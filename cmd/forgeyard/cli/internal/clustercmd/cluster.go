@@ -81,6 +81,7 @@ func fleetStatusResult(s shell.FleetStatus) shell.Result {
 func statusResult(s health.ClusterStatus) shell.Result {
 	names := []string{"cluster/" + s.ClusterName}
 	return shell.Result{Doc: s, Names: names, Draw: func(p *shell.Painter) {
+		drawOutages(p, s.Findings)
 		p.Line("%s%s", headlineCell(p, s.Headline), headlineTail(s))
 		facts := [][2]string{
 			{"cluster", fmt.Sprintf("%s  %s", s.ClusterName, s.ClusterID)},

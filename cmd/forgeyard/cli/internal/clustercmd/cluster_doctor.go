@@ -135,6 +135,7 @@ func doctorResult(r diagnosis.Report, short bool) shell.Result {
 		names = append(names, "finding/"+f.Code)
 	}
 	return shell.Result{Doc: r, Names: names, Draw: func(p *shell.Painter) {
+		drawOutages(p, r.Findings())
 		for _, category := range r.Categories() {
 			drawCategory(p, category, r.Only([]diagnosis.Category{category}), short)
 		}
@@ -186,5 +187,15 @@ func drawRemedy(p *shell.Painter, indent int, f health.Finding) {
 	}
 	if f.Fix != "" {
 		p.Hanging(indent+5, "%sfix: %s", strings.Repeat(" ", indent), f.Fix)
+	}
+}
+
+// drawOutages begins an answer about the fleet with the applications that are down.
+func drawOutages(p *shell.Painter, findings []health.Finding) {
+	for _, f := range findings {
+		if f.Down {
+			p.Hanging(7, "%s - %s", p.Bad("DOWN"), f.Evidence)
+			p.Hanging(7, "  fix: %s", f.Fix)
+		}
 	}
 }

@@ -147,10 +147,10 @@ addEventListener("DOMContentLoaded", () => {
 
   function report() {
     const stale = !paused && !document.hidden && Date.now() - fresh > staleAfter + rested;
-    const word = paused ? "paused" : stale ? "not live" : "live";
+    const word = paused ? "paused" : stale ? "not updating" : "updating";
     if ($("stream").textContent !== word) {
       $("stream").textContent = word;
-      $("stream").className = "badge " + (paused ? "idle" : stale ? "bad" : "good");
+      $("stream").className = "badge " + (stale ? "bad" : "idle");
       $("lost").hidden = !stale;
       $("lost").textContent = `This daemon does not answer, or your session has ended. The page is frozen as of ${new Date(fresh).toLocaleTimeString()}. ` +
         "It keeps trying; any other daemon serves the same console.";

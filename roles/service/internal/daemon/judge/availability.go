@@ -102,12 +102,17 @@ func (p Place) whyNoHost(absent []model.Host) string {
 		return "its home " + p.Home.Host + " was removed, or lacks the environment's labels"
 	case len(absent) == 0:
 		return "no host has the labels " + strings.Join(p.Live.Selector, ", ")
-	case len(absent) == 1 && absent[0].KeeperError != "":
-		return "its only host " + describeAbsent(absent[0])
+	case len(absent) == 1 && lacksKeeper(absent[0]):
+		return "the keeper on its only host " + absent[0].Name + " does not answer"
 	case len(absent) == 1:
 		return "its only host " + describeAbsent(absent[0]) + mayServe
 	}
 	return "all its hosts are absent: " + record.Names(namesOf(absent)) + mayServe
+}
+
+// lacksKeeper reports whether an absent host is connected, so that only its keeper is at fault.
+func lacksKeeper(h model.Host) bool {
+	return h.Node != "" && h.KeeperError != "" && !strings.HasPrefix(h.KeeperError, record.CertificateExpired)
 }
 
 func namesOf(hosts []model.Host) (names []string) {
@@ -140,6 +145,9 @@ func (p Place) regainHost(absent []model.Host) string {
 	}
 	if len(absent) == 0 {
 		return advice
+	}
+	if i := slices.IndexFunc(absent, lacksKeeper); i >= 0 {
+		return "restart the keeper on " + absent[i].Name + ", under systemd with: systemctl restart forgeyard-keeper; if the host is lost, " + advice
 	}
 	return "bring " + record.Names(namesOf(absent)) + " back; if that is not possible, " + advice
 }

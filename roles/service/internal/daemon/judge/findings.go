@@ -109,7 +109,9 @@ func (s Summary) Findings() (found []health.Finding) {
 			f.Severity = warning
 			f.Summary = "services that were restarted, and are healthy again"
 		}
-		found = append(found, health.Finding{Code: f.Code, Severity: f.Severity, Summary: fmt.Sprintf("%s: %d", f.Summary, cases), Evidence: p.Detail, Fix: p.Fix})
+		found = append(found, health.Finding{
+			Code: f.Code, Severity: f.Severity, Summary: fmt.Sprintf("%s: %d", f.Summary, cases), Evidence: p.Detail, Fix: p.Fix, Down: p.Down,
+		})
 	}
 	return found
 }

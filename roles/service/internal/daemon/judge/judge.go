@@ -147,6 +147,9 @@ func (j Judgement) Document() *model.EnvironmentHealth {
 	const most = 20
 	doc := &model.EnvironmentHealth{State: j.State}
 	for _, p := range j.Problems[:min(len(j.Problems), most)] {
+		if p.Code == CodeTask && p.About == model.BackupTask { // a problem with CodeNoBackup says the same
+			continue
+		}
 		doc.Problems = append(doc.Problems, model.Problem{Code: p.Code, Detail: p.Detail, Fix: p.Fix})
 	}
 	return doc

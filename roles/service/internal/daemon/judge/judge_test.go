@@ -51,6 +51,10 @@ func backedUp(p *Place) { p.Settings.Backup = &model.Backup{Repository: "/backup
 
 func withVolume(p *Place) { p.Live.Revision.Service.Volumes = map[string]string{"rows": "rows"} }
 
+func deadKeeper(p *Place) {
+	p.Hosts[0].Node, p.Hosts[0].KeeperError = "a", "dial unix: connection refused"
+}
+
 func unlabelled(p *Place) { p.Hosts[0].Labels = nil }
 
 func onlyOnFirst(process string) fault {
@@ -74,6 +78,7 @@ func TestStateAndAdvice(t *testing.T) {
 		"the home is given up":         {[]fault{homeOnFirst, backedUp, unlabelled, absent(0), absent(1)}, model.Down, CodeDown, "--to HOST"},
 		"a home without a backup":      {[]fault{homeOnFirst, absent(0)}, model.Down, CodeDown, "without the data"},
 		"volumes without a home":       {[]fault{withVolume, absent(0), absent(1)}, model.Down, CodeDown, "without the data"},
+		"only the keeper is dead":      {[]fault{homeOnFirst, absent(0), deadKeeper}, model.Down, CodeDown, "restart the keeper"},
 		"a home without its label":     {[]fault{homeOnFirst, unlabelled}, model.Down, CodeDown, "host label web1 web"},
 		"unhealthy everywhere":         {[]fault{reports(wire.Report{Problem: "exit 1"})}, model.Down, CodeDown, "env logs"},
 		"only web is unhealthy":        {[]fault{reports(wire.Report{Problem: "x", Processes: "job 1/1, web 0/1"})}, model.Down, CodeDown, ""},

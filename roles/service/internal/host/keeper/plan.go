@@ -3,7 +3,6 @@
 package keeper
 
 import (
-	"cmp"
 	"path"
 	"slices"
 
@@ -109,7 +108,7 @@ func (in intent) route(environment string, i *wire.Instance, hold bool) proxy.Ro
 	return proxy.Route{
 		Hold: hold, Static: in.mounts(environment, i), Protocol: rev.Service.Protocol,
 		Version: rev.Version, Settings: rev.Service.Proxy, RedirectTo: rev.RedirectTo,
-		HealthPath: cmp.Or(rev.Service.Processes[model.Web].Health.HTTP, rev.Service.Health.HTTP),
+		HealthPath: rev.Service.Health.HTTP,
 	}
 }
 
