@@ -68,9 +68,12 @@ func (a API) ownCertificates(ctx context.Context) (list []model.Certificate, err
 // domainList returns what the caller may read.
 func (a API) domainList(ctx context.Context) (model.DomainList, error) {
 	list, who := model.DomainList{Meta: meta("DomainList"), Domains: []model.Domain{}}, access.CallerOf(ctx)
-	s, unread := a.read(ctx, "")
+	s, err := a.read(ctx, "")
+	if err != nil {
+		return list, err
+	}
 	unused, err := a.ownCertificates(ctx)
-	if err = cmp.Or(unread, err); err != nil {
+	if err != nil {
 		return list, err
 	}
 	for _, e := range s.Environments {
@@ -223,9 +226,15 @@ func (a API) removeCertificate(_ http.ResponseWriter, r *http.Request) (_ int, l
 		return 0, list, err
 	}
 	ctx := r.Context()
-	s, unread := a.read(ctx, "")
+	s, err := a.read(ctx, "")
+	if err != nil {
+		return 0, list, err
+	}
 	own, err := a.ownCertificates(ctx)
-	if err = cmp.Or(unread, err, requireReadable(ctx, s, "")); err != nil {
+	if err != nil {
+		return 0, list, err
+	}
+	if err := requireReadable(ctx, s, ""); err != nil {
 		return 0, list, err
 	}
 	stored := func(name string) bool {

@@ -76,7 +76,13 @@ INSERT INTO forge.commands (id, environment, task, request, host, requested_by, 
 func (a API) requestCommand(r *http.Request, task string, in record.CommandRequest, choose func(place) (string, error)) (int, model.Command, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
-	if err = cmp.Or(err, a.available(), cluster.RequireFeature(a.View().View, fsm.Feature4, "running a command")); err != nil {
+	if err != nil {
+		return 0, model.Command{}, err
+	}
+	if err := a.available(); err != nil {
+		return 0, model.Command{}, err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "running a command"); err != nil {
 		return 0, model.Command{}, err
 	}
 	p, err := a.find(ctx, nameOf(r))
@@ -221,13 +227,14 @@ func visible(ctx context.Context, c model.Command) model.Command {
 
 func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.CommandList, error) {
 	list := model.CommandList{Meta: meta("CommandList"), Commands: []model.Command{}}
-	limit, badLimit := number(r, "limit", 0, 500)
-	before, badAfter := number(r, "after", math.MaxInt, math.MaxInt)
-	p, err := a.find(r.Context(), nameOf(r))
-	if err = cmp.Or(badLimit, badAfter, err); err != nil {
+	limit, before, err := pageOf(r)
+	if err != nil {
 		return 0, list, err
 	}
-	limit = cmp.Or(limit, 50)
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, list, err
+	}
 	var rows []record.Command
 	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		query.Column(b, &rows, `SELECT `+record.CommandJSON+` FROM forge.commands c
@@ -258,9 +265,11 @@ func (a API) commandByID(r *http.Request, id string) (model.Command, model.Host,
 			FROM forge.commands c LEFT JOIN forge.hosts h ON h.name = c.host AND h.link IS NOT NULL
 			WHERE (c.id, c.environment) = ($1, $2)`, id, store.Text(nameOf(r), 256))
 	})
-	if err != nil || len(rows) == 0 {
-		return model.Command{}, model.Host{}, cmp.Or[error](err,
-			access.ErrNotFound.Because("no command %s", id).Hinted("list them with: forgeyard env tasks ENV --all"))
+	if err != nil {
+		return model.Command{}, model.Host{}, err
+	}
+	if len(rows) == 0 {
+		return model.Command{}, model.Host{}, access.ErrNotFound.Because("no command %s", id).Hinted("list them with: forgeyard env tasks ENV --all")
 	}
 	c := rows[0].Command
 	c.Meta, c.Log = meta("Command"), rows[0].Log

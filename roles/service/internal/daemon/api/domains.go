@@ -36,8 +36,11 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 		return nil
 	}
 	s, err := a.read(ctx, "")
-	if err != nil || len(settings.Domains) == 0 {
-		return cmp.Or(err, checkPorts(ctx, s, settings))
+	if err != nil {
+		return err
+	}
+	if len(settings.Domains) == 0 {
+		return checkPorts(ctx, s, settings)
 	}
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a domain"); err != nil {
 		return err
@@ -57,7 +60,13 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 			return err
 		}
 	}
-	return cmp.Or(requireReadable(ctx, s, settings.Name), a.checkOwners(ctx, s, settings), checkPorts(ctx, s, settings))
+	if err := requireReadable(ctx, s, settings.Name); err != nil {
+		return err
+	}
+	if err := a.checkOwners(ctx, s, settings); err != nil {
+		return err
+	}
+	return checkPorts(ctx, s, settings)
 }
 
 func (a API) haveKey() error {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -156,7 +157,10 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.maySet(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := cmp.Or(a.checkDomains(r.Context(), settings), a.checkDataSettings(r.Context(), settings)); err != nil {
+	if err := a.checkDomains(r.Context(), settings); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := a.checkDataSettings(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {
@@ -185,6 +189,15 @@ func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environm
 	}
 	a.Bus.Notify(events.Rollouts)
 	return http.StatusOK, doc, err
+}
+
+// pageOf reads the parameters of a list. Unlike other lists, these have always taken a limit of 0 for the default.
+func pageOf(r *http.Request) (limit, before int, err error) {
+	if limit, err = number(r, "limit", 0, 500); err != nil {
+		return 0, 0, err
+	}
+	before, err = number(r, "after", math.MaxInt, math.MaxInt)
+	return cmp.Or(limit, 50), before, err
 }
 
 // number reads a query parameter between 0 and most.

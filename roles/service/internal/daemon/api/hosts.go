@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -47,8 +46,11 @@ func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, erro
 func (a API) host(ctx context.Context, name string) (model.Host, error) {
 	hosts, err := a.hosts(ctx, access.EnvManage)
 	i := slices.IndexFunc(hosts, func(h model.Host) bool { return h.Name == name })
-	if err != nil || i < 0 {
-		return model.Host{}, cmp.Or[error](err, model.ErrNoHost.Because("no host %.80s", name))
+	if err != nil {
+		return model.Host{}, err
+	}
+	if i < 0 {
+		return model.Host{}, model.ErrNoHost.Because("no host %.80s", name)
 	}
 	hosts[i].Meta = meta("Host")
 	return hosts[i], nil
@@ -68,12 +70,20 @@ ON CONFLICT (name) DO UPDATE SET labels = ARRAY(
 func (a API) label(w http.ResponseWriter, r *http.Request) (int, model.Host, error) {
 	var in model.LabelRequest
 	ctx, name := r.Context(), r.PathValue("name")
-	if err := cmp.Or(access.ReadJSON(w, r, &in), model.CheckHostName(name), a.available()); err != nil {
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Host{}, err
+	}
+	if err := model.CheckHostName(name); err != nil {
+		return 0, model.Host{}, err
+	}
+	if err := a.available(); err != nil {
 		return 0, model.Host{}, err
 	}
 	add, drop := append([]string{}, slices.Compact(slices.Sorted(slices.Values(in.Add)))...), append([]string{}, in.Remove...)
-	if err := cmp.Or(runs.ValidateLabels(add), runs.ValidateLabels(drop)); err != nil {
-		return 0, model.Host{}, model.ErrInvalid.Because("%v", err).Hinted("write labels like env=production")
+	for _, labels := range [][]string{add, drop} {
+		if err := runs.ValidateLabels(labels); err != nil {
+			return 0, model.Host{}, model.ErrInvalid.Because("%v", err).Hinted("write labels like env=production")
+		}
 	}
 	for _, label := range add {
 		key, _, _ := strings.Cut(label, "=")

@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -97,8 +96,8 @@ func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
 		return &q, lines, err
 	}
 	if q != (model.LogQuery{}) {
-		err = model.ErrInvalid.Because("paged: a search answers in pages; add paged=true")
+		return nil, 0, model.ErrInvalid.Because("paged: a search answers in pages; add paged=true")
 	}
-	lines, badLines := number(r, "lines", 100, 2000)
-	return nil, lines, cmp.Or(err, badLines)
+	lines, err = number(r, "lines", 100, 2000)
+	return nil, lines, err
 }

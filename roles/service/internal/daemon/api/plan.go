@@ -46,8 +46,11 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	} else {
 		plan.Version, badVersion = p.version(q.Get("version"))
 	}
-	if plan.Policy.Absent, err = number(r, "absent", plan.Policy.Absent, math.MaxInt32); cmp.Or(err, badVersion) != nil {
-		return 0, plan, cmp.Or(err, badVersion)
+	if plan.Policy.Absent, err = number(r, "absent", plan.Policy.Absent, math.MaxInt32); err != nil {
+		return 0, plan, err
+	}
+	if badVersion != nil {
+		return 0, plan, badVersion
 	}
 	present, absent := p.Place(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -44,7 +43,10 @@ func (a API) request(action model.Action, build builder) http.Handler {
 // summary, it returns that earlier rollout.
 func (a API) requestOnce(r *http.Request, summary string, in model.RolloutRequest, build builder) (int, model.Rollout, error) {
 	key, err := access.IdempotencyKey(r)
-	if err = cmp.Or(err, a.available()); err != nil {
+	if err != nil {
+		return 0, model.Rollout{}, err
+	}
+	if err := a.available(); err != nil {
 		return 0, model.Rollout{}, err
 	}
 	ctx, summary := r.Context(), store.Text(summary, 500)
@@ -149,7 +151,10 @@ func (a API) deploy(ctx context.Context, p place, given string) (record.Request,
 	if present, absent := p.Select(p.Settings.Hosts); err == nil && present == nil && absent == nil {
 		err = model.ErrState.Because("%s", record.Obstacle(p.Settings.Hosts, nil, nil, 0)).Hinted("see: forgeyard host list")
 	}
-	return p.DeployRequest(revision), cmp.Or(err, record.RequireFeature(a.View(), wire.Needs(revision)))
+	if err == nil {
+		err = record.RequireFeature(a.View(), wire.Needs(revision))
+	}
+	return p.DeployRequest(revision), err
 }
 
 const (
@@ -229,8 +234,11 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	if err == nil && len(rows) == 0 && len(receipts) > 0 {
 		return fromReceipt(receipts[0]), nil
 	}
-	if err != nil || len(rows) == 0 {
-		return model.Rollout{}, cmp.Or[error](err, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME"))
+	if err != nil {
+		return model.Rollout{}, err
+	}
+	if len(rows) == 0 {
+		return model.Rollout{}, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME")
 	}
 	r, doc := rows[0], rows[0].Document()
 	doc.UndoneBy, doc.WatchFailure = undoneBy, watchFailure
@@ -282,15 +290,16 @@ func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, 
 
 func (a API) history(_ http.ResponseWriter, r *http.Request) (int, model.RolloutList, error) {
 	list, name := model.RolloutList{Meta: meta("RolloutList"), Rollouts: []model.Rollout{}}, nameOf(r)
-	limit, badLimit := number(r, "limit", 0, 500)
-	before, badAfter := number(r, "after", math.MaxInt, math.MaxInt)
-	if err := cmp.Or(badLimit, badAfter, model.CheckName(name)); err != nil {
+	limit, before, err := pageOf(r)
+	if err != nil {
 		return 0, list, err
 	}
-	limit = cmp.Or(limit, 50)
+	if err := model.CheckName(name); err != nil {
+		return 0, list, err
+	}
 	var rows []record.Rollout
 	var known bool // a deleted environment keeps its history
-	err := a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		query.Row(b, &known, `SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1)`, name)
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.environment = $1 AND r.ordinal < $2 ORDER BY r.ordinal DESC LIMIT $3`, name, before, limit+1)
 	})

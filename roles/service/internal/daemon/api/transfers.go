@@ -6,7 +6,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -67,11 +66,11 @@ func (a API) rawOutput(w http.ResponseWriter, r *http.Request) error {
 
 func (a API) rawInput(_ http.ResponseWriter, r *http.Request) (int, model.CommandInputProgress, error) {
 	offset, err := number(r, "offset", 0, math.MaxInt-model.MaxTransfer)
-	if r.ContentLength < 1 || r.ContentLength > model.MaxTransfer {
-		err = cmp.Or[error](err, model.ErrInvalid.Because("send 1 to %d bytes, with a Content-Length", model.MaxTransfer))
-	}
 	if err != nil {
 		return 0, model.CommandInputProgress{}, err
+	}
+	if r.ContentLength < 1 || r.ContentLength > model.MaxTransfer {
+		return 0, model.CommandInputProgress{}, model.ErrInvalid.Because("send 1 to %d bytes, with a Content-Length", model.MaxTransfer)
 	}
 	answer := wire.Transferred{Offset: int64(offset)}
 	err = a.transfer(r, wire.Transfer{Offset: int64(offset), Size: r.ContentLength}, func(keeper io.ReadWriter) error {
