@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -95,7 +96,7 @@ func parseUntil(text string) (time.Time, error) {
 func showServiceLine(l model.LogLine) serviceLine {
 	text := l.Text
 	if r := l.Request; r != nil {
-		text = fmt.Sprintf("%d %s %s%s %s %.1f ms %s %s", r.Status, r.Method, r.Host, r.Path, size(r.Bytes), r.Millis, r.Client, r.ID)
+		text = fmt.Sprintf("%d %s %s%s %s %.1f ms %s %s", r.Status, r.Method, r.Host, r.Path, units.Bytes(r.Bytes), r.Millis, r.Client, r.ID)
 	}
 	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
 }

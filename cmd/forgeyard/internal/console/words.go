@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
@@ -21,14 +22,14 @@ func functions() template.FuncMap {
 	return template.FuncMap{
 		"clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
-		"assetVersion": assetVersion, "duration": duration, "size": size, "count": count, "page": pagePath,
+		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
 		"buildName": buildName, "attemptState": attemptState,
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
 		"join":   func(list []string) string { return strings.Join(list, ", ") },
-		"span":   span,
+		"span":   units.Span,
 		"when":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") },
 		"short":  func(s string) string { return s[:min(len(s), 12)] },
 		"add":    func(a, b int) int { return a + b },
@@ -109,39 +110,7 @@ func quorumTrouble(s health.ClusterStatus) string {
 	return strings.Join(sentences, " ")
 }
 
-// span writes milliseconds for people; a negative number is unknown.
-func span(ms int64) string {
-	switch d := time.Duration(ms) * time.Millisecond; {
-	case ms < 0:
-		return "unknown"
-	case d < time.Second:
-		return fmt.Sprintf("%d ms", ms)
-	case d < time.Hour:
-		return d.Round(time.Second).String()
-	case d < 48*time.Hour:
-		return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
-	default:
-		return fmt.Sprintf("%d days", d/(24*time.Hour))
-	}
-}
-
-func duration(d time.Duration) string {
-	if d >= time.Second && d < 10*time.Second {
-		return fmt.Sprintf("%.1fs", d.Seconds())
-	}
-	return span(max(0, d.Milliseconds()))
-}
-
-func size(bytes int64) string {
-	if bytes < 1<<10 {
-		return fmt.Sprintf("%d B", bytes)
-	}
-	n, units := float64(bytes)/(1<<10), "KMGT"
-	for ; n >= 1<<10 && len(units) > 1; n /= 1 << 10 {
-		units = units[1:]
-	}
-	return fmt.Sprintf("%.1f %ciB", n, units[0])
-}
+func duration(d time.Duration) string { return units.Span(max(0, d.Milliseconds())) }
 
 // count writes "1 host" and "20,000 lines".
 func count(n int, noun string) string {

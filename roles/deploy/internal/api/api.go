@@ -205,12 +205,11 @@ func (a *API) manifest(_ http.ResponseWriter, r *http.Request) (bundle.Manifest,
 }
 
 func (a *API) list(_ http.ResponseWriter, r *http.Request) (d model.ListDocument, err error) {
-	limit, after := defaultPage, int64(0)
-	if text := r.URL.Query().Get("limit"); text != "" {
-		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > maxPage {
-			return d, access.ErrBadRequest.Because("limit: %.20q is not a number from 1 to %d", text, maxPage)
-		}
+	limit, err := access.QueryInt(r.URL.Query(), "limit", defaultPage, maxPage)
+	if err != nil {
+		return d, err
 	}
+	var after int64
 	if text := r.URL.Query().Get("after"); text != "" {
 		if after, err = strconv.ParseInt(text, 10, 64); err != nil || after < 1 {
 			return d, access.ErrBadRequest.Because("after: %.20q is not the next of an earlier page", text)

@@ -5,14 +5,12 @@ package api
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/http"
 	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -174,29 +172,6 @@ func (a api) write(ctx context.Context, fill func(*pgx.Batch)) error {
 	return err
 }
 
-// collect queues a query whose rows are appended to list.
-func collect[T any](b *pgx.Batch, list *[]T, scan pgx.RowToFunc[T], sql string, args ...any) {
-	b.Queue(sql, args...).Query(func(rows pgx.Rows) (err error) {
-		*list, err = pgx.CollectRows(rows, scan)
-		return err
-	})
-}
-
-// affected queues a statement and notes whether it changed a row.
-func affected(b *pgx.Batch, changed *bool, sql string, args ...any) {
-	b.Queue(sql, args...).Exec(func(tag pgconn.CommandTag) error {
-		*changed = tag.RowsAffected() > 0
-		return nil
-	})
-}
-
-func sqlState(err error) string {
-	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) {
-		return pg.Code
-	}
-	return ""
-}
-
 func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev/v1", Kind: kind} }
 
 func caller(r *http.Request) string { return access.CallerOf(r.Context()).String() }
@@ -209,11 +184,8 @@ type page struct {
 
 func pageOf(r *http.Request) (p page, err error) {
 	q := r.URL.Query()
-	p.limit = defaultLimit
-	if q.Has("limit") {
-		if p.limit, err = strconv.Atoi(q.Get("limit")); err != nil || p.limit < 1 || p.limit > maxLimit {
-			return p, access.ErrBadRequest.Because("limit must be between 1 and %d", maxLimit)
-		}
+	if p.limit, err = access.QueryInt(q, "limit", defaultLimit, maxLimit); err != nil {
+		return p, err
 	}
 	if q.Get("after") != "" {
 		if p.after, err = strconv.ParseInt(q.Get("after"), 10, 64); err != nil || p.after < 1 {

@@ -57,7 +57,7 @@ func (x Automation) Prepare(ctx context.Context, project, channel, version, key 
 	return id, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, project, channel)
 		b.Queue(cancelPendingSQL, c.InFlight, o.caller)
-		insert(b, new(bool))
+		insert(b, new(int64))
 	}, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -48,7 +49,7 @@ func channelOf(r *http.Request) (channelName, error) {
 func (a api) channel(ctx context.Context, n channelName) (model.Channel, error) {
 	var found []model.Channel
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &found, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
+		query.Rows(b, &found, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
 	})
 	if err != nil {
 		return model.Channel{}, err
@@ -73,17 +74,17 @@ func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error
 		return 0, nil, err
 	}
 	const wanted = `(coalesce($3, c.publishers), coalesce($4, c.approvals), coalesce($5, c.global), nullif(coalesce($6, c.after), ''))`
-	var created bool
+	var created int64
 	var after []model.Channel
 	err = a.write(r.Context(), func(b *pgx.Batch) {
 		args := []any{n.project, n.name, in.Publishers, in.Approvals, in.Global, in.After}
-		affected(b, &created, `INSERT INTO forge.channels (project, name, publishers, approvals, global, after)
+		query.Affected(b, &created, `INSERT INTO forge.channels (project, name, publishers, approvals, global, after)
 			VALUES ($1, $2, coalesce($3::text[], '{}'), coalesce($4, 0), coalesce($5, false), nullif($6, '')) ON CONFLICT DO NOTHING`, args...)
 		b.Queue(lockChannelSQL, n.project, n.name)
 		b.Queue(`UPDATE forge.channels c SET (publishers, approvals, global, after) = `+wanted+`
 			WHERE c.project = $1 AND c.name = $2 AND (c.publishers, c.approvals, c.global, c.after) IS DISTINCT FROM `+
 			wanted+` AND NOT EXISTS (`+inFlightSQL+`)`, args...)
-		collect(b, &after, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
+		query.Rows(b, &after, scanChannel, channelSQL+`WHERE c.project = $1 AND c.name = $2`, n.project, n.name)
 	})
 	if err != nil {
 		return 0, nil, err
@@ -97,7 +98,7 @@ func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error
 	access.Describe(r.Context(), n.target(),
 		fmt.Sprintf("publishers: %v, approvals: %d, global: %t", c.Publishers, c.Approvals, c.Global)+strings.TrimSuffix(", after: "+c.After, ", after: "))
 	c.Meta = meta("Channel")
-	if created {
+	if created > 0 {
 		return http.StatusCreated, c, nil
 	}
 	return http.StatusOK, c, nil
@@ -134,7 +135,7 @@ func (a api) listChannels(_ http.ResponseWriter, r *http.Request) (int, any, err
 	}
 	doc := model.ChannelList{Meta: meta("ChannelList"), Publishers: a.Publishers}
 	err := a.DB.Batch(r.Context(), func(b *pgx.Batch) {
-		collect(b, &doc.Channels, scanChannel, channelSQL+`WHERE $1 IN ('', c.project) ORDER BY c.project, c.name`, project)
+		query.Rows(b, &doc.Channels, scanChannel, channelSQL+`WHERE $1 IN ('', c.project) ORDER BY c.project, c.name`, project)
 	})
 	mine := access.CallerOf(r.Context()).Scopes(access.ReleaseRead)
 	doc.Channels = slices.DeleteFunc(doc.Channels, func(c model.Channel) bool { return !mine.Cover(channelName{c.Project, c.Name}.String()) })
@@ -155,7 +156,7 @@ func (a api) history(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	doc := model.History{Meta: meta("ChannelHistory"), Channel: c}
 	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
 		b.Queue(rollbackSQL, c.Project, c.Name, c.Version, c.Seq).QueryRow(func(row pgx.Row) error { return row.Scan(&doc.RollbackTo) })
-		collect(b, &rows, a.scanPromotion, promotionSQL+`WHERE p.project = $1 AND p.channel = $2 AND ($3::bigint = 0 OR p.ordinal < $3)
+		query.Rows(b, &rows, a.scanPromotion, promotionSQL+`WHERE p.project = $1 AND p.channel = $2 AND ($3::bigint = 0 OR p.ordinal < $3)
 			ORDER BY p.ordinal DESC LIMIT $4`, n.project, n.name, p.after, p.limit+1)
 	})
 	doc.Promotions, doc.Next = cut(rows, p.limit)

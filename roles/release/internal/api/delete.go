@@ -33,7 +33,7 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	var found []model.Need
 	err = a.write(r.Context(), func(b *pgx.Batch) {
-		collect(b, &found, pgx.RowToStructByPos[model.Need], `SELECT version, coalesce(forge.delete_release(project, version, $3, $4), '')
+		query.Rows(b, &found, pgx.RowToStructByPos[model.Need], `SELECT version, coalesce(forge.delete_release(project, version, $3, $4), '')
 			FROM forge.releases WHERE project = $1 AND version = $2`, project, version, !in.GiveUpRollback, caller(r))
 	})
 	switch {
@@ -91,7 +91,7 @@ func (a api) prune(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		var batch []row
 		err = a.write(r.Context(), func(b *pgx.Batch) {
 			query.AvoidSorts(b)
-			collect(b, &batch, pgx.RowToStructByPos[row], pruneSQL, in.Project, keep, age.Seconds(), in.Versions, in.DryRun, caller(r), after, limit)
+			query.Rows(b, &batch, pgx.RowToStructByPos[row], pruneSQL, in.Project, keep, age.Seconds(), in.Versions, in.DryRun, caller(r), after, limit)
 		})
 		if err != nil {
 			break
@@ -155,7 +155,7 @@ func noRelease(project, version string) *access.Fault {
 func (a api) whoDeleted(ctx context.Context, project, version string) (string, error) {
 	var found []string
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &found, pgx.RowTo[string], `
+		query.Rows(b, &found, pgx.RowTo[string], `
 			SELECT format('release %s %s was deleted by %s', project, version, deleted_by) || coalesce((
 			         SELECT string_agg(format('; its files are still at %s: %s', publisher, coalesce(nullif(detail, ''), 'being removed')), ''
 			         	ORDER BY publisher)

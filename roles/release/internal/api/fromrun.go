@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -59,10 +60,10 @@ func (a api) outputsOf(ctx context.Context, run string) (outputs []output, err e
 	}
 	var jobs []struct{ Name, State string }
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &jobs, pgx.RowToStructByPos[struct{ Name, State string }],
+		query.Rows(b, &jobs, pgx.RowToStructByPos[struct{ Name, State string }],
 			`SELECT name, CASE WHEN state = 'skipped' OR state = 'failed' AND allow_failure THEN 'succeeded' ELSE state END AS result
 			   FROM forge.jobs WHERE run_id = $1 ORDER BY state IN ('succeeded', 'skipped') OR state = 'failed' AND allow_failure, seq LIMIT 1`, run)
-		collect(b, &outputs, pgx.RowToStructByPos[output], `SELECT j.name, x.name, x.path, x.digest,
+		query.Rows(b, &outputs, pgx.RowToStructByPos[output], `SELECT j.name, x.name, x.path, x.digest,
 			j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'image', true))
 			FROM forge.artifacts x JOIN forge.jobs j ON j.id = x.job_id JOIN forge.leases l ON l.id = x.lease_id
 			WHERE x.run_id = $1 AND l.outcome = 'succeeded' ORDER BY j.seq, x.name`, run)

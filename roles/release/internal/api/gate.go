@@ -36,7 +36,7 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	}
 	var follows []string
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &follows, pgx.RowTo[string], `SELECT coalesce(settings->>'follow', '') FROM forge.environments WHERE name = $1 AND NOT deleted`, after)
+		query.Rows(b, &follows, pgx.RowTo[string], `SELECT coalesce(settings->>'follow', '') FROM forge.environments WHERE name = $1 AND NOT deleted`, after)
 	})
 	switch {
 	case err != nil:
@@ -67,7 +67,7 @@ const cancelPendingSQL = `UPDATE forge.promotions SET state = 'Cancelled', cance
 func (a api) outcomes(ctx context.Context, project, version string) (all []service.Outcome, err error) {
 	const factsSQL = `SELECT forge.version_facts(name, $2) FROM forge.environments WHERE name >= $1 || '/' AND name < $1 || '0' AND NOT deleted ORDER BY name`
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &all, func(row pgx.CollectableRow) (service.Outcome, error) {
+		query.Rows(b, &all, func(row pgx.CollectableRow) (service.Outcome, error) {
 			var facts outcome.Facts
 			err := row.Scan(&facts)
 			return facts.Outcome().Outcome, err

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -42,7 +43,7 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files
 	}
 	var digests []string
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &digests, pgx.RowTo[string], `SELECT DISTINCT digest FROM forge.image_blobs WHERE image = $1`, o.Digest)
+		query.Rows(b, &digests, pgx.RowTo[string], `SELECT DISTINCT digest FROM forge.image_blobs WHERE image = $1`, o.Digest)
 	})
 	if err != nil || len(digests) == 0 {
 		return nil, cmp.Or[error](err, errRunDeleted)

@@ -15,6 +15,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -147,7 +148,7 @@ func (a api) repeated(ctx context.Context, o origin) (string, error) {
 	}
 	var found []earlier
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		collect(b, &found, pgx.RowToStructByPos[earlier],
+		query.Rows(b, &found, pgx.RowToStructByPos[earlier],
 			`SELECT id, request_digest = $3 FROM forge.promotions WHERE requested_by = $1 AND idempotency_key = $2`, o.caller, o.key, o.digest[:])
 	})
 	switch {
@@ -166,7 +167,7 @@ SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, 
        CASE WHEN c.approvals = 0 AND (c.after IS NULL OR $12) THEN 'Approved' ELSE 'Pending' END
   FROM forge.channels c WHERE c.project = $1 AND c.name = $2 AND c.seq = $11`
 
-const uniqueViolation, releaseDeleted = "23505", "FY303"
+const releaseDeleted = "FY303"
 
 func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	c, err := a.channel(ctx, in.channel)
@@ -189,23 +190,23 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var stored bool
+	var stored int64
 	err = a.write(ctx, func(b *pgx.Batch) {
 		b.Queue(lockChannelSQL, c.Project, c.Name)
 		b.Queue(cancelPendingSQL, c.InFlight, o.caller)
 		insert(b, &stored)
 	})
-	if sqlState(err) == releaseDeleted {
+	if query.State(err) == releaseDeleted {
 		return "", noRelease(c.Project, version)
 	}
-	if sqlState(err) == uniqueViolation || err == nil && !stored {
+	if query.State(err) == query.UniqueViolation || err == nil && stored == 0 {
 		return "", model.ErrInFlight.Because("another promotion of channel %s came first", in.channel).Hinted("see: forgeyard release history %s", in.channel)
 	}
 	return id, err
 }
 
 // admit asks admission about a promotion of the channel as it was read. It returns the promotion's id and its INSERT.
-func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *bool), err error) {
+func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *int64), err error) {
 	release, err := a.release(ctx, c.Project, version)
 	if err != nil {
 		return "", nil, err
@@ -227,7 +228,7 @@ func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, ve
 		}
 	}
 	id = ulid.Make().String()
-	return id, func(b *pgx.Batch, stored *bool) {
-		affected(b, stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq, open)
+	return id, func(b *pgx.Batch, stored *int64) {
+		query.Affected(b, stored, insertSQL, c.Project, c.Name, id, version, in.action, in.overwrite, o.caller, o.key, o.digest[:], revision, c.Seq, open)
 	}, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -73,7 +74,7 @@ func (a api) promotion(ctx context.Context, given string) (model.Promotion, erro
 	var found []numbered[model.Promotion]
 	if prefix := strings.ToUpper(given); idPrefix.MatchString(prefix) {
 		err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-			collect(b, &found, a.scanPromotion, promotionSQL+`WHERE p.id >= $1 AND p.id < $1 || '~' LIMIT 2`, prefix)
+			query.Rows(b, &found, a.scanPromotion, promotionSQL+`WHERE p.id >= $1 AND p.id < $1 || '~' LIMIT 2`, prefix)
 		})
 		if err != nil {
 			return model.Promotion{}, err
@@ -143,13 +144,13 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	p, err = a.changeFound(r, p, func(b *pgx.Batch, id, caller string) {
 		b.Queue(`SELECT FROM forge.promotions WHERE id = $1 FOR NO KEY UPDATE`, id) // two last approvals must see each other
 		const pending = ` FROM forge.promotions WHERE id = $1 AND state = 'Pending' AND `
-		collect(b, &own, pgx.RowTo[bool], `SELECT true`+pending+personSQL("requested_by")+` = `+me, id, caller)
+		query.Rows(b, &own, pgx.RowTo[bool], `SELECT true`+pending+personSQL("requested_by")+` = `+me, id, caller)
 		b.Queue(`INSERT INTO forge.approvals (promotion_id, approver)
 			SELECT id, $2`+pending+personSQL("requested_by")+` <> `+me+` AND NOT EXISTS (`+mine+`)`, id, caller)
 		b.Queue(`UPDATE forge.promotions p SET state = 'Approved' FROM forge.channels c
 			WHERE p.id = $1 AND p.state = 'Pending' AND (c.project, c.name) = (p.project, p.channel)
 			  AND (SELECT count(*) FROM forge.approvals WHERE promotion_id = $1) >= c.approvals AND (c.after IS NULL OR $2)`, id, open)
-		collect(b, &counted, pgx.RowTo[bool], mine, id, caller)
+		query.Rows(b, &counted, pgx.RowTo[bool], mine, id, caller)
 	})
 	switch {
 	case err == nil && len(own) > 0:

@@ -97,7 +97,7 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 	var held bool
 	err = a.write(ctx, func(b *pgx.Batch) {
 		// The run keeps the layers of its images from garbage collection, so it must last until the release names them.
-		collect(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
+		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
 		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
 	})
@@ -202,9 +202,9 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 	var latest []numbered[model.Promotion]
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		const of = `WHERE project = $1 AND version = $2`
-		collect(b, &rows, scanRelease, releaseSQL+of+` AND deleted_at IS NULL`, project, version)
+		query.Rows(b, &rows, scanRelease, releaseSQL+of+` AND deleted_at IS NULL`, project, version)
 		query.Structs(b, &contents, `SELECT files, image FROM forge.releases `+of, project, version)
-		collect(b, &latest, a.scanPromotion, promotionSQL+`WHERE p.id IN (SELECT DISTINCT ON (channel) id FROM forge.promotions `+of+`
+		query.Rows(b, &latest, a.scanPromotion, promotionSQL+`WHERE p.id IN (SELECT DISTINCT ON (channel) id FROM forge.promotions `+of+`
 			ORDER BY channel, ordinal DESC) ORDER BY p.channel`, project, version)
 	})
 	if err != nil {
@@ -242,7 +242,7 @@ func (a api) listReleases(_ http.ResponseWriter, r *http.Request) (int, any, err
 	}
 	var rows []numbered[model.Release]
 	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
-		collect(b, &rows, scanRelease, releaseSQL+`WHERE r.deleted_at IS NULL AND $1 IN ('', r.project) AND ($2::bigint = 0 OR r.ordinal < $2)
+		query.Rows(b, &rows, scanRelease, releaseSQL+`WHERE r.deleted_at IS NULL AND $1 IN ('', r.project) AND ($2::bigint = 0 OR r.ordinal < $2)
 			AND (r.project || '/') ^@ ANY ($4::text[]) ORDER BY r.ordinal DESC LIMIT $3`, project, p.after, p.limit+1, who.Scopes(access.ReleaseRead).Prefixes)
 	})
 	doc := model.ReleaseList{Meta: meta("ReleaseList")}

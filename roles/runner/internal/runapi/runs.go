@@ -100,12 +100,9 @@ func (a *API) list(w http.ResponseWriter, r *http.Request) error {
 func filterOf(r *http.Request) (Filter, error) {
 	q := r.URL.Query()
 	f := Filter{After: q.Get("after"), State: model.RunState(q.Get("state")), Queue: q.Get("queue"), Name: q.Get("name")}
-	if s := q.Get("limit"); s != "" {
-		n, err := strconv.Atoi(s)
-		if err != nil || n < 1 || n > MaxList {
-			return f, access.ErrBadRequest.Because("limit: %.20q is not a number within 1 and %d", s, MaxList)
-		}
-		f.Limit = n
+	var err error
+	if f.Limit, err = access.QueryInt(q, "limit", 0, MaxList); err != nil {
+		return f, err
 	}
 	if f.After != "" {
 		// Pages follow the text of the ids, so that another spelling of one would begin elsewhere.

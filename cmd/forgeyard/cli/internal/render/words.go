@@ -3,28 +3,13 @@
 package render
 
 import (
-	"fmt"
 	"strconv"
-	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
 )
 
-// Span writes milliseconds the way people read a duration: 850 ms, 3.2 s, 4m10s, 3h05m, 12d.
-func Span(ms int64) string {
-	d := time.Duration(ms) * time.Millisecond
-	switch {
-	case ms < 0:
-		return "unknown"
-	case d < time.Second:
-		return fmt.Sprintf("%d ms", ms)
-	case d < time.Minute:
-		return fmt.Sprintf("%.1f s", d.Seconds())
-	case d < time.Hour:
-		return fmt.Sprintf("%dm%02ds", int(d.Minutes()), int(d.Seconds())%60)
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh%02dm", int(d.Hours()), int(d.Minutes())%60)
-	}
-	return fmt.Sprintf("%dd", int(d.Hours())/24)
-}
+// Span writes milliseconds as a duration.
+func Span(ms int64) string { return units.Span(ms) }
 
 // Ago writes an age in milliseconds; a negative one is unknown.
 func Ago(ms int64) string {
@@ -64,14 +49,5 @@ func YesNo(b *bool) string {
 	return "no"
 }
 
-// Bytes writes a number of bytes: 512 B, 1.5 KiB, 20.0 MiB.
-func Bytes(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, units := float64(n), "KMGTPE"
-	for f /= 1024; f >= 1024 && len(units) > 1; f /= 1024 {
-		units = units[1:]
-	}
-	return fmt.Sprintf("%.1f %ciB", f, units[0])
-}
+// Bytes writes a size.
+func Bytes(n int64) string { return units.Bytes(n) }
