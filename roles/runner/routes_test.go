@@ -121,7 +121,7 @@ func TestRefusedSpecifications(t *testing.T) {
 		job(`"timeout":"-1s"`):                                                      "jobs[0].timeout",
 		job(`"timeout":"soon"`):                                                     "write a number and a unit",
 		job(`"attempt_limit":11`):                                                   "jobs[0].attempt_limit",
-		`{"name":"r","jobs":[{"name":"j","argv":["` + strings.Repeat("x", runner.MaxArgumentBytes+1) + `"]}]}`: "bytes are more than",
+		`{"name":"r","jobs":[{"name":"j","argv":["` + strings.Repeat("x", runner.MaxArgumentBytes+1) + `"]}]}`: "bytes; the limit is",
 		job(`"argv":["y"]`): `the key \"argv\" twice`,
 	} {
 		status, answer := a.call("POST", "/v1/runs", body)

@@ -31,7 +31,7 @@ func (j JobSpec) validateEnvironment() error {
 		return fmt.Errorf("image: %.140q is no image of a registry; write it like golang:1.26", j.Image)
 	}
 	if len(j.Cache) > MaxCaches {
-		return fmt.Errorf("cache: %d are more than %d", len(j.Cache), MaxCaches)
+		return fmt.Errorf("cache: %d entries; the limit is %d", len(j.Cache), MaxCaches)
 	}
 	for i, dir := range j.Cache {
 		below := strings.TrimPrefix(dir, "~/")

@@ -156,7 +156,7 @@ func (j JobSpec) validateSecrets() error {
 		}
 	}
 	if len(j.Secrets) > MaxSecrets {
-		return fmt.Errorf("secrets: %d are more than %d", len(j.Secrets), MaxSecrets)
+		return fmt.Errorf("secrets: %d entries; the limit is %d", len(j.Secrets), MaxSecrets)
 	}
 	for i, name := range j.Secrets {
 		if !ValidSecretName(name) { // not quoted: it may be the secret itself

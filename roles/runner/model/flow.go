@@ -25,7 +25,7 @@ func (r RerunRequest) Partial() bool { return r.Failed || len(r.Jobs) > 0 }
 // Validate says what is wrong with the request; nil when nothing is.
 func (r RerunRequest) Validate() error {
 	if len(r.Jobs) > MaxJobs {
-		return fmt.Errorf("jobs: %d are more than %d", len(r.Jobs), MaxJobs)
+		return fmt.Errorf("jobs: %d entries; the limit is %d", len(r.Jobs), MaxJobs)
 	}
 	for i, name := range r.Jobs {
 		if err := ValidateName(fmt.Sprintf("jobs[%d]", i), name); err != nil {

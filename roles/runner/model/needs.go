@@ -19,7 +19,7 @@ const inputEnvelope = 96
 func (s RunSpec) validateNeeds(at map[string]int) error {
 	for i, j := range s.Jobs {
 		if len(j.Needs) > MaxNeeds {
-			return fmt.Errorf("jobs[%d].needs: %d are more than %d", i, len(j.Needs), MaxNeeds)
+			return fmt.Errorf("jobs[%d].needs: %d entries; the limit is %d", i, len(j.Needs), MaxNeeds)
 		}
 		if err := j.validateAfter(at); err != nil {
 			return fmt.Errorf("jobs[%d].%w", i, err)

@@ -103,10 +103,10 @@ func TestRefusedShapes(t *testing.T) {
 		"need an attempt_limit above": with(func(j *JobSpec) { j.Retries, j.AttemptLimit = 2, 2 }),
 		"argv or steps, not both":     with(func(j *JobSpec) { j.Steps = []Step{{Argv: []string{"x"}}} }),
 		"steps[1].argv: the program":  with(func(j *JobSpec) { j.Argv, j.Steps = nil, []Step{{Argv: []string{"x"}}, {}} }),
-		"bytes of arguments are more": with(func(j *JobSpec) {
+		"bytes of arguments; the limit": with(func(j *JobSpec) {
 			j.Argv, j.Steps = nil, slices.Repeat([]Step{{Argv: []string{strings.Repeat("x", 20000)}}}, 2)
 		}),
-		"65 are more than 64": with(func(j *JobSpec) { j.Argv, j.Steps = nil, slices.Repeat([]Step{{Argv: []string{"x"}}}, 65) }),
+		"65 entries; the limit is 64": with(func(j *JobSpec) { j.Argv, j.Steps = nil, slices.Repeat([]Step{{Argv: []string{"x"}}}, 65) }),
 	} {
 		require.ErrorContains(t, spec.Validate(), want)
 	}

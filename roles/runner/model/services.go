@@ -31,7 +31,7 @@ var serviceName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
 
 func (j JobSpec) validateServices() error {
 	if len(j.Services) > MaxServices {
-		return fmt.Errorf("services: %d are more than %d", len(j.Services), MaxServices)
+		return fmt.Errorf("services: %d entries; the limit is %d", len(j.Services), MaxServices)
 	}
 	ports, variables := map[int]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(j.Services)) {

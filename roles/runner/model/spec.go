@@ -257,7 +257,7 @@ func (j JobSpec) validate() error {
 
 func (j JobSpec) validateOutputs() error {
 	if len(j.Outputs) > MaxOutputs {
-		return fmt.Errorf("outputs: %d are more than %d", len(j.Outputs), MaxOutputs)
+		return fmt.Errorf("outputs: %d entries; the limit is %d", len(j.Outputs), MaxOutputs)
 	}
 	seen := make(map[string]bool, len(j.Outputs))
 	for i, o := range j.Outputs {
@@ -272,7 +272,7 @@ func (j JobSpec) validateOutputs() error {
 			func(other Output) bool { return other.Image && ImageVariableOf(other.Name) == ImageVariableOf(o.Name) }):
 			return fmt.Errorf("outputs[%d].name: another image is in $%s too; rename one", i, ImageVariableOf(o.Name))
 		case len(o.Path) > MaxOutputPath:
-			return fmt.Errorf("outputs[%d].path: %d bytes are more than %d", i, len(o.Path), MaxOutputPath)
+			return fmt.Errorf("outputs[%d].path: %d bytes; the limit is %d", i, len(o.Path), MaxOutputPath)
 		case !fs.ValidPath(o.Path) || strings.HasPrefix(o.Path, "~/") || strings.ContainsFunc(o.Path, isUnprintable) || strings.Contains(o.Path, "\\"):
 			return fmt.Errorf("outputs[%d].path: %.140q is no clean path below the working directory; write it like dist/app", i, o.Path)
 		case o.IsPattern() && !doublestar.ValidatePattern(o.Path):
@@ -299,7 +299,7 @@ func (j JobSpec) validateSteps() error {
 	case len(j.Argv) > 0:
 		return errors.New("argv: a job has argv or steps, not both")
 	case len(j.Steps) > MaxSteps:
-		return fmt.Errorf("steps: %d are more than %d", len(j.Steps), MaxSteps)
+		return fmt.Errorf("steps: %d entries; the limit is %d", len(j.Steps), MaxSteps)
 	}
 	total := 0
 	for i, s := range j.Steps {
@@ -316,7 +316,7 @@ func (j JobSpec) validateSteps() error {
 		}
 	}
 	if total > MaxArgumentBytes {
-		return fmt.Errorf("steps: %d bytes of arguments are more than %d", total, MaxArgumentBytes)
+		return fmt.Errorf("steps: %d bytes of arguments; the limit is %d", total, MaxArgumentBytes)
 	}
 	return nil
 }
@@ -331,7 +331,7 @@ func argv(field string, argv []string) error {
 // ValidateLabels says what is wrong with a set of labels; nil when nothing is.
 func ValidateLabels(labels []string) error {
 	if len(labels) > MaxLabels {
-		return fmt.Errorf("labels: %d are more than %d", len(labels), MaxLabels)
+		return fmt.Errorf("labels: %d entries; the limit is %d", len(labels), MaxLabels)
 	}
 	for _, l := range labels {
 		if !IsPlain(l, MaxLabel) {
@@ -358,7 +358,7 @@ func isUnprintable(r rune) bool { return r == utf8.RuneError || r < ' ' || r == 
 
 func texts(field string, all []string, count, size int) error {
 	if len(all) > count {
-		return fmt.Errorf("%s: %d are more than %d", field, len(all), count)
+		return fmt.Errorf("%s: %d entries; the limit is %d", field, len(all), count)
 	}
 	total := 0
 	for _, s := range all {
@@ -369,7 +369,7 @@ func texts(field string, all []string, count, size int) error {
 		}
 	}
 	if total > size {
-		return fmt.Errorf("%s: %d bytes are more than %d", field, total, size)
+		return fmt.Errorf("%s: %d bytes; the limit is %d", field, total, size)
 	}
 	return nil
 }

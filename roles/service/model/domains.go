@@ -127,7 +127,7 @@ func (s Settings) checkDomains() error {
 	case s.TLS != "" && len(s.Domains) == 0:
 		return errors.New("tls: it is for domains; add them like domains: [shop.example.org]")
 	case len(s.Domains) > maxDomains:
-		return fmt.Errorf("domains: %d are more than %d", len(s.Domains), maxDomains)
+		return fmt.Errorf("domains: %d entries; the limit is %d", len(s.Domains), maxDomains)
 	}
 	for i, name := range s.Domains {
 		switch err := CheckDomain(name); {
@@ -174,7 +174,7 @@ func (s Service) Mounts() (mounts []Mount) {
 
 func (s Service) checkStatic() error {
 	if len(s.Static) > maxStatic {
-		return fmt.Errorf("static: %d folders are more than %d", len(s.Static), maxStatic)
+		return fmt.Errorf("static: %d folders; the limit is %d", len(s.Static), maxStatic)
 	}
 	for _, prefix := range slices.Sorted(maps.Keys(s.Static)) {
 		folder, bare := s.Static[prefix], strings.TrimSuffix(prefix, "/")

@@ -125,7 +125,7 @@ func names[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) 
 
 func checkNames[V any](field string, m map[string]V) error {
 	if len(m) > maxNamed {
-		return fmt.Errorf("%s: %d are more than %d", field, len(m), maxNamed)
+		return fmt.Errorf("%s: %d entries; the limit is %d", field, len(m), maxNamed)
 	}
 	for _, name := range names(m) {
 		if !processName.MatchString(name) {

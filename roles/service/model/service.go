@@ -97,7 +97,7 @@ func (s Service) ValidateAlone() error {
 	case s.Unpack != "" && !archive:
 		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
 	case len(s.Secrets) > runs.MaxSecrets:
-		return fmt.Errorf("secrets: %d are more than %d", len(s.Secrets), runs.MaxSecrets)
+		return fmt.Errorf("secrets: %d entries; the limit is %d", len(s.Secrets), runs.MaxSecrets)
 	case s.Signal != "" && s.Signal != SignalAll && s.Signal != SignalMain:
 		return fmt.Errorf("signal: %.40q is neither all nor main; it says which processes get SIGTERM", s.Signal)
 	case s.Switch != "" && s.Switch != Beside && s.Switch != StopFirst:
@@ -142,7 +142,7 @@ const (
 
 func (s Service) checkWritable() error {
 	if len(s.Writable) > maxWritable {
-		return fmt.Errorf("writable: %d folders are more than %d", len(s.Writable), maxWritable)
+		return fmt.Errorf("writable: %d folders; the limit is %d", len(s.Writable), maxWritable)
 	}
 	for i, dir := range s.Writable {
 		clean := path.Clean(dir)

@@ -29,7 +29,7 @@ func usedVariables(name string) (host, port string) {
 
 func (s Settings) checkUses() error {
 	if len(s.Uses) > maxNamed {
-		return fmt.Errorf("uses: %d environments are more than %d", len(s.Uses), maxNamed)
+		return fmt.Errorf("uses: %d environments; the limit is %d", len(s.Uses), maxNamed)
 	}
 	for _, name := range names(s.Uses) {
 		host, port := usedVariables(name)

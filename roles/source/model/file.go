@@ -206,7 +206,7 @@ func (f File) Validate() error {
 		return fmt.Errorf("on.%w", err)
 	}
 	if len(f.Release) > MaxReleases {
-		return fmt.Errorf("release: %d entries are more than %d", len(f.Release), MaxReleases)
+		return fmt.Errorf("release: %d entries; the limit is %d", len(f.Release), MaxReleases)
 	}
 	for i, r := range f.Release {
 		if err := r.validate(f.Run); err != nil {
@@ -231,7 +231,7 @@ func (t *Triggers) validate() error {
 		}
 	}
 	if len(t.Schedule) > MaxSchedules {
-		return fmt.Errorf("schedule: %d entries are more than %d", len(t.Schedule), MaxSchedules)
+		return fmt.Errorf("schedule: %d entries; the limit is %d", len(t.Schedule), MaxSchedules)
 	}
 	for i, s := range t.Schedule {
 		if err := s.validate(); err != nil {

@@ -25,7 +25,7 @@ func (a api) reject(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	if len(in.Reason) > maxRejection {
-		return 0, nil, access.ErrBadRequest.Because("reason: %d bytes are more than %d", len(in.Reason), maxRejection)
+		return 0, nil, access.ErrBadRequest.Because("reason: %d bytes; the limit is %d", len(in.Reason), maxRejection)
 	}
 	reason := rejected
 	if why := strings.Join(strings.Fields(store.Text(in.Reason, maxRejection)), " "); why != "" {

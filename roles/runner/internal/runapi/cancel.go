@@ -65,7 +65,7 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 		return 0, noJob(run, "run %s has no job %.140q", run, job)
 	}
 	if len(reason) > wire.MaxReason {
-		return 0, access.ErrBadRequest.Because("reason: %d bytes are more than %d", len(reason), wire.MaxReason)
+		return 0, access.ErrBadRequest.Because("reason: %d bytes; the limit is %d", len(reason), wire.MaxReason)
 	}
 	why := "cancelled by " + access.CallerOf(ctx).String()
 	if reason != "" {

@@ -23,7 +23,7 @@ var errDigest = errors.New("what arrived does not have the promised digest")
 // download writes a blob to w. The caller verifies it.
 func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writer) error {
 	if stream.Ready.Size > MaxBytes {
-		return &finalError{fmt.Errorf("%d bytes are more than %d", stream.Ready.Size, int64(MaxBytes))}
+		return &finalError{fmt.Errorf("%d bytes; the limit is %d", stream.Ready.Size, int64(MaxBytes))}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

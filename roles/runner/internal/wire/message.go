@@ -288,7 +288,7 @@ func EncodeMessage(m Message) ([]byte, error) {
 		return nil, fmt.Errorf("encode message: %w", err)
 	}
 	if len(b) > MaxMessage {
-		return nil, fmt.Errorf("encode message: %d bytes are more than %d", len(b), MaxMessage)
+		return nil, fmt.Errorf("encode message: %d bytes; the limit is %d", len(b), MaxMessage)
 	}
 	return b, nil
 }
@@ -297,7 +297,7 @@ func EncodeMessage(m Message) ([]byte, error) {
 func DecodeMessage(b []byte) (Message, error) {
 	var m Message
 	if len(b) > MaxMessage {
-		return m, fmt.Errorf("decode message: %d bytes are more than %d", len(b), MaxMessage)
+		return m, fmt.Errorf("decode message: %d bytes; the limit is %d", len(b), MaxMessage)
 	}
 	if err := decMode.Unmarshal(b, &m); err != nil {
 		return Message{}, fmt.Errorf("decode message: %w", err)

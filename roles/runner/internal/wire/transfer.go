@@ -290,7 +290,7 @@ func EncodeFrame(f Frame) ([]byte, error) {
 		return nil, fmt.Errorf("encode frame: %w", err)
 	}
 	if len(b) > maxFrame {
-		return nil, fmt.Errorf("encode frame: %d bytes are more than %d", len(b), maxFrame)
+		return nil, fmt.Errorf("encode frame: %d bytes; the limit is %d", len(b), maxFrame)
 	}
 	return b, nil
 }
@@ -299,7 +299,7 @@ func EncodeFrame(f Frame) ([]byte, error) {
 func DecodeFrame(b []byte) (Frame, error) {
 	var f Frame
 	if len(b) > maxFrame {
-		return f, fmt.Errorf("decode frame: %d bytes are more than %d", len(b), maxFrame)
+		return f, fmt.Errorf("decode frame: %d bytes; the limit is %d", len(b), maxFrame)
 	}
 	if err := decMode.Unmarshal(b, &f); err != nil {
 		return Frame{}, fmt.Errorf("decode frame: %w", err)
