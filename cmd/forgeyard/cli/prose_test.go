@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -107,4 +108,14 @@ func TestActorsNameTheOwner(t *testing.T) {
 			require.True(t, strings.HasSuffix(s.out.String(), c.want), s.out.String())
 		})
 	}
+}
+
+func TestTablesCountColumns(t *testing.T) {
+	var out strings.Builder
+	var rows [][]render.Cell
+	for _, title := range []string{"修正版", "🚀 up", "cafe\u0301"} {
+		rows = append(rows, []render.Cell{{Text: title}, {Text: "1"}})
+	}
+	render.Style{}.Table(&out, []render.Column{{Head: "TITLE"}, {Head: "N"}}, rows)
+	require.Equal(t, "TITLE   N\n修正版  1\n🚀 up   1\ncafe\u0301    1\n", out.String())
 }

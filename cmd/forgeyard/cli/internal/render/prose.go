@@ -5,14 +5,15 @@ package render
 import (
 	"regexp"
 	"strings"
-	"unicode/utf8"
+
+	"github.com/rivo/uniseg"
 )
 
 // Wrap folds one line at blanks, to lines of at most width columns; hang is how
 // far all but the first are indented. Width 0 is unlimited, a longer word alone
 // takes more, and what fits stays as it is. Colours take no columns.
 func Wrap(text string, width, hang int) string {
-	if width <= 0 || columns(text) <= width {
+	if width <= 0 || Columns(text) <= width {
 		return text
 	}
 	indent := strings.Repeat(" ", min(hang, width/3))
@@ -25,18 +26,18 @@ func Wrap(text string, width, hang int) string {
 			word = word[:end]
 		}
 		rest = rest[len(blanks)+len(word):]
-		if words > 0 && column+len(blanks)+columns(word) > width {
+		if words > 0 && column+len(blanks)+Columns(word) > width {
 			b.WriteString("\n")
 			blanks, column, words = indent, 0, 0
 		}
 		b.WriteString(blanks + word)
-		column, words = column+len(blanks)+columns(word), words+1
+		column, words = column+len(blanks)+Columns(word), words+1
 	}
 	return b.String()
 }
 
-// columns is how much of a line a text takes.
-func columns(text string) int { return utf8.RuneCountInString(SGR.ReplaceAllString(text, "")) }
+// Columns is how much of a line a text takes. A Chinese character or an emoji takes two columns, and a combining accent none.
+func Columns(text string) int { return uniseg.StringWidth(SGR.ReplaceAllString(text, "")) }
 
 // label matches a prefix such as "why: ".
 var label = regexp.MustCompile(`^ *[A-Za-z]{2,8}: `)

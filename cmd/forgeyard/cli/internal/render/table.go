@@ -42,7 +42,7 @@ func (s Style) Table(out *strings.Builder, cols []Column, rows [][]Cell) (shown 
 	for _, row := range rows {
 		for i := range row {
 			row[i].Text = Clean(row[i].Text)
-			widths[i] = max(widths[i], len([]rune(row[i].Text)))
+			widths[i] = max(widths[i], Columns(row[i].Text))
 		}
 	}
 	show := s.fit(cols, widths)
@@ -62,7 +62,7 @@ func (s Style) Table(out *strings.Builder, cols []Column, rows [][]Cell) (shown 
 			}
 			b.WriteString(s.Paint(row[i]))
 			if n < len(show)-1 {
-				b.WriteString(strings.Repeat(" ", widths[i]-len([]rune(text))+2))
+				b.WriteString(strings.Repeat(" ", widths[i]-Columns(text)+2))
 			}
 		}
 		out.WriteString(strings.TrimRight(b.String(), " ") + "\n")

@@ -37,7 +37,7 @@ func (a *app) newLogPrinter(run string, jobs []string) *logPrinter {
 	p := &logPrinter{app: a, run: run}
 	if len(jobs) > 1 {
 		for _, j := range jobs {
-			p.width = max(p.width, len([]rune(shell.Clean(j))))
+			p.width = max(p.width, render.Columns(shell.Clean(j)))
 		}
 	}
 	return p
@@ -124,7 +124,7 @@ func (l *logLines) line(raw []byte) error {
 	prefix := ""
 	if l.p.width > 0 {
 		name := shell.Clean(l.job)
-		prefix = p.Paint(shell.Cell{Text: name, Colour: "36"}) + strings.Repeat(" ", l.p.width-len([]rune(name))) + " | "
+		prefix = p.Paint(shell.Cell{Text: name, Colour: "36"}) + strings.Repeat(" ", l.p.width-render.Columns(name)) + " | "
 	}
 	for part := range strings.SplitSeq(text, "\n") {
 		p.WriteString(prefix + part + "\n")
