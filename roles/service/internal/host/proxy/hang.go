@@ -14,6 +14,8 @@ const (
 	longWait = 5 * time.Second
 	// hangAfter is how long an open request to a quick endpoint may wait.
 	hangAfter = 10 * time.Second
+	// slowestPage is how long a browser may wait for a page that is known to be slow.
+	slowestPage = 30 * time.Second
 	// LongestPoll is how long an open request to an unknown endpoint may wait while the process answers nothing else.
 	LongestPoll = 90 * time.Second
 )
@@ -42,7 +44,9 @@ func (w wait) verdict() waitVerdict {
 	switch {
 	case w.lasted < longWait, w.lasted < hangAfter && !w.abandoned:
 		return waitShort
-	case w.pace == paceSlow:
+	case w.pace == paceSlow && w.page && w.lasted < slowestPage: // an overloaded service is slow first, and then hangs
+		return waitShort
+	case w.pace == paceSlow && !w.page:
 		return waitIntended
 	case expectsQuickAnswer:
 		return waitHangs

@@ -63,6 +63,7 @@ func (v visit) send(r *Router) {
 func TestWhichWaitingRequestsAreErrors(t *testing.T) {
 	const forever = 1000
 	other := visit{path: "/other", after: 1}
+	const html = "text/html,application/xhtml+xml,*/*"
 	type visits = []visit
 	for name, c := range map[string]struct {
 		oldVersion, newVersion visits
@@ -71,12 +72,14 @@ func TestWhichWaitingRequestsAreErrors(t *testing.T) {
 		"a visitor gives up":            {nil, visits{{path: "/", takes: forever, leaves: 15}}, 15},
 		"a client never gives up":       {nil, visits{{path: "/", takes: forever}}, 90},
 		"only the health check answers": {nil, visits{{path: "/", takes: forever, leaves: 6}, {path: "/up", after: 1}}, 6},
-		"a browser opens a page":        {nil, visits{{path: "/", accept: "text/html,application/xhtml+xml,*/*", takes: forever}, other}, 10},
+		"a browser opens a page":        {nil, visits{{path: "/", accept: html, takes: forever}, other}, 10},
 		"one endpoint begins to hang":   {visits{{path: "/cart/1"}}, visits{{path: "/cart/2", takes: forever}, other}, 10},
 		"a late answer is counted once": {visits{{path: "/"}}, visits{{path: "/", takes: 20}}, 10},
 		"a hang long after the watch":   {nil, visits{{path: "/"}, {path: "/", after: 400, takes: forever}}, 410},
 		"a hang after an upload":        {nil, visits{{path: "/", uploads: 30, takes: forever, leaves: 40}}, 40},
 		"a second version that hangs":   {visits{{path: "/", takes: forever}}, visits{{path: "/", takes: forever, leaves: 15}}, 15},
+		"a slow page begins to hang":    {visits{{path: "/", takes: 8}}, visits{{path: "/", accept: html, takes: forever}, other}, 30},
+		"a page stays slow":             {visits{{path: "/", takes: 20}}, visits{{path: "/", accept: html, takes: 20}}, 0},
 		"a visitor leaves early":        {visits{{path: "/"}}, visits{{path: "/", takes: 4, leaves: 3}}, 0},
 		"nothing but long polls":        {nil, visits{{path: "/poll", takes: 60}}, 0},
 		"a poll that has news at first": {nil, visits{{path: "/poll"}, {path: "/poll", after: 1, takes: 25}}, 0},
