@@ -23,7 +23,9 @@ const (
 
 // comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
 // describe planned work such as a drain or an upgrade.
-var comingFailures = []string{codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered}
+var comingFailures = []string{
+	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
+}
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
 var causes = map[string][]string{

@@ -104,7 +104,8 @@ func (a *app) canStopCommand() *cobra.Command {
 				p.Prose("%s: without %s, %d of %d voters are available and the quorum needs %d",
 					p.Good("yes"), strings.Join(w.Lose, " and "), w.After.Available, w.After.Voters, w.After.Needed)
 				if w.Effects.Outage() {
-					p.Prose("%s: stopping the whole machine causes an outage; see: forgeyard cluster whatif --lose %s", p.Warn("note"), strings.Join(w.Lose, " "))
+					p.Prose("%s: stopping the whole machine causes an outage; see: forgeyard cluster whatif --lose %s",
+						p.Warn("note"), strings.Join(w.Lose, " "))
 				}
 			}})
 			if err == nil && !w.Allowed {

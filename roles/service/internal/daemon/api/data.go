@@ -124,11 +124,13 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 	before := s.Host(now.Name)
 	for _, e := range s.Environments {
 		p := place{e, s}
-		if e.Deleted || e.Served == nil || before.Carries(p.judged().Labels()) == now.Carries(p.judged().Labels()) || !access.CallerOf(ctx).MayOn(access.EnvRead, e.Name) {
+		labels := p.judged().Labels()
+		unaffected := e.Deleted || e.Served == nil || before.Carries(labels) == now.Carries(labels)
+		if unaffected || !access.CallerOf(ctx).MayOn(access.EnvRead, e.Name) {
 			continue
 		}
 		volumes := strings.Join(e.Served.Revision.Service.VolumeNames(), ", ")
-		switch gained := now.Carries(p.judged().Labels()); {
+		switch gained := now.Carries(labels); {
 		case gained && e.Waits(now.Name):
 			notes = append(notes, p.judged().WaitingNote(now))
 		case !gained && e.Home.Host == now.Name:

@@ -51,8 +51,8 @@ func messageAbout(environment string) message {
 
 // queue stores the message with the facts of its version's commit.
 func (m message) queue(b *pgx.Batch) {
-	b.Queue(`INSERT INTO forge.notifications (id, message) VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`,
-		m.Project, m.Version, m)
+	b.Queue(`INSERT INTO forge.notifications (id, message)
+		VALUES (gen_random_uuid(), jsonb_strip_nulls(forge.commit_facts(forge.release_build($1, $2))) || $3)`, m.Project, m.Version, m)
 }
 
 // message announces the alarm's problems, or its end if it has none.

@@ -36,7 +36,7 @@ func (p Place) WaitingNote(h model.Host) string {
 		return ""
 	}
 	if !h.Present {
-		return fmt.Sprintf("%s is absent, and will not run the service when it returns, because the volumes of %s are on its home %s", h.Name, p.Name, p.Home.Host)
+		return fmt.Sprintf("%s is absent, and will wait when it returns, because the volumes of %s are on its home %s", h.Name, p.Name, p.Home.Host)
 	}
 	advice := p.ChangeHome(h.Name)
 	if p.Settings.Backup != nil && !p.Host(p.Home.Host).Present { // a move needs the home
