@@ -17,14 +17,14 @@ import (
 // lockKey is the advisory lock of migrations ("FY", 2).
 const lockKey int64 = 0x46590002
 
-// LockedError says that another migrator held the lock for the whole wait.
+// LockedError says that another migrator held the lock, or that a dump ran, for the whole wait.
 type LockedError struct {
 	Waited time.Duration
 	Holder string // what PostgreSQL knows of the holding session
 }
 
 func (e *LockedError) Error() string {
-	return fmt.Sprintf("another migration has been running for longer than %s: %s", e.Waited, e.Holder)
+	return fmt.Sprintf("a dump or another migration has been running for longer than %s: %s", e.Waited, e.Holder)
 }
 
 type lock struct {

@@ -4,6 +4,7 @@
 package migrations
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
@@ -98,7 +99,7 @@ func UpWith(ctx context.Context, c Config, extra ...Module) (ran int, err error)
 	}
 	ran = len(done)
 	for _, m := range append(Modules(), extra...) {
-		n, err := m.up(ctx, db)
+		n, err := m.up(ctx, db, cmp.Or(c.Wait, DefaultWait))
 		ran += n
 		if err != nil {
 			return ran, err

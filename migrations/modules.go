@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/pressly/goose/v3"
@@ -57,6 +58,7 @@ var moduleFolders = []string{
 	"homes",
 	"shipments",
 	"unattended",
+	"snapshots",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.
@@ -124,7 +126,7 @@ func checkFloor(ctx context.Context, db *sql.DB) error {
 }
 
 // up applies what the database lacks. A database that is ahead is fine: newer migrations only expand.
-func (m Module) up(ctx context.Context, db *sql.DB) (int, error) {
+func (m Module) up(ctx context.Context, db *sql.DB, wait time.Duration) (int, error) {
 	if !moduleName.MatchString(m.Name) {
 		return 0, fmt.Errorf("module name %q does not match %s", m.Name, moduleName)
 	}
@@ -138,6 +140,9 @@ func (m Module) up(ctx context.Context, db *sql.DB) (int, error) {
 	}
 	if have >= want {
 		return 0, nil
+	}
+	if err := awaitDumps(ctx, db, wait); err != nil {
+		return 0, err
 	}
 	if _, err := db.ExecContext(ctx, "GRANT SELECT ON "+m.VersionTable()+" TO "+AppRole); err != nil {
 		return 0, fmt.Errorf("version table of module %s: %w", m.Name, err)

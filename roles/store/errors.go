@@ -173,7 +173,7 @@ func explainMigration(err error) error {
 	case errors.As(err, &newer):
 		return ErrNewerSchema.Wrap(err, "the database has schema version %d, this binary knows up to %d", newer.Database, newer.Binary)
 	case errors.As(err, &locked):
-		return ErrMigrationLocked.Wrap(err, "another migration has been running for longer than %s", locked.Waited)
+		return ErrMigrationLocked.Wrap(err, "a dump or another migration has been running for longer than %s", locked.Waited)
 	}
 	return explain(err)
 }
