@@ -12,6 +12,7 @@ type FleetBackup struct {
 	KeepAll    bool            `json:"keep_all,omitempty"`
 	Snapshots  []FleetSnapshot `json:"snapshots,omitempty"`  // newest first, as of the last backup; at most 100
 	Problem    string          `json:"problem,omitempty"`    // why the last backup has failed
+	Fork       string          `json:"fork,omitempty"`       // describes the snapshots of other copies of the fleet
 	Unable     string          `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
 	RunningOn  string          `json:"running_on,omitempty"` // the daemon that is taking one now
 	// A request has ended when Served has reached the Requested of its answer.

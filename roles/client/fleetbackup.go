@@ -32,3 +32,8 @@ func (c *Client) StoreFolder(ctx context.Context, in model.FolderArchive) (model
 func (c *Client) LostReleases(ctx context.Context) (model.LostReleases, error) {
 	return get[model.LostReleases](ctx, c, v1("fleet-backup", "lost-releases"), nil)
 }
+
+// SwitchFleetBackupOff ends the fleet's backups. The snapshots stay in their repository.
+func (c *Client) SwitchFleetBackupOff(ctx context.Context) (model.FleetBackup, error) {
+	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "off"), "", struct{}{})
+}

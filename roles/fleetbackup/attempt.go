@@ -10,9 +10,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -37,23 +37,24 @@ func (s *service) workDir() string { return filepath.Join(s.host.DataDir, "backu
 
 // run returns an error if no snapshot is confirmed, and otherwise leaves any problem in the results.
 func (a *attempt) run(ctx context.Context) error {
-	repo, err := a.openRepository(ctx)
+	client, err := a.openRepository(ctx)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(filepath.Join(a.workDir(), stateDir, dumpFile)) // the next attempt overwrites a leftover
-	listed := tasks.Async(func() error { _, err := repo.List(ctx); return err })
-	m, paths, err := a.gather(ctx)
-	if err := cmp.Or(err, <-listed); err != nil {
+	if client.Origin, err = a.continueHistory(ctx, client); err != nil {
 		return err
 	}
-	size := measures{DumpBytes: m.Files[dumpFile].Size}
-	if a.cfg.StoreDir != "" {
-		lost, err := a.lostReleases(ctx)
-		if err != nil {
-			return err
-		}
-		size.LostReleases = lost.Count
+	repo := fenced{client, func(ctx context.Context) error { return a.table.extend(ctx, a.row.Attempt, leaseTime) }}
+	defer os.Remove(filepath.Join(a.workDir(), stateDir, dumpFile)) // the next attempt overwrites a leftover
+	// restic would retry a backup into an unreachable repository for a long time, and a listing has a time limit.
+	listed := tasks.Async(func() error { _, err := repo.List(ctx); return err })
+	m, paths, err := a.gather(ctx)
+	if err := errors.Join(err, <-listed); err != nil {
+		return err
+	}
+	size, err := a.measure(ctx, m)
+	if err != nil {
+		return err
 	}
 	if m.Loss = a.results.loss(size); m.Loss != "" {
 		m.BeforeLoss = a.results.Baseline.Snapshot
@@ -72,11 +73,65 @@ func (a *attempt) run(ctx context.Context) error {
 	return a.results.conclude(ctx, repo, a.row, taken, size)
 }
 
+// continueHistory returns the origin of the new snapshot. It stores the origin before the dump begins, so that a fleet which is
+// restored from this snapshot knows where it has branched off.
+func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restic.Origin, error) {
+	view := a.host.Coordination.View()
+	origin := restic.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
+	if view.Feature < fsm.Feature8 {
+		return origin, nil
+	}
+	origin, err := a.results.nextOrigin(ctx, repo, origin, a.row.Options.Accept)
+	if err != nil {
+		return origin, err
+	}
+	a.results.Origin = origin
+	return origin, a.table.storeOrigin(ctx, a.row.Attempt, origin)
+}
+
+// nextOrigin completes an origin. With accept, its history overrules all others in the repository.
+func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
+	past := restic.Past{Recorded: r.Origin}
+	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
+	var listing restic.Listing
+	if accept || byEarlierRelease {
+		if listing, err = repo.List(ctx); err != nil {
+			return origin, err
+		}
+	}
+	if byEarlierRelease {
+		last, _ := listing.Find(r.Snapshots[0].ID)
+		past.Recorded = last.Origin
+	}
+	origin = origin.Continue(past)
+	if accept {
+		origin.Overrules = origin.Overrules.With(listing.ForkOf(origin).Heads...)
+	}
+	return origin, nil
+}
+
+// measure returns the figures that can raise a doubt.
+func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err error) {
+	size = measures{At: m.Time, DumpBytes: m.Files[dumpFile].Size}
+	if was := cmp.Or(a.results.Baseline, &size); max(was.DumpBytes, size.DumpBytes) > smallDump {
+		if err := a.host.Store.QueryRow(ctx, releaseBytesSQL, was.At).Scan(&size.ReleaseBytes, &size.pruned); err != nil {
+			return size, err
+		}
+	}
+	if a.cfg.StoreDir == "" {
+		return size, nil
+	}
+	lost, err := a.lostReleases(ctx)
+	size.LostReleases = lost.Count
+	return size, err
+}
+
 // conclude confirms a snapshot, checks the repository if that is due, and deletes old snapshots unless anything is in doubt.
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
 	doubt := cmp.Or(r.Damage, r.loss(size))
-	policy := restic.Retention{Baseline: &cmp.Or(r.Baseline, &size).Bytes, Wait: doubt != "" || unchecked != nil, Fenced: true}
+	// The whole size is not compared, because pruning shrinks the artifact store. Files that are missing there count as lost releases.
+	policy := restic.Retention{Baseline: new(int64), Wait: doubt != "" || unchecked != nil}
 	if !claimed.KeepAll {
 		policy.Keep = retention
 	}
@@ -85,7 +140,10 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	if doubt = cmp.Or(doubt, outcome.Shrunk); doubt != "" {
+	if r.Origin.Fleet != "" { // before feature version 8 nothing could end a fork
+		r.Fork = outcome.Fork.Description
+	}
+	if doubt != "" {
 		r.Problem = doubt + ". Snapshots are still taken, but none is deleted. If this state is right, run: forgeyard fleet backup --accept"
 		return nil
 	}
@@ -122,39 +180,22 @@ func (r *results) check(ctx context.Context, repo restic.Repository, claimed row
 	return nil
 }
 
-func (a *attempt) openRepository(ctx context.Context) (restic.Repository, error) {
+func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
 	stored, err := a.vault.Newest(ctx, credentialsScope, []string{credentialsName})
 	if err != nil {
-		return nil, err
+		return restic.Client{}, err
 	}
 	var repo Repository
 	if json.Unmarshal([]byte(stored[credentialsName]), &repo) != nil {
-		return nil, errors.New("the repository's credentials are lost; give them again: " + setUpCommand)
+		return restic.Client{}, errors.New("the repository's credentials are lost; give them again: " + setUpCommand)
 	}
-	client, err := repo.client(&a.restic, a.workDir())
-	client.Origin = restic.Origin{
-		Fleet: a.host.Self.Cluster.String(), Generation: uint64(a.host.Coordination.View().Generation), Number: uint64(a.row.Attempt),
-	}
-	return fenced{client, client.Origin, func(ctx context.Context) error { return a.table.extend(ctx, a.row.Attempt, leaseTime) }}, err
+	return repo.client(&a.restic, a.workDir())
 }
 
-// fenced is a repository that refuses a daemon which has been overtaken, by another attempt or by a restore of the fleet.
+// fenced is a repository that deletes nothing for a daemon which another attempt has overtaken.
 type fenced struct {
 	restic.Repository
-	origin restic.Origin
-	renew  func(context.Context) error
-}
-
-func (f fenced) List(ctx context.Context) (restic.Listing, error) {
-	l, err := f.Repository.List(ctx)
-	later := func(s restic.Snapshot) bool {
-		return s.Origin.Fleet == f.origin.Fleet && s.Origin.Generation > f.origin.Generation
-	}
-	if i := slices.IndexFunc(l.Complete, later); i >= 0 {
-		return l, fmt.Errorf("a restored copy of this fleet has taken over the repository with the snapshot %s; "+
-			"stop this fleet, or give it another repository: %s", l.Complete[i].ShortID(), setUpCommand)
-	}
-	return l, err
+	renew func(context.Context) error
 }
 
 func (f fenced) Forget(ctx context.Context, snapshots []restic.Snapshot) error {

@@ -82,26 +82,42 @@ func (m manifest) write(dir string) error {
 // everything else must be at least as new: it names blobs, keys and epochs.
 func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err error) {
 	tools, err := a.tools.find(a.row.Server, a.row.Server)
-	dsn, unread := a.cfg.Owner.Read()
+	if err != nil {
+		return m, nil, err
+	}
+	dsn, err := a.cfg.Owner.Read()
+	if err != nil {
+		return m, nil, err
+	}
+	exclusions, err := a.foreignObjects(ctx)
+	if err != nil {
+		return m, nil, err
+	}
 	dir := filepath.Join(a.workDir(), stateDir)
-	if err := cmp.Or(err, unread, os.MkdirAll(dir, 0o700)); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return m, nil, err
 	}
 	m = manifest{
 		Format: manifestFormat, Time: a.row.Now.UTC(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Dumper: tools.major, Token: a.row.Token,
 		Files: map[string]fileInfo{},
 	}
-	m.Files[dumpFile], err = writeFile(filepath.Join(dir, dumpFile), func(w io.Writer) error { return tools.dump(ctx, dsn, m.Token, w) })
+	m.Files[dumpFile], err = writeFile(filepath.Join(dir, dumpFile), func(w io.Writer) error { return tools.dump(ctx, dsn, m.Token, exclusions, w) })
 	if err != nil {
 		return m, nil, err
 	}
 	if m.Files[binaryFile], err = a.copyBinary(filepath.Join(dir, binaryFile)); err != nil {
 		return m, nil, err
 	}
-	export, noState := a.exportState(ctx)
-	folder, noFolder := a.table.folder(ctx)
-	keys, noKeys := a.secretKeys(ctx)
-	if err := cmp.Or(noState, noFolder, noKeys); err != nil {
+	export, err := a.exportState(ctx)
+	if err != nil {
+		return m, nil, err
+	}
+	folder, err := a.table.folder(ctx)
+	if err != nil {
+		return m, nil, err
+	}
+	keys, err := a.secretKeys(ctx)
+	if err != nil {
 		return m, nil, err
 	}
 	for name, content := range map[string][]byte{raftFile: export.Content, folderFile: folder, keysFile: keys} {
@@ -154,7 +170,10 @@ func (s *service) secretKeys(ctx context.Context) (keys []byte, err error) {
 // linkStore gives the artifact store the same path in every snapshot, and leaves out its temporary files.
 func (s *service) linkStore(ctx context.Context) (size *storeSize, paths []string, err error) {
 	link := filepath.Join(s.workDir(), storeDir)
-	if err := cmp.Or(os.RemoveAll(link), os.Symlink(s.cfg.StoreDir, link)); err != nil {
+	if err := os.RemoveAll(link); err != nil {
+		return nil, nil, err
+	}
+	if err := os.Symlink(s.cfg.StoreDir, link); err != nil {
 		return nil, nil, err
 	}
 	if _, err := os.Stat(filepath.Join(link, "cluster")); err != nil {
@@ -184,7 +203,7 @@ func walkBlobs(ctx context.Context, store string, visit func(path string) error)
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil
 			}
-			return cmp.Or(err, ctx.Err())
+			return errors.Join(err, ctx.Err())
 		}))
 	}
 	return size, err
@@ -205,7 +224,10 @@ func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 	}
 	hash, w := sha256.New(), &sparingWriter{file: f}
 	err = fill(io.MultiWriter(w, hash))
-	if err := cmp.Or(w.err, err, f.Close()); err != nil {
+	if w.err != nil {
+		err = w.err
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
 		return fileInfo{}, err
 	}
 	return fileInfo{Size: w.size, SHA256: hex.EncodeToString(hash.Sum(nil))}, nil

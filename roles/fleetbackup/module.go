@@ -138,6 +138,7 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	}
 	next := interval
 	if failure != nil {
+		r.Results.Origin = a.results.Origin
 		a.results = r.Results // an attempt without a snapshot accepts nothing
 		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
 	}

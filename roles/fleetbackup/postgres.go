@@ -23,7 +23,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -77,7 +76,7 @@ func (f *toolFinder) onPath() []clientTools {
 	path, missing := exec.LookPath("pg_dump")
 	target, _ := filepath.EvalSymlinks(path) // Stat reports a failure
 	file, err := os.Stat(target)
-	if cmp.Or(missing, err) != nil || file.Name() == "pg_wrapper" { // Debian's wrapper chooses a version by its arguments
+	if missing != nil || err != nil || file.Name() == "pg_wrapper" { // Debian's wrapper chooses a version by its arguments
 		return nil
 	}
 	f.mu.Lock()
@@ -142,14 +141,17 @@ func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.W
 	cmd := exec.CommandContext(ctx, filepath.Join(t.dir, name), args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, &said
 	if err := runProgram(cmd, env); err != nil {
-		return fmt.Errorf("%s has failed (%w): %.1000s", name, cmp.Or(context.Cause(ctx), err), strings.Join(strings.Fields(said.String()), " "))
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		return fmt.Errorf("%s has failed (%w): %.1000s", name, err, strings.Join(strings.Fields(said.String()), " "))
 	}
 	return nil
 }
 
 // dump writes an uncompressed dump, so that restic stores only what has changed. pg_restore reads the dump at the same time, and
 // must find the attempt's token in it. That proves that the dump is whole, new, and of the right database.
-func (t clientTools) dump(ctx context.Context, dsn, token string, w io.Writer) error {
+func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []string, w io.Writer) error {
 	copied, copying := io.Pipe()
 	script := &finder{want: []byte(token)}
 	read := tasks.Async(func() error {
@@ -158,7 +160,8 @@ func (t clientTools) dump(ctx context.Context, dsn, token string, w io.Writer) e
 		_, _ = io.Copy(io.Discard, copied) // pg_dump must be able to finish
 		return err
 	})
-	err := t.run(ctx, dsn, nil, io.MultiWriter(w, copying), "pg_dump", "--format=custom", "--compress=0", "--no-password", "--lock-wait-timeout=5min")
+	args := append([]string{"--format=custom", "--compress=0", "--no-password", "--lock-wait-timeout=5min"}, exclusions...)
+	err := t.run(ctx, dsn, nil, io.MultiWriter(w, copying), "pg_dump", args...)
 	_ = copying.Close() // it never fails
 	switch unreadable := <-read; {
 	case err != nil:
@@ -185,25 +188,3 @@ func (f *finder) Write(p []byte) (int, error) {
 	}
 	return len(p), nil
 }
-
-// load leaves out what an administrator has added to the old server, such as an extension for monitoring, because restoring that
-// would need a superuser.
-func (t clientTools) load(ctx context.Context, dsn, dump string) error {
-	var entries, own bytes.Buffer
-	if err := t.run(ctx, dsn, nil, &entries, "pg_restore", "--list", dump); err != nil {
-		return err
-	}
-	for entry := range strings.Lines(entries.String()) {
-		if strings.HasSuffix(entry, " "+migrations.OwnerRole+"\n") || !serverEntry.MatchString(entry) {
-			own.WriteString(entry)
-		}
-	}
-	list := dump + ".list"
-	if err := os.WriteFile(list, own.Bytes(), 0o600); err != nil {
-		return err
-	}
-	// An empty name stands for PGDATABASE.
-	return t.run(ctx, dsn, nil, nil, "pg_restore", "--dbname=", "--single-transaction", "--no-owner", "--no-tablespaces", "--no-password", "-L", list, dump)
-}
-
-var serverEntry = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|COMMENT|ACL|DEFAULT ACL|EVENT TRIGGER|PUBLICATION) `)

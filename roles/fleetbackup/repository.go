@@ -3,7 +3,6 @@
 package fleetbackup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +25,12 @@ const snapshotHost = "fleet"
 
 // lockPatience is short, because a waiting backup holds up garbage collection, and the next one comes soon.
 const lockPatience = 10 * time.Second
+
+// Errors of [Repository.Fetch] that callers tell apart.
+var (
+	ErrPassword = restic.ErrPassword // the password does not open the repository
+	ErrForked   = restic.ErrForked   // a person must choose between the snapshots that the error names
+)
 
 // Repository is a repository of restic.
 type Repository struct {
@@ -50,7 +55,13 @@ func (r Repository) Check() error {
 // client runs restic in dir, which it creates.
 func (r Repository) client(program *restic.Program, dir string) (restic.Client, error) {
 	path, version, err := program.Find()
-	cache, relative := filepath.Abs(filepath.Join(dir, "cache"))
+	if err != nil {
+		return restic.Client{}, err
+	}
+	cache, err := filepath.Abs(filepath.Join(dir, "cache"))
+	if err != nil {
+		return restic.Client{}, err
+	}
 	run := func(ctx context.Context, call restic.Call) error {
 		if call.Target != "" {
 			call.Args = append(call.Args, "--target", call.Target)
@@ -61,7 +72,7 @@ func (r Repository) client(program *restic.Program, dir string) (restic.Client, 
 		return runProgram(cmd, call.Env)
 	}
 	access := restic.Access{Address: r.Address, Secrets: r.Secrets, Of: snapshotHost, InitCommand: setUpCommand, Log: io.Discard}
-	return restic.Client{Access: access, Version: version, Dir: dir, Run: run, LockPatience: lockPatience}, cmp.Or(err, relative, os.MkdirAll(cache, 0o700))
+	return restic.Client{Access: access, Version: version, Dir: dir, Run: run, LockPatience: lockPatience}, os.MkdirAll(cache, 0o700)
 }
 
 // runProgram passes on only a few variables of this process. Credentials in the others, such as those of the artifact store,

@@ -19,6 +19,7 @@ const (
 	codeFailing  = "FY-FLEET-010"
 	codeUnable   = "FY-FLEET-011"
 	codeNoBackup = "FY-FLEET-012"
+	codeFork     = "FY-FLEET-013"
 )
 
 const (
@@ -33,6 +34,7 @@ const (
 const (
 	setUpCommand = "forgeyard fleet backup --init REPOSITORY --secrets FILE --recovery-file FILE"
 	movedProblem = "the database is on another server or has another name, so it may be a copy for a rehearsal"
+	forkAdvice   = "stop that copy, and " + movedAdvice
 	movedAdvice  = "if this is the real fleet, run: forgeyard fleet backup --accept"
 )
 
@@ -43,6 +45,10 @@ type results struct {
 	Baseline  *measures             `json:"baseline,omitempty"` // of the last snapshot that was not in doubt
 	CheckedAt time.Time             `json:"checked_at,omitzero"`
 	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
+
+	// The following are stored from feature version 8 on.
+	Origin restic.Origin `json:"origin,omitzero"` // of the last attempt
+	Fork   string        `json:"fork,omitempty"`  // describes the other histories in the repository
 }
 
 // measures are the figures of a snapshot that can raise a doubt.
@@ -51,6 +57,10 @@ type measures struct {
 	Bytes        int64  `json:"bytes"`
 	DumpBytes    int64  `json:"dump_bytes"`
 	LostReleases int    `json:"lost_releases"`
+
+	At           time.Time `json:"at,omitzero"`
+	ReleaseBytes int64     `json:"release_bytes,omitempty"` // the releases' part of a dump that is not small
+	pruned       bool      // the fleet has deleted releases since the baseline
 }
 
 func (r results) lastTime() time.Time {
@@ -75,12 +85,18 @@ func (r results) checkDue(now time.Time) bool {
 	return age < 0 || age >= checkInterval || r.Damage != "" && age >= day
 }
 
-// loss describes the data that a snapshot with these measures seems to have lost, or returns "". restic.Conclude compares the whole size.
+// loss describes the data that a snapshot with these measures seems to have lost, or returns "".
 func (r results) loss(now measures) string {
-	switch was := r.Baseline; {
-	case was == nil:
+	was := r.Baseline
+	if was == nil {
 		return ""
-	case was.DumpBytes > smallDump && 2*now.DumpBytes < was.DumpBytes:
+	}
+	expected := was.DumpBytes
+	if now.pruned {
+		expected -= max(0, was.ReleaseBytes-now.ReleaseBytes)
+	}
+	switch {
+	case expected > smallDump && 2*now.DumpBytes < expected:
 		return fmt.Sprintf("the dump has %s, which is less than half of the %s before it",
 			humanize.IBytes(uint64(now.DumpBytes)), humanize.IBytes(uint64(was.DumpBytes)))
 	case now.LostReleases > was.LostReleases:
@@ -128,6 +144,12 @@ func (s *service) findings(ctx context.Context) (found []health.Finding) {
 	}
 	if f, failing := r.finding(); failing {
 		found = append(found, f)
+	}
+	if r.Results.Fork != "" {
+		found = append(found, health.Finding{
+			Code: codeFork, Severity: health.SeverityWarning, Summary: "the fleet's backups have more than one history",
+			Evidence: r.Results.Fork, Fix: forkAdvice,
+		})
 	}
 	if reason := s.unable(r); reason != "" {
 		found = append(found, health.Finding{

@@ -3,7 +3,6 @@
 package fleetbackup
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -51,6 +50,13 @@ func (s *service) routes() []access.Route {
 			Doc: &access.Doc{Summary: "Set up the fleet's own backup", Request: access.JSONOf[model.FleetBackupSettings](), Response: state},
 		},
 		{
+			Method: http.MethodPost, Pattern: path + "/off", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_off",
+			Handler: access.JSON(func(_ http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
+				return s.answer(s.switchOff(r.Context()))
+			}),
+			Doc: &access.Doc{Summary: "Switch the fleet's own backup off, and keep its snapshots", Response: state},
+		},
+		{
 			Method: http.MethodPost, Pattern: path + "/folder", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_folder",
 			LargeBody: maxFolderRequest, Handler: changing(s, s.storeFolder),
 			Doc: &access.Doc{Summary: "Replace the encrypted copy of the fleet's folder", Request: access.JSONOf[model.FolderArchive](), Response: state},
@@ -86,6 +92,9 @@ func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
 	if r.Repository != "" {
 		doc.Unable = s.unable(r)
 	}
+	if r.Results.Fork != "" {
+		doc.Fork = r.Results.Fork + "; " + forkAdvice
+	}
 	if r.Running {
 		doc.RunningOn = r.Node
 	}
@@ -103,6 +112,18 @@ func (s *service) request(ctx context.Context, in model.FleetBackupRequest) (row
 	if err == nil && r.Repository == "" {
 		return r, errNotSetUp
 	}
+	return r, err
+}
+
+func (s *service) switchOff(ctx context.Context) (row, error) {
+	if err := cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature8, "switching the fleet's backup off"); err != nil {
+		return row{}, err
+	}
+	r, err := s.table.switchOff(ctx)
+	if err != nil {
+		return r, err
+	}
+	_, err = s.vault.Remove(ctx, credentialsScope, []string{credentialsName})
 	return r, err
 }
 
@@ -136,12 +157,19 @@ func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r ro
 	if s.cfg.Export == nil {
 		return r, errRefused.Because("a standalone daemon cannot back itself up").Hinted("turn it into a fleet of one machine: forgeyard init --adopt")
 	}
-	err = cmp.Or(checkFolder(in.Folder), cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature7, "the fleet's own backup"), s.vault.CanStore())
-	if err != nil {
+	if err := checkFolder(in.Folder); err != nil {
 		return r, err
 	}
-	r, err = s.read(ctx)
-	if err := cmp.Or(err, s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server)); err != nil {
+	if err := cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature7, "the fleet's own backup"); err != nil {
+		return r, err
+	}
+	if err := s.vault.CanStore(); err != nil {
+		return r, err
+	}
+	if r, err = s.read(ctx); err != nil {
+		return r, err
+	}
+	if err := s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server); err != nil {
 		return r, err
 	}
 	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key { // the recovery file would no longer open the newest snapshot

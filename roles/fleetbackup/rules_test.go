@@ -60,7 +60,7 @@ func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
 		"ordinary":                       {deletes: true},
 		"old snapshot with a later time": {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(0, 9999)}}, deletes: true},
 		"keep all":                       {row: row{KeepAll: true}, was: weekOld, repo: scripted{check: restic.ErrNotFreed}},
-		"shrunk":                         {was: results{Baseline: &measures{Bytes: 2001, LostReleases: 1}}, problem: "less than half"},
+		"store pruned":                   {was: results{Baseline: &measures{Bytes: 2001, LostReleases: 1}}, deletes: true},
 		"dump shrunk":                    {was: results{Baseline: &measures{DumpBytes: 1 << 30}}, problem: "the dump has"},
 		"small dump shrunk":              {was: results{Baseline: &measures{DumpBytes: 1 << 20, LostReleases: 1}}, deletes: true},
 		"file lost":                      {was: results{Baseline: &measures{}}, problem: "has lost files"},
@@ -72,14 +72,14 @@ func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
 		"lasting lock":                   {was: results{CheckedAt: noon.Add(-9 * day)}, repo: scripted{check: restic.ErrLocked}, problem: "locked"},
 		"append-only":                    {repo: scripted{forget: restic.ErrAppendOnly}, problem: "--keep-all"},
 		"lease lost":                     {lease: errLeaseLost, problem: "lease"},
-		"restored elsewhere":             {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(2, 0)}}, problem: "has taken over"},
+		"restored elsewhere":             {repo: scripted{snapshots: []restic.Snapshot{snapshotAt(2, 0)}}, deletes: true},
 	} {
 		for minute := range uint64(20) {
 			c.repo.snapshots = append(c.repo.snapshots, snapshotAt(1, minute))
 		}
 		c.row.Now = noon
 		r, taken := c.was.before(c.row.Options), snapshotAt(1, 19)
-		repo := fenced{&c.repo, taken.Origin, func(context.Context) error { return c.lease }}
+		repo := fenced{&c.repo, func(context.Context) error { return c.lease }}
 		if err := r.conclude(t.Context(), repo, c.row, taken, measures{Bytes: 1000, LostReleases: 1}); err != nil {
 			r.Problem = err.Error()
 		}
@@ -114,6 +114,8 @@ func TestFindingOfTheBackup(t *testing.T) {
 }
 
 func TestChoiceOfASnapshot(t *testing.T) {
+	restored := snapshotAt(2, 2)
+	restored.Origin = restored.Origin.Continue(restic.Past{Recorded: snapshotAt(1, 1).Origin})
 	foreign := snapshotAt(9, 9)
 	foreign.Origin.Fleet = "other"
 	listing := func(all ...restic.Snapshot) restic.Listing { return restic.Listing{Complete: all} }
@@ -123,7 +125,9 @@ func TestChoiceOfASnapshot(t *testing.T) {
 	}{
 		{listing(snapshotAt(1, 1), snapshotAt(1, 2), foreign), "", "10000002 above 1 <nil>"},
 		{listing(snapshotAt(1, 1), snapshotAt(2, 2)), "10000001", "10000001 above 2 <nil>"},
-		{listing(snapshotAt(1, 3), snapshotAt(2, 2)), "", "20000002 above 2 <nil>"},
+		{listing(snapshotAt(1, 1), restored), "", "20000002 above 2 <nil>"},
+		{listing(snapshotAt(1, 3), restored), "", "20000002 (2030-01-09 12:02:00 UTC, generation 2) and 10000003"},
+		{listing(snapshotAt(1, 1), snapshotAt(2, 2)), "", "more than one history"},
 		{listing(foreign), "", "no complete snapshot of the cluster"},
 		{listing(foreign), foreign.ID, "no complete snapshot 9"},
 		{restic.Listing{Complete: []restic.Snapshot{snapshotAt(1, 1)}, Unreadable: "x"}, "", "may be the newest"},
@@ -189,4 +193,36 @@ func TestRepositoryCannotRunCommands(t *testing.T) {
 	require.NoError(t, Repository{"s3:https://s3.example.org/b", password}.Check())
 	require.Error(t, Repository{"rclone:remote:b", password}.Check())
 	require.Error(t, Repository{"s3:https://s3.example.org/b", map[string]string{"RESTIC_PASSWORD": "x", "RESTIC_PASSWORD_COMMAND": "id"}}.Check())
+}
+
+func TestPrunedReleasesRaiseNoDoubt(t *testing.T) {
+	r := results{Baseline: &measures{DumpBytes: 500 << 20, ReleaseBytes: 400 << 20}}
+	require.Empty(t, r.loss(measures{DumpBytes: 100 << 20, pruned: true}))
+	require.NotEmpty(t, r.loss(measures{DumpBytes: 100 << 20}), "the fleet has not deleted them")
+	require.NotEmpty(t, r.loss(measures{DumpBytes: 40 << 20, pruned: true}), "other rows have gone too")
+}
+
+func TestAcceptEndsAForkWithSnapshotsOfTheLastRelease(t *testing.T) {
+	repo := &scripted{snapshots: []restic.Snapshot{snapshotAt(1, 9), snapshotAt(2, 5)}}
+	r := results{Snapshots: []model.FleetSnapshot{{ID: snapshotAt(2, 5).ID}}}
+	for _, accept := range []bool{false, true} {
+		origin, err := r.nextOrigin(t.Context(), repo, snapshotAt(2, 6).Origin, accept)
+		require.NoError(t, err)
+		require.True(t, origin.Owns(snapshotAt(2, 5)))
+		require.False(t, origin.Owns(snapshotAt(1, 9)))
+		require.Equal(t, accept, restic.Listing{Complete: repo.snapshots}.ForkOf(origin).Description == "")
+	}
+}
+
+func TestOnlyTheOwnersObjectsAreLoaded(t *testing.T) {
+	const (
+		own     = "7; 2615 16390 SCHEMA - forge shop owner\n220; 1259 16400 TABLE forge runs shop owner\n"
+		grant   = "3400; 0 0 ACL - SCHEMA forge shop owner\n"
+		foreign = "2; 3079 16500 EXTENSION - pg_stat_statements \n230; 1259 16600 VIEW watch slow postgres\n9; 6104 1 PUBLICATION - all shop owner\n"
+	)
+	objects, grants, err := ownEntries(foreign + own + grant)
+	require.NoError(t, err)
+	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
+	_, _, err = ownEntries(foreign)
+	require.Error(t, err)
 }

@@ -74,7 +74,7 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	var others []string
 	for _, other := range l.Complete {
 		s.Generation = max(s.Generation, fsm.Generation(other.Origin.Generation))
-		if len(others) < 5 && (err != nil || other != chosen) {
+		if len(others) < 5 && (err != nil || other.ID != chosen.ID) {
 			others = append(others, fmt.Sprintf("%s (%s UTC)", other.ShortID(), other.Time.Format(time.DateTime)))
 		}
 	}
@@ -107,7 +107,10 @@ func (s Snapshot) path(name string) string { return filepath.Join(s.client.Dir, 
 
 func (s *Snapshot) readState() error {
 	text, err := os.ReadFile(s.path(manifestFile))
-	if err := cmp.Or(err, json.Unmarshal(text, &s.manifest)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &s.manifest); err != nil {
 		return err
 	}
 	m := s.manifest
@@ -153,7 +156,10 @@ func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err 
 	if want == nil {
 		return "", nil
 	}
-	if err := cmp.Or(os.RemoveAll(dir), needSpace(s.client.Dir, want.Bytes+reserve)); err != nil {
+	if err := os.RemoveAll(dir); err != nil {
+		return "", err
+	}
+	if err := needSpace(s.client.Dir, want.Bytes+reserve); err != nil {
 		return "", err
 	}
 	if err := s.fetch(ctx, storeDir); err != nil {
@@ -171,8 +177,10 @@ func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err 
 	if err == nil && (have.Blobs < want.Blobs || have.Bytes < want.Bytes) {
 		err = fmt.Errorf("it has only %d of the artifact store's %d files, and %d of its %d bytes", have.Blobs, want.Blobs, have.Bytes, want.Bytes)
 	}
-	_, unmarked := os.Stat(filepath.Join(dir, "cluster"))
-	return dir, s.unusable(cmp.Or(err, unmarked))
+	if err == nil {
+		_, err = os.Stat(filepath.Join(dir, "cluster"))
+	}
+	return dir, s.unusable(err)
 }
 
 // transactionTimeouts is the first version of PostgreSQL with a setting that its pg_restore always sends.
@@ -192,7 +200,7 @@ func (s Snapshot) loader(server int) (clientTools, error) {
 	return tools, err
 }
 
-// Load loads the dump in one transaction, unless the database has it already. owner is a connection string of forgeyard_owner.
+// Load loads the dump in one transaction, unless the database has it already. owner is a connection string of the owner role.
 // The restored fleet takes no backup until its backup is set up again, with the restored folder.
 func (s Snapshot) Load(ctx context.Context, owner string) error {
 	conn, err := migrations.Connect(ctx, owner)
@@ -205,18 +213,18 @@ func (s Snapshot) Load(ctx context.Context, owner string) error {
 	if err := conn.QueryRow(ctx, "SELECT "+serverSQL+", to_regclass('forge.fleet_backup') IS NOT NULL").Scan(&server, &loaded); err != nil {
 		return err
 	}
-	if !loaded {
-		tools, err := s.loader(server)
-		if err == nil {
-			err = tools.load(ctx, owner, s.path(dumpFile))
-		}
-		if err != nil {
-			return err
-		}
+	tools, err := s.loader(server)
+	if err != nil {
+		return err
+	}
+	grants, err := tools.load(ctx, owner, s.path(dumpFile), loaded)
+	if err != nil {
+		return err
 	}
 	done, err := conn.Exec(ctx, "UPDATE forge.fleet_backup SET site = '', lease_until = NULL, options = '{}' WHERE token = $1", s.manifest.Token)
 	if err != nil || done.RowsAffected() == 0 {
 		return errors.Join(fmt.Errorf("the database does not hold the rows of the snapshot %s", s.ID), err)
 	}
-	return nil
+	_, err = conn.Exec(ctx, grants)
+	return err
 }

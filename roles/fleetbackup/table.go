@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -40,8 +41,11 @@ const (
 	dueAtSQL   = `CASE WHEN due_at > coordination.clock() + '2 hours' THEN '-infinity' ELSE due_at END`
 	serverSQL  = `current_setting('server_version_num')::int / 10000`
 	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
-		coordination.clock(), ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `, site <> ` + siteSQL + `, ` + serverSQL
-	requestSQL = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
+		coordination.clock(), repository <> '' AND ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `,
+		repository <> '' AND site <> ` + siteSQL + `, ` + serverSQL
+	// onlyOriginSQL empties the results. The history goes on, because the fleet may return to a repository, or use a copy of one.
+	onlyOriginSQL = `jsonb_strip_nulls(jsonb_build_object('origin', b.results->'origin'))`
+	requestSQL    = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
 
 type table struct{ db *store.Store }
@@ -66,7 +70,8 @@ func (t table) read(ctx context.Context) (row, error) {
 // claim begins an attempt if one has been due for the given time.
 func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
-		WHERE `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+` RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
+		WHERE repository <> '' AND `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+`
+		RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
 }
 
 // updateHeld changes the row only while the attempt has its lease.
@@ -82,6 +87,16 @@ func (t table) extend(ctx context.Context, attempt int64, by time.Duration) erro
 	return t.updateHeld(ctx, attempt, `lease_until = coordination.clock() + $2::interval`, by)
 }
 
+func (t table) storeOrigin(ctx context.Context, attempt int64, origin restic.Origin) error {
+	return t.updateHeld(ctx, attempt, `results = jsonb_set(results, '{origin}', $2)`, origin)
+}
+
+// switchOff also ends a running attempt. The row stays, because the numbers of attempts must go on rising.
+func (t table) switchOff(ctx context.Context) (row, error) {
+	return t.query(ctx, `UPDATE forge.fleet_backup b SET repository = '', lease_until = NULL, served = requested, options = '{}',
+		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)
+}
+
 // finish stores an attempt's results. A request that has arrived since the claim stays due.
 func (t table) finish(ctx context.Context, claimed row, r results, next time.Duration) error {
 	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
@@ -94,7 +109,7 @@ const maxProblem = 2000 // bytes
 
 func (t table) request(ctx context.Context, in model.FleetBackupRequest) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, options = options || $1::jsonb,
-		site = CASE WHEN $2 THEN `+siteSQL+` ELSE site END RETURNING`+columnsSQL, in, in.Accept)
+		site = CASE WHEN $2 THEN `+siteSQL+` ELSE site END WHERE repository <> '' RETURNING`+columnsSQL, in, in.Accept)
 }
 
 // storeFolder changes nothing if the folder is encrypted under another key than that of the recovery file.
@@ -115,7 +130,7 @@ func (t table) setUp(ctx context.Context, in model.FleetBackupSettings, credenti
 		b.Queue(`INSERT INTO forge.fleet_backup AS b (repository, keep_all, folder, folder_key, folder_digest, site, requested)
 			VALUES ($1, $2, $3, $4, $5, `+siteSQL+`, 1) ON CONFLICT (singleton) DO UPDATE
 			SET (repository, keep_all, folder, folder_key, folder_digest, site, set_up_at) = ($1, $2, $3, $4, $5, excluded.site, excluded.set_up_at),
-			    results = CASE WHEN b.repository = $1 THEN b.results ELSE '{}' END, `+requestSQL,
+			    results = CASE WHEN b.repository = $1 THEN b.results ELSE `+onlyOriginSQL+` END, `+requestSQL,
 			in.Repository, in.KeepAll, in.Folder.Content, in.Folder.Key, in.Folder.Digest)
 	})
 }

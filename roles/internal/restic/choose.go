@@ -3,24 +3,27 @@
 package restic
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 )
 
 // Expectation is what a fleet knows about its own snapshots.
 type Expectation struct {
-	Origin   Origin
+	Origin   Origin // zero for the restore of a whole fleet
 	Last     string // the last snapshot that the fleet has recorded; "": none
+	Recorded Origin // of Last; zero before feature version 8
 	Restored bool   // the fleet's database was restored since, so Last may be outdated
 }
 
 // ErrNoSnapshot says that there is nothing to restore.
 var ErrNoSnapshot = errors.New("the repository has no complete snapshot")
 
-// Choose returns the newest snapshot. It fails if that may not be the snapshot that a person means, who must then name one.
+// ErrForked says that a person must choose between histories.
+var ErrForked = errors.New("the snapshots have more than one history, as after a rehearsal or when a lost server has run again")
+
+// Choose returns the newest snapshot of the fleet's history. It fails if that may not be the snapshot that a person means, who
+// must then name one.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	last, found := l.Find(e.Last)
 	switch {
@@ -31,28 +34,61 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	case e.Last != "" && !e.Restored && !found:
 		return Snapshot{}, fmt.Errorf("the last backup, %s, is missing from the repository", e.Last)
 	}
-	newest, own := l.newest(), e.Origin.own(l.Complete)
-	hasOwn := len(own) > 0 && (found || own[0].Origin.Fleet != "")
-	unconfirmed := found && newest.Move == 0 && newest.Origin.Fleet != ""
+	history := e.Recorded
 	switch {
-	case e.Restored, !hasOwn, newest == last:
-		return newest, nil
-	case newest == own[0] && unconfirmed: // its host may have died before it could mark the snapshot as incomplete
-		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
-			newest.ShortID(), last.ShortID())
-	case newest == own[0]:
+	case history.Fleet != "":
+	case last.Origin.Fleet != "":
+		history = last.Origin
+	case !e.Restored:
+		history = e.Origin
+	}
+	own := history.own(l.Complete)
+	switch {
+	case found && last.Origin.Fleet == "" && !e.Restored: // its keeper knew no sequence, so only the time can decide
+		newest := slices.MaxFunc(own, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
+		return confirmed(newest, last)
+	case len(own) == 0 || own[0].Origin.Fleet == "":
+		return l.chooseWithoutHistory(e.Origin, history)
+	}
+	newest, rivals := own[0], l.rivals(history)
+	if !e.Restored {
+		// A running fleet knows its history. Only during an upgrade can a move have left a snapshot of its own outside that history.
+		rivals = matching(rivals, func(s Snapshot) bool {
+			upgrading := s.Origin.History == 0 || history.History == 0
+			return upgrading && s.Origin.Generation == e.Origin.Generation && s.Origin.Number > newest.Origin.Number
+		})
+	}
+	switch {
+	case len(rivals) > 0:
+		return Snapshot{}, fmt.Errorf("%w: the one that this fleet's database remembers ends with %s, and the rest with %s",
+			ErrForked, describeAll(own[:1]), describeAll(rivals))
+	case e.Restored || !found:
 		return newest, nil
 	}
-	return Snapshot{}, fmt.Errorf("the newest snapshot, %s, was taken by another fleet; the newest of this fleet is %s", newest.ShortID(), own[0].ShortID())
+	return confirmed(newest, last)
 }
 
-// newest compares the last snapshot of each fleet by time, because the sequences of two fleets are unrelated.
-func (l Listing) newest() Snapshot {
-	lastOf := map[string]Snapshot{}
-	for _, s := range l.Complete {
-		if other, seen := lastOf[s.Origin.Fleet]; !seen || newestFirst(s, other) < 0 {
-			lastOf[s.Origin.Fleet] = s
-		}
+// confirmed refuses a snapshot that is newer than the last recorded one, because its host may have died before it could mark
+// the snapshot as incomplete.
+func confirmed(newest, last Snapshot) (Snapshot, error) {
+	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
+		return Snapshot{}, fmt.Errorf("the backup of the newest snapshot, %s, did not finish, so files may be missing; the last one that finished is %s",
+			newest.ShortID(), last.ShortID())
 	}
-	return slices.MaxFunc(slices.Collect(maps.Values(lastOf)), func(a, b Snapshot) int { return cmp.Or(a.Time.Compare(b.Time), newestFirst(b, a)) })
+	return newest, nil
+}
+
+// chooseWithoutHistory chooses for a fleet that has no snapshot of its own. history is zero unless the fleet knows its history.
+func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
+	candidates := l.heads()
+	ofThisFleet := matching(l.Complete, func(s Snapshot) bool { return now.Fleet != "" && s.Origin.Fleet == now.Fleet })
+	byCopy := false
+	if len(ofThisFleet) > 0 { // the fleet cannot tell whether it descends from the recoveries among them
+		candidates = lastOfEachHistory(ofThisFleet)
+		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0
+	}
+	if len(candidates) != 1 || byCopy {
+		return Snapshot{}, fmt.Errorf("%w: the newest of each is %s", ErrForked, describeAll(candidates))
+	}
+	return candidates[0], nil
 }

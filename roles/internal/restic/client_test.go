@@ -179,7 +179,10 @@ func TestBackupStopsRetryingOnlyIfTheRepositoryRejectsIt(t *testing.T) {
 				fmt.Fprintln(call.Errors, "Stat(<config/>) returned error, retrying after 1.403s: Stat:", cause)
 			}
 			require.Equal(t, want == "still retrying", ctx.Err() == nil, cause)
-			return cmp.Or(ctx.Err(), errors.New("still retrying"))
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			return errors.New("still retrying")
 		}}
 		_, err := c.Backup(t.Context(), Contents{})
 		require.ErrorContains(t, err, want, cause)

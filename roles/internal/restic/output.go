@@ -150,7 +150,7 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 	case exitCode(err) == incomplete && m.problem != "":
 		return because("some files cannot be read, so the snapshot is incomplete: %s", said)
 	case strings.Contains(m.fatal, "wrong password"):
-		return because("RESTIC_PASSWORD does not open the repository %s: %s", c.Address, m.fatal)
+		return fmt.Errorf("%w %w", ErrPassword, because("%s: %s", c.Address, m.fatal))
 	case m.locked:
 		return fmt.Errorf("%w: %w", ErrLocked, because("%s", m.fatal))
 	case unreachable.MatchString(m.fatal):

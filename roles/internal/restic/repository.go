@@ -14,6 +14,9 @@
 //	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
 //	move=BYTES         a move took it, and its first copy had this size (from feature version 7)
 //	extra              a caller who may not delete snapshots asked for it (from feature version 7)
+//	history=H          tells apart two recoveries with the same generation (from feature version 8)
+//	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
+//	overrules=G.N@H    a person has preferred the snapshot's history to that one (from feature version 8)
 //
 // This file: the operations on a repository.
 package restic
@@ -49,6 +52,7 @@ var (
 	ErrDamaged    = errors.New("the check of the repository has failed")
 	ErrNotFreed   = errors.New("the repository is sound, but its unused space was not freed")
 	ErrAppendOnly = errors.New("the repository refuses to delete files")
+	ErrPassword   = errors.New("RESTIC_PASSWORD does not open the repository")
 	ErrLocked     = errors.New("another restic keeps the repository locked")
 )
 

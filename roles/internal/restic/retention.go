@@ -23,14 +23,13 @@ type Retention struct {
 	// Baseline is the size of the last snapshot that was not in doubt. If it is nil, the previous snapshot is measured.
 	Baseline *int64
 	Wait     bool // something is in doubt already, so nothing is deleted
-	// Fenced says that a fleet takes no snapshot once a restored copy of it has taken one, so no clock need tell whether both run.
-	Fenced bool
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
 type Outcome struct {
 	Snapshots []Snapshot // newest first; empty if the new snapshot was not found in the repository
 	Shrunk    string     // says that the new snapshot is suspiciously small, in which case nothing was deleted
+	Fork      Fork
 }
 
 // Conclude confirms that the repository has a snapshot which Backup has returned, and then applies the retention. The outcome
@@ -43,17 +42,15 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 	if _, found := listing.Find(taken.ID); !found {
 		return Outcome{}, fmt.Errorf("restic has reported the snapshot %s, but the repository does not have it", taken.ShortID())
 	}
-	earlier := slices.DeleteFunc(taken.Origin.own(listing.Complete), func(s Snapshot) bool { return s.Is(taken.ID) })
-	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...)}
+	origin := taken.Origin
+	earlier := matching(listing.Complete, func(s Snapshot) bool { return !s.Is(taken.ID) && (origin.Owns(s) || origin.mayDescendFrom(s)) })
+	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...), Fork: listing.ForkOf(origin)}
 	outcome.Shrunk = compareSize(ctx, r, taken, earlier, policy.Baseline)
-	if !policy.Fenced {
-		err = checkNoFork(outcome.Snapshots)
-	}
 	if listing.Unreadable != "" {
 		err = fmt.Errorf("a snapshot cannot be read (%s)", listing.Unreadable)
 	}
 	if deletes := policy.Keep != (Keep{}) && !taken.Extra && !policy.Wait; deletes && err == nil && outcome.Shrunk == "" {
-		kept, expired := policy.Keep.split(outcome.Snapshots)
+		kept, expired := policy.Keep.split(outcome.Snapshots, outcome.mayBeNeededElsewhere)
 		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
 			outcome.Snapshots = kept
 		}
@@ -90,18 +87,21 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 		s.ShortID(), humanize.IBytes(uint64(s.Bytes)), humanize.IBytes(uint64(before)))
 }
 
-// checkNoFork fails if the fleet from which this one was restored still takes snapshots, as during a rehearsal. own is newest first.
-func checkNoFork(own []Snapshot) error {
-	first := own[0] // of the present generation
-	for _, s := range own {
-		if s.Origin.Generation == first.Origin.Generation {
-			first = s
-		} else if s.Origin.Fleet != "" && s.Time.After(first.Time) {
-			return fmt.Errorf("the fleet from which this one was restored has since taken the snapshot %s; give this fleet a repository of its own",
-				s.ShortID())
-		}
+// branchPointStays is how long a restored fleet keeps the snapshot from which it began. After a rehearsal that snapshot is
+// production's newest, until production takes another one.
+const branchPointStays = 35 * 24 * time.Hour
+
+// mayBeNeededElsewhere reports whether another copy of the fleet may count on a snapshot.
+func (o Outcome) mayBeNeededElsewhere(s Snapshot) bool {
+	taken := o.Snapshots[0]
+	switch {
+	case !taken.Origin.Owns(s):
+		return true
+	case s.Origin.Fleet == "" || s.Origin.point().sameHistory(taken.Origin.point()):
+		return false
 	}
-	return nil
+	isBranchPoint := slices.Contains(taken.Origin.After, s.Origin.point())
+	return len(o.Fork.Heads) > 0 || isBranchPoint && taken.Time.Sub(s.Time) < branchPointStays
 }
 
 // rule keeps the last snapshot of each of a number of periods.
@@ -126,11 +126,11 @@ func (k Keep) rules() []*rule {
 }
 
 // split divides snapshots, which are newest first. The first one always stays. So does the oldest one while a rule has
-// periods left, as with restic 0.16 and later.
-func (k Keep) split(snapshots []Snapshot) (kept, expired []Snapshot) {
+// periods left, as with restic 0.16 and later, and so do those that are protected.
+func (k Keep) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
 	ordinary, extra := k.rules(), k.rules()
 	for i, s := range snapshots {
-		rules, stays := ordinary, i == 0
+		rules, stays := ordinary, i == 0 || protected(s)
 		if s.Extra {
 			rules = extra
 		}

@@ -40,19 +40,23 @@ func TestSnapshotOfARestoreWithoutAnID(t *testing.T) {
 		restored bool
 		want     string
 	}{
-		"the clock was set back":          {[]Snapshot{a, b}, "b", false, "^b"},
-		"a move has left a newer one":     {[]Snapshot{a, moved}, "a", false, "^b"},
-		"a backup that did not finish":    {[]Snapshot{a, b}, "a", false, "b, did not finish"},
-		"an earlier release":              {[]Snapshot{at("a", "", 0, 0), at("b", "", 0, 1)}, "a", false, "^b"},
-		"an earlier keeper took the last": {[]Snapshot{a, at("b", "", 0, 1)}, "b", false, "^b"},
-		"the last one is missing":         {[]Snapshot{a}, "b", false, "b, is missing"},
-		"another fleet's is newer":        {[]Snapshot{a, foreign}, "a", false, "x, was taken by another fleet.* is a"},
-		"an unknown one without a fleet":  {[]Snapshot{a, at("x", "", 0, 1)}, "a", false, "another fleet"},
-		"a restored copy of the fleet":    {[]Snapshot{a, copied}, "a", false, "another fleet"},
-		"another fleet's is older":        {[]Snapshot{a, at("x", "theirs", 9, -1)}, "a", false, "^a"},
-		"a new fleet":                     {[]Snapshot{at("a", "", 0, 0), foreign}, "", false, "^x"},
-		"a restored database":             {[]Snapshot{a, foreign}, "gone", true, "^x"},
-		"an empty repository":             {nil, "", false, "no complete snapshot"},
+		"the clock was set back":                  {[]Snapshot{a, b}, "b", false, "^b"},
+		"a move has left a newer one":             {[]Snapshot{a, moved}, "a", false, "^b"},
+		"a backup that did not finish":            {[]Snapshot{a, b}, "a", false, "b, did not finish"},
+		"an earlier release":                      {[]Snapshot{at("a", "", 0, 0), at("b", "", 0, 1)}, "a", false, "^b"},
+		"an earlier keeper took the last":         {[]Snapshot{a, at("b", "", 0, 1)}, "b", false, "^b"},
+		"the last one is missing":                 {[]Snapshot{a}, "b", false, "b, is missing"},
+		"another fleet's is newer":                {[]Snapshot{a, foreign}, "a", false, "^a"},
+		"an unknown one without a fleet":          {[]Snapshot{a, at("x", "", 0, 1)}, "a", false, "^a"},
+		"a restored copy of the fleet":            {[]Snapshot{a, copied}, "a", false, "^a"},
+		"another fleet's is older":                {[]Snapshot{a, at("x", "theirs", 9, -1)}, "a", false, "^a"},
+		"a new fleet":                             {[]Snapshot{at("a", "", 0, 0), foreign}, "", false, "^x"},
+		"a restored database":                     {[]Snapshot{a, foreign}, "gone", true, "more than one history"},
+		"a restored database, and a copy":         {[]Snapshot{a, copied}, "a", true, "remembers ends with a .* the rest with c"},
+		"a restored database, and a later backup": {[]Snapshot{a, b, foreign}, "a", true, "^b"},
+		"only a copy has taken any":               {[]Snapshot{copied}, "", false, "more than one history"},
+		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each is y .* and x"},
+		"an empty repository":                     {nil, "", false, "no complete snapshot"},
 	} {
 		s, err := Listing{Complete: c.has}.Choose(Expectation{Origin: ours, Last: c.last, Restored: c.restored})
 		require.Regexp(t, c.want, fmt.Sprint(s.ID, " ", err), name)
@@ -93,7 +97,7 @@ func TestWhatABackupDeletes(t *testing.T) {
 		"a second small one":         {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000)) }, "", "less than half", 4},
 		"restic lists no sizes":      {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Bytes = 0 }, "", "less than half", 4},
 		"an earlier doubt":           {func(_ *listed, _ *Snapshot, p *Retention) { p.Wait = true }, "", "", 4},
-		"a restored copy of a fleet": {func(_ *listed, s *Snapshot, _ *Retention) { s.Origin.Generation++ }, "", "a repository of its own", 4},
+		"a restored copy of a fleet": {func(_ *listed, s *Snapshot, _ *Retention) { s.Origin.Generation++ }, "a", "", 3},
 		"no keep":                    {func(_ *listed, _ *Snapshot, p *Retention) { p.Keep = Keep{} }, "", "", 4},
 		"a token that only ships":    {func(_ *listed, s *Snapshot, _ *Retention) { s.Extra = true }, "", "", 4},
 		"after that token's backup":  {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Extra = true }, "ap", "", 3},
@@ -116,13 +120,14 @@ func TestWhatABackupDeletes(t *testing.T) {
 
 func TestPeriodsOfThreeYears(t *testing.T) {
 	var all []Snapshot
+	never := func(Snapshot) bool { return false }
 	for hour := range time.Duration(3 * 365 * 24) {
 		all = append(all, at(fmt.Sprint(hour), "", 0, -hour))
 	}
 	for keep, want := range map[Keep]int{{Last: 10, Hourly: 24}: 24, {Hourly: 24, Daily: 30}: 52, {Weekly: 4}: 4, {Monthly: 12}: 12, {Yearly: 9}: 5} {
-		kept, _ := keep.split(all)
+		kept, _ := keep.split(all, never)
 		require.Len(t, kept, want, "%+v", keep)
-		_, expired := keep.split(kept)
+		_, expired := keep.split(kept, never)
 		require.Empty(t, expired, "a second run deletes nothing")
 	}
 }

@@ -15,29 +15,21 @@ import (
 
 // The tags of snapshots. The package's comment explains them.
 const (
-	completeTag = "forgeyard"
-	partialTag  = "forgeyard-partial"
-	dumpTag     = "dump"
-	extraTag    = "extra"
-	moveTag     = "move"
-	versionTag  = "version"
-	fleetTag    = "fleet"
-	sequenceTag = "sequence"
+	completeTag  = "forgeyard"
+	partialTag   = "forgeyard-partial"
+	dumpTag      = "dump"
+	extraTag     = "extra"
+	moveTag      = "move"
+	versionTag   = "version"
+	fleetTag     = "fleet"
+	sequenceTag  = "sequence"
+	historyTag   = "history"
+	afterTag     = "after"
+	overrulesTag = "overrules"
 )
 
-// Origin says which fleet takes a snapshot, and gives the snapshot a place in a sequence that no clock decides. It is zero
-// before feature version 7.
-type Origin struct {
-	Fleet      string `json:"fleet"`
-	Generation uint64 `json:"generation"` // rises when the fleet's database is restored
-	Number     uint64 `json:"number"`     // rises within a generation
-}
-
-// Owns reports whether a snapshot is this fleet's. Snapshots of earlier releases name no fleet, and count as its own. A
-// snapshot of a later generation belongs to a restored copy of the fleet.
-func (o Origin) Owns(s Snapshot) bool {
-	return s.Origin.Fleet == "" || s.Origin.Fleet == o.Fleet && s.Origin.Generation <= o.Generation
-}
+// pointFormat is a Point in a tag.
+const pointFormat = "%d.%d@%x"
 
 // Snapshot is one backup in a repository.
 type Snapshot struct {
@@ -62,9 +54,11 @@ func (s Snapshot) Is(id string) bool {
 	return id != "" && (strings.HasPrefix(s.ID, id) || strings.HasPrefix(id, s.ID))
 }
 
-// newestFirst orders the snapshots of one fleet. The time decides only among those of earlier releases.
+// newestFirst orders the snapshots of one fleet. A history has more branch points than its ancestors, whatever their generations
+// are. The time decides only among snapshots without a sequence.
 func newestFirst(a, b Snapshot) int {
-	return cmp.Or(cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
+	return cmp.Or(cmp.Compare(len(b.Origin.After), len(a.Origin.After)),
+		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
 }
 
 // Listing is what a repository holds under one name, in no particular order.
@@ -81,11 +75,20 @@ func (l Listing) Find(id string) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// own returns this fleet's snapshots, newest first.
-func (o Origin) own(all []Snapshot) []Snapshot {
-	own := slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return !o.Owns(s) })
-	slices.SortFunc(own, newestFirst)
-	return own
+func (ps Points) tags(name string) (tags []string) {
+	for _, p := range ps {
+		tags = append(tags, name+"="+fmt.Sprintf(pointFormat, p.Generation, p.Number, p.History))
+	}
+	return tags
+}
+
+// withTag adds the point in a tag's value, unless that is malformed.
+func (ps Points) withTag(value string) Points {
+	var p Point
+	if _, err := fmt.Sscanf(value, pointFormat, &p.Generation, &p.Number, &p.History); err != nil {
+		return ps
+	}
+	return ps.With(p)
 }
 
 func (c Contents) tags(o Origin) string {
@@ -97,6 +100,10 @@ func (c Contents) tags(o Origin) string {
 	}
 	if o.Fleet != "" {
 		tags = append(tags, fleetTag+"="+o.Fleet, fmt.Sprintf("%s=%d.%d", sequenceTag, o.Generation, o.Number))
+		if o.History != 0 {
+			tags = append(tags, fmt.Sprintf("%s=%x", historyTag, o.History))
+		}
+		tags = slices.Concat(tags, o.After.tags(afterTag), o.Overrules.tags(overrulesTag))
 		if c.Move > 0 {
 			tags = append(tags, fmt.Sprint(moveTag, "=", c.Move))
 		}
@@ -150,6 +157,12 @@ func (s *Snapshot) readTags(tags []string) {
 			s.Version = value
 		case fleetTag:
 			s.Origin.Fleet = value
+		case historyTag:
+			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // otherwise the snapshot counts as another history's
+		case afterTag:
+			s.Origin.After = s.Origin.After.withTag(value)
+		case overrulesTag:
+			s.Origin.Overrules = s.Origin.Overrules.withTag(value)
 		case sequenceTag:
 			_, _ = fmt.Sscanf(value, "%d.%d", &s.Origin.Generation, &s.Origin.Number) // without a sequence the time decides
 		}

@@ -185,7 +185,10 @@ func (s Service) CheckBackupFits(settings Settings) error {
 	if settings.Backup == nil {
 		return nil
 	}
-	return cmp.Or(s.CheckSecretsApart(settings), s.CheckCopyIsSafe())
+	if err := s.CheckSecretsApart(settings); err != nil {
+		return err
+	}
+	return s.CheckCopyIsSafe()
 }
 
 // CheckSecretsApart fails if the service names a secret of the environment's backup. settings must have a backup.

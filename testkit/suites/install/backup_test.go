@@ -278,7 +278,7 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	s.sql(postgres.Superuser, "ALTER DATABASE forgeyard RENAME TO old")
 	s.run("rm -r fleet /mnt/shared/forgeyard")
 	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; esac`) // the store goes through ssh, as from a laptop
-	s.hook("pg_restore", "exit 0")
+	s.hook("pg_restore", `[ $1 = --list ] || exit 0`)
 	s.refuses(restore+" --replace 10.0.0.11=10.0.0.14 --replace 10.0.0.12=10.0.0.15", "does not hold the rows")
 	s.hook("pg_restore", "")
 	s.refuses("touch 10.0.0.13/forgeyard.service.running; "+restore, "the fleet is alive") // as if it had come back meanwhile
@@ -313,8 +313,8 @@ func oldDaemonsReturn(s backupSite) {
 	s.startUnit(s.root(11), "forgeyard.service", s.env)
 	s.startUnit(s.root(12), "forgeyard.service", s.env)
 	s.await("forgeyard fleet backup --dir old 2>&1 | grep 'may be a copy'")
-	s.refuses("forgeyard fleet backup --dir old --accept", "has taken over")
-	require.ElementsMatch(s.t, before, s.snapshots())
+	s.run("forgeyard fleet backup --dir old --accept")
+	require.Subset(s.t, s.snapshots(), before)
 	s.kill(11)
 	s.kill(12)
 	s.sql(postgres.Superuser, "DROP DATABASE old WITH (FORCE)")

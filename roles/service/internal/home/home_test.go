@@ -5,6 +5,7 @@ package home
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -130,4 +131,21 @@ func TestChoiceOfTheCoordinator(t *testing.T) {
 	require.Equal(t, "b", rival)
 	_, found := adopted.Assign("b", f).Rival(f)
 	require.False(t, found, "a person's choice outranks both")
+}
+
+func TestSpoolThatWasEmptiedJustBeforeAPowerCutIsNoLoss(t *testing.T) {
+	cut, spool := time.Unix(1000, 0), []string{"spool"}
+	for name, c := range map[string]struct {
+		found Folder
+		lost  bool
+	}{
+		"emptied before the cut":  {Folder{Inode: 1, Changed: cut.Add(-time.Second)}, false},
+		"emptied afterwards":      {Folder{Inode: 1, Changed: cut.Add(time.Second)}, true},
+		"its disk is not mounted": {Folder{Inode: 2, Changed: cut.Add(-time.Second)}, true},
+		"missing":                 {Folder{}, true},
+	} {
+		r := Record{Home: here, Volumes: map[string]Volume{"spool": {Inode: 1, Filled: true}}}
+		r = r.After(Survey{Look: func(string) Folder { return c.found }, Needed: spool, UsedUntil: cut})
+		require.Equal(t, c.lost, r.Emptied, name)
+	}
 }

@@ -6,6 +6,7 @@ package home
 import (
 	"maps"
 	"slices"
+	"time"
 )
 
 // Volume is what the home knows about a volume that has had files.
@@ -18,8 +19,9 @@ type Volume struct {
 
 // Folder is a volume as the host finds it now. The zero value is a folder that is missing.
 type Folder struct {
-	Inode  uint64
-	Filled bool
+	Inode   uint64
+	Filled  bool
+	Changed time.Time // when a file was last added or removed
 }
 
 // Survey is one look at the volumes.
@@ -28,6 +30,13 @@ type Survey struct {
 	Track  []string // the volumes that are recorded once they have files
 	Needed []string // the volumes without which the service must not start
 	Used   bool     // a process of the service has run since the last survey
+	// UsedUntil is set after a crash of the host or its keeper: processes of the service may have run until then.
+	UsedUntil time.Time
+}
+
+// emptiedByService reports whether the service itself can have removed the last file of a volume.
+func (s Survey) emptiedByService(was Volume, now Folder) bool {
+	return now.Inode == was.Inode && (s.Used || was.Scratch || now.Changed.Before(s.UsedUntil))
 }
 
 // After returns the record after a survey. A loss stays until Recheck, so that nothing starts while files are being copied back.
@@ -47,7 +56,7 @@ func (r Record) After(s Survey) Record {
 		case v == Volume{}:
 			delete(known, name)
 		case !v.Filled:
-		case now.Inode == v.Inode && (s.Used || v.Scratch):
+		case s.emptiedByService(v, now):
 			known[name] = Volume{Inode: now.Inode, Scratch: true}
 		case slices.Contains(s.Needed, name):
 			v.Lost, r.Emptied = true, true

@@ -70,9 +70,15 @@ type Repository struct {
 	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
 	Restored bool           `json:"restored,omitempty"` // the fleet's database was restored since then
 	Doubts
+
+	// Histories says that snapshots record their history, as they do from feature version 8 on. Recorded is then the origin of Last.
+	Histories bool          `json:"histories,omitempty"`
+	Recorded  restic.Origin `json:"recorded,omitzero"`
+	// Overrule says that a person has accepted this history since Last, so it also overrules the histories that no backup has seen yet.
+	Overrule bool `json:"overrule,omitempty"`
 }
 
-// Doubts are the reasons for which no snapshot is deleted until a person has looked.
+// Doubts are the reasons for which no snapshot is deleted until the cause has gone or a person has accepted it.
 type Doubts struct {
 	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not in doubt
 	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot that was less than half as large
@@ -89,6 +95,14 @@ func (d Doubts) Problem(environment string) string {
 		return fmt.Sprintf("%s, so no snapshot is deleted; if the smaller size is right, run: forgeyard env backup %s --accept", d.Shrunk, environment)
 	}
 	return ""
+}
+
+// ForkAdvice says what to do about another history in an environment's repository; "" if there is none.
+func ForkAdvice(f restic.Fork, environment string) string {
+	if f.Description == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s; stop that copy, and if this fleet is the real one, run: forgeyard env backup %s --accept", f.Description, environment)
 }
 
 // repositoryPrefix begins the digest of a Fetch that asks for the Repository of a restore or a move.
@@ -117,6 +131,9 @@ type BackupResult struct {
 	Shrunk     string           `json:"shrunk,omitempty"` // see Doubts
 	// Oversized says that the snapshot has volumes which other backups leave out, so later ones are not compared with it.
 	Oversized bool `json:"oversized,omitempty"`
+	// The following are set if Repository.Histories is.
+	Origin restic.Origin `json:"origin,omitzero"`
+	Fork   restic.Fork   `json:"fork,omitzero"`
 
 	// The result of a check has only Repository and the following.
 	Checked bool   `json:"checked,omitempty"`

@@ -53,7 +53,7 @@ func (a *app) envBackupCommand() *cobra.Command {
 		}),
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
-	c.Flags().BoolVar(&accept, "accept", false, "first accept a much smaller snapshot or a failed check, so that old snapshots are deleted again")
+	c.Flags().BoolVar(&accept, "accept", false, "first accept a much smaller snapshot, a failed check, or this fleet's history after a fork")
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
@@ -236,7 +236,10 @@ func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (
 			e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name)
 			return err == nil, err
 		})
-		if err = cmp.Or(err, backoff.Sleep(ctx, 50*time.Millisecond)); err != nil {
+		if err == nil {
+			err = backoff.Sleep(ctx, 50*time.Millisecond)
+		}
+		if err != nil {
 			return e, err
 		}
 	}

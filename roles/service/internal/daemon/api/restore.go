@@ -128,7 +128,10 @@ func errNoBackup(environment string) error {
 
 // mayChangeHome refuses a change while the environment is changing anyway, or cannot have a home.
 func (a API) mayChangeHome(p place, what string) error {
-	switch err := cmp.Or(a.available(), cluster.RequireFeature(a.View().View, fsm.Feature6, what)); {
+	if err := a.available(); err != nil {
+		return err
+	}
+	switch err := cluster.RequireFeature(a.View().View, fsm.Feature6, what); {
 	case err != nil:
 		return err
 	case p.Settings.HomeIsOff():
@@ -158,7 +161,11 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		err = model.ErrState.Because("%s has never run, so a version must be named", p.Name).
 			Hinted("add --version; see: forgeyard release list %s", p.Settings.Project())
 	default:
-		revision, request.From, request.Selector, err = p.Served.Revision, p.Served.ID, p.Live.Selector, cmp.Or(p.refuseHold(), p.refuseAbandoned())
+		revision = p.Served.Revision
+		request.From, request.Selector = p.Served.ID, p.Live.Selector
+		if err = p.refuseHold(); err == nil {
+			err = p.refuseAbandoned()
+		}
 	}
 	if err != nil {
 		return request, err
@@ -231,14 +238,20 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 		return 0, model.Environment{}, err
 	}
 	p, err := a.find(r.Context(), nameOf(r))
-	if err = cmp.Or(err, model.CheckHostName(in.Host)); err != nil {
+	if err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := model.CheckHostName(in.Host); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if host := p.Host(in.Host); !host.Carries(p.Settings.Hosts) && (p.Live == nil || !host.Carries(p.Live.Selector)) {
 		return 0, model.Environment{}, model.ErrState.Because("there is no host %s with the labels of %s", in.Host, p.Name).
 			Hinted("give them first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
 	}
-	if err := cmp.Or(a.mayChangeHome(p, "a home"), p.requireOldHomeOff(in.Host, in.OldHomeIsOff)); err != nil {
+	if err := a.mayChangeHome(p, "a home"); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := p.requireOldHomeOff(in.Host, in.OldHomeIsOff); err != nil {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, fmt.Sprintf("from %s to %s", cmp.Or(p.Home.Host, "no host"), in.Host))

@@ -23,7 +23,9 @@ import (
 const (
 	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
 	offerSQL  = `
-SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), e.settings->'backup'
+SELECT c.task, c.request, coalesce(r.instance, ''), coalesce(r.revision - 'files', '{}'), e.settings->'backup',
+       (SELECT coalesce(h.report->>'version', '') FROM forge.host_reports h
+         WHERE (h.host, h.environment) = (c.host, c.environment) AND h.report ? 'holds')
   FROM forge.commands c JOIN forge.environments e ON e.name = c.environment
   LEFT JOIN forge.host_orders o ON (o.host, o.environment) = (c.host, c.environment)
   LEFT JOIN forge.rollouts r ON r.id = coalesce(o.wanted->>'dormant', e.live)
@@ -43,6 +45,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		Instance string
 		Revision model.Revision
 		Backup   *model.Backup
+		Held     *string // the version that the host runs, if a restored database has lost its revision
 	}
 	id, environment, nonce := store.Text(claim.Command, 64), store.Text(environment, 256), store.Text(claim.Nonce, 64)
 	if err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &offers, offerSQL, id, environment, host, nonce) }); err != nil {
@@ -64,6 +67,10 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
+	}
+	if claimed.Repository != nil && o.Held != nil { // the host backs up with its own revision
+		o.Instance = claim.Instance
+		o.Revision.ID, o.Revision.Version = "", *o.Held
 	}
 	if o.Instance != claim.Instance || claimed.Timeout == 0 {
 		return nil, errNotLive

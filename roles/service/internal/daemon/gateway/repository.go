@@ -72,6 +72,9 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	if view.Feature >= fsm.Feature7 {
 		r.Origin = origin
 	}
+	r.Histories = view.Feature >= fsm.Feature8
+	r.Recorded = last.Origin
+	r.Overrule = last.Overrule && !r.Restored // a copy of the fleet does not inherit the decision
 	return nil
 }
 
@@ -90,7 +93,10 @@ func storableData(r *wire.Report) (texts []*string) {
 	for _, c := range r.Commands {
 		if b := c.Backup; b != nil {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
-			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Shrunk, &b.Damage)
+			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Shrunk, &b.Damage, &b.Origin.Fleet, &b.Fork.Description)
+			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
+				*points = (*points)[:min(len(*points), restic.MaxPoints)]
+			}
 			for i := range b.Snapshots {
 				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version)
 			}

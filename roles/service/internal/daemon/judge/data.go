@@ -87,6 +87,9 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	if doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name); doubt != "" {
 		problems = append(problems, doubt)
 	}
+	if advice := wire.ForkAdvice(p.LastBackup.In(p.Settings.Backup.Repository).Fork, p.Name); advice != "" {
+		problems = append(problems, advice)
+	}
 	if !p.HasHome() && len(hosts) > 1 {
 		problems = append(problems, p.HomeObstacle(p.Environment, p.Labels()))
 	}

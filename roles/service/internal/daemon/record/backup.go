@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -22,6 +23,11 @@ type LastBackup struct {
 	At         time.Time     `json:"at,omitzero"`          // when Taken was requested, by the database's clock; the host's may be wrong
 	Took       time.Duration `json:"took,omitempty"`
 	Older      int           `json:"older,omitempty"` // the number of snapshots that the column snapshots leaves out
+
+	// The following are stored from feature version 8 on.
+	Origin   restic.Origin `json:"origin,omitzero"` // of Taken
+	Fork     restic.Fork   `json:"fork,omitzero"`
+	Overrule bool          `json:"overrule,omitempty"` // see wire.Repository
 }
 
 // In returns what is known about one repository.
@@ -39,20 +45,32 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 		b.Damage = r.Damage
 		return b
 	}
-	b.Taken, b.Generation, b.Took, b.Older, b.Shrunk = r.Taken, generation, r.Took, r.Older, cmp.Or(b.Shrunk, r.Shrunk)
+	b.Taken, b.Took, b.Older = r.Taken, r.Took, r.Older
+	b.Generation = generation
 	b.At = requested
-	if plausible := 2*r.Taken.Bytes >= b.Sound.Bytes; b.Shrunk == "" && !r.Oversized && plausible { // an earlier keeper compares no sizes
+	b.Origin, b.Fork = r.Origin, r.Fork
+	b.Overrule = false
+	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // an earlier keeper compares no sizes
+	switch {
+	case r.Shrunk != "":
+		b.Shrunk = r.Shrunk
+	case r.Oversized || !plausible:
+	case b.Shrunk == "" || b.Sound.ID != "": // without a sound snapshot, nothing shows that the size is back
 		b.Sound = r.Taken
+		b.Shrunk = ""
 	}
 	return b
 }
 
-// Accepted ends all doubts, and makes the last snapshot the one with which the next is compared.
+// Accepted ends all doubts and the fork, and makes the last snapshot the one with which the next is compared.
 func (b LastBackup) Accepted() LastBackup {
 	if b.Shrunk != "" {
 		b.Sound = b.Taken
 	}
 	b.Shrunk, b.Damage = "", ""
+	b.Origin.Overrules = b.Origin.Overrules.With(b.Fork.Heads...)
+	b.Fork = restic.Fork{}
+	b.Overrule = b.Origin.Fleet != ""
 	return b
 }
 

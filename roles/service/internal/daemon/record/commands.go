@@ -134,7 +134,12 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 		return nil
 	}
 	t := e.Tasks()[task]
-	for _, h := range s.Adopted(e) {
+	hosts := s.Adopted(e)
+	// A home whose revision a restored database has lost goes on serving, so its data must be backed up too.
+	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && home.Present && e.Holder() == home.Name {
+		hosts = []model.Host{home}
+	}
+	for _, h := range hosts {
 		if t.RunsOn(h) && wire.Missing(h.Capabilities, e.CommandNeeds(task)...) == nil {
 			names = append(names, h.Name)
 		}

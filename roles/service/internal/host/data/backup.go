@@ -52,6 +52,13 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" { // the daemon has not stored this result yet, or cannot
 		job.Repository.Damage = b.damage
 	}
+	if job.Task == model.BackupTask {
+		if job.Repository.Origin, err = b.continueHistory(ctx, job.Repository, job.Revision); err != nil {
+			return nil, err
+		}
+	} else if job.Repository.Recorded.Fleet != "" && !job.Repository.Restored { // a check deletes this history's partial snapshots
+		job.Repository.Origin = job.Repository.Recorded
+	}
 	err = b.use(job.Repository, job.Revision, job.Task, job.Log, func(repository restic.Repository) (err error) {
 		switch job.Task {
 		case model.BackupInitTask:
@@ -87,6 +94,9 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if reread {
 		b.rereadAt = began
 	}
+	if settings.Sound.ID != "" && !job.Stopped { // this snapshot's own size decides whether the doubt goes on
+		settings.Shrunk = ""
+	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
@@ -104,6 +114,12 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	}
 	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
 		result.Snapshots = append(result.Snapshots, describe(s))
+	}
+	if settings.Histories {
+		result.Origin, result.Fork = settings.Origin, outcome.Fork
+	}
+	if advice := wire.ForkAdvice(result.Fork, settings.Of); advice != "" {
+		_, _ = fmt.Fprintf(job.Log, "== warning: %s\n", advice)
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, outcome.Shrunk)
 	b.shrunk = ""

@@ -134,3 +134,16 @@ func TestDoubtLastsAlthoughTheFleetCannotStoreItYet(t *testing.T) {
 		}
 	})
 }
+
+func TestAcceptEndsAForkThatNoBackupHasSeen(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a rehearsal
+		f.backUp()
+		f.settings.Histories = true
+		for number, accepted := range []bool{false, true} {
+			f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 1, Number: uint64(number)}
+			f.settings.Overrule = accepted
+			require.Equal(t, accepted, f.backUp().Fork.Description == "")
+		}
+	})
+}

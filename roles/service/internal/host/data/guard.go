@@ -87,6 +87,7 @@ type Guard struct {
 	permit   home.Permit
 	file     recordFile
 	aside    setAside
+	mark     useMark
 	handover handover
 
 	tracks      bool // see wire.Order.TrackVolumes
@@ -100,7 +101,7 @@ func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
 	return &Guard{
 		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
-		cfg: cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder},
+		cfg: cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
 	}
 }
 
@@ -113,6 +114,7 @@ type Stored struct {
 
 // Load reads home.json and swap.json at the keeper's start. running says that the service's processes were inherited.
 func (g *Guard) Load(s Stored, running bool) {
+	g.mark.load()
 	h := &g.host
 	h.Stop, h.Generation, g.used = s.Stop, s.Generation, running
 	var err error
@@ -206,7 +208,11 @@ func volumesOf(i *wire.Instance) []string {
 }
 
 func (g *Guard) look(volume string) home.Folder {
-	return home.Folder{Inode: volumes.Inode(g.cfg.Folder.Volumes(volume)), Filled: g.cfg.Folder.HasFiles(volume)}
+	f := home.Folder{Inode: volumes.Inode(g.cfg.Folder.Volumes(volume)), Filled: g.cfg.Folder.HasFiles(volume)}
+	if info, err := os.Stat(g.cfg.Folder.Volumes(volume)); err == nil {
+		f.Changed = info.ModTime()
+	}
+	return f
 }
 
 // surveyVolumes notes which volumes have files, and notices the loss of one.
@@ -214,11 +220,13 @@ func (g *Guard) surveyVolumes(f Facts) {
 	if g.host.Swap != "" || g.host.SwapUnknown { // the volumes in place may not be the recorded ones
 		return
 	}
-	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle}
+	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle, UsedUntil: g.mark.crash}
 	if g.tracks {
 		s.Track = volumesOf(f.Base)
 	}
-	g.host.Record, g.used = g.host.Record.After(s), !f.Idle
+	g.host.Record = g.host.Record.After(s)
+	g.used = !f.Idle
+	g.mark.set(g.used && len(g.host.Record.Volumes) > 0)
 	if g.host.Record.Here && len(s.Needed) > 0 {
 		g.cfg.Loop.WakeAt(time.Now().Add(surveyEvery))
 	}

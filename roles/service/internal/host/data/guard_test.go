@@ -117,3 +117,17 @@ func TestRestoresThatAreRefused(t *testing.T) {
 		})
 	}
 }
+
+func TestEmptiedVolumeIsLostOnlyIfTheServiceHadStopped(t *testing.T) {
+	for stopped, want := range map[bool]home.Runs{false: home.Service, true: home.Nothing} {
+		withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+			if stopped {
+				f.Close(f.facts.Base)
+			}
+			require.NoError(t, os.Remove(f.dir.Volumes("rows/table")))
+			f.reboot()
+			f.settle()
+			require.Equal(t, want, f.Permit().Runs)
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -112,9 +113,14 @@ func (h *handover) copy(o wire.Handover, rev model.Revision, first restic.Snapsh
 		} else {
 			c.space = volumes.Space(r.Folder.Volumes()) + volumes.Space(r.Folder.Data())
 		}
-		c.err = r.ofRollout(ctx, o.Rollout, rev, func(ctx context.Context, repository restic.Repository, _ wire.Repository) (err error) {
-			c.snapshot, err = repository.Backup(ctx, contents)
-			return err
+		c.err = r.withSettings(ctx, o.Rollout, func(ctx context.Context, settings wire.Repository) (err error) {
+			if settings.Origin, err = r.continueHistory(ctx, settings, rev); err != nil {
+				return err
+			}
+			return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) (err error) {
+				c.snapshot, err = repository.Backup(ctx, contents)
+				return err
+			})
 		})
 		return c
 	}

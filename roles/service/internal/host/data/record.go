@@ -82,3 +82,31 @@ func (a *setAside) sizes() []model.SetAside {
 	}
 	return a.job.Result
 }
+
+// useMark is a file that tells the next keeper until when processes have used the volumes. If writing it fails, a volume that
+// was emptied just before a crash counts as lost, which is the safe side.
+type useMark struct {
+	path    string
+	written time.Time
+	crash   time.Time // see home.Survey.UsedUntil
+}
+
+func (m *useMark) load() {
+	if info, err := os.Stat(m.path); err == nil {
+		m.crash = info.ModTime().Add(2 * surveyEvery) // the last write may not have reached the disk
+	}
+}
+
+// set follows each survey of the volumes.
+func (m *useMark) set(inUse bool) {
+	exists := !m.written.IsZero() || !m.crash.IsZero()
+	m.crash = time.Time{}
+	switch {
+	case inUse && time.Since(m.written) >= surveyEvery/2:
+		_ = os.WriteFile(m.path, nil, 0o600)
+		m.written = time.Now()
+	case !inUse && exists:
+		_ = os.Remove(m.path)
+		m.written = time.Time{}
+	}
+}

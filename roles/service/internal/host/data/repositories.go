@@ -22,7 +22,8 @@ import (
 // repositories is safe for concurrent use.
 type repositories struct {
 	Config
-	locks eventloop.Locks
+	locks   eventloop.Locks
+	history historyFile
 }
 
 // lock must be held by whoever writes to a repository. restic.Client relies on that when it removes the environment's locks.
@@ -67,6 +68,13 @@ func (e maskedError) Unwrap() error { return e.cause }
 
 // ofRollout calls f with the repository of a restore or a move, and with a context that has the backup's time limit.
 func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revision, f func(context.Context, restic.Repository, wire.Repository) error) error {
+	return r.withSettings(ctx, id, func(ctx context.Context, settings wire.Repository) error {
+		return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) error { return f(ctx, repository, settings) })
+	})
+}
+
+// withSettings is ofRollout for a caller that opens the repository itself.
+func (r *repositories) withSettings(ctx context.Context, id string, f func(context.Context, wire.Repository) error) error {
 	for pause := (backoff.Pause{First: 25 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		settings, err := r.Daemon.Repository(ctx, r.Folder.Environment(), id)
 		if uplink.IsPermanent(err) {
@@ -75,7 +83,7 @@ func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revis
 		if err == nil {
 			ctx, cancel := context.WithTimeoutCause(ctx, settings.TimeLimit(), fmt.Errorf("restic did not end within backup.timeout, %s", settings.TimeLimit()))
 			defer cancel()
-			return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) error { return f(ctx, repository, settings) })
+			return f(ctx, settings)
 		}
 		if err := pause.Sleep(ctx); err != nil {
 			return err

@@ -70,10 +70,12 @@ func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository)
 	} else if id != "" {
 		return s, fmt.Errorf("%s is not a complete snapshot of %s; %s", id, settings.Of, howToList(settings))
 	}
-	s, err := listing.Choose(restic.Expectation{Origin: settings.Origin, Last: settings.Last.ID, Restored: settings.Restored})
+	s, err := listing.Choose(restic.Expectation{Origin: settings.Origin, Last: settings.Last.ID, Recorded: settings.Recorded, Restored: settings.Restored})
 	switch {
 	case errors.Is(err, restic.ErrNoSnapshot):
 		return s, fmt.Errorf("the repository %s has no complete snapshot of %s", settings.ShownRepository(), settings.Of)
+	case errors.Is(err, restic.ErrForked):
+		return s, fmt.Errorf("%w; repeat the command with the snapshot that you want after the environment's name", err)
 	case err != nil:
 		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList(settings))
 	}
@@ -88,7 +90,7 @@ func howToList(settings wire.Repository) string {
 // on later snapshots, so such a snapshot is measured here.
 func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
 	shrunk := settings.Shrunk
-	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && shrunk == "" && newest.Dump == settings.Sound.Dump {
+	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
 		if newest.Bytes == 0 {
 			newest.Bytes, err = repository.Size(ctx, newest.ID)
 		}
@@ -97,7 +99,8 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 	if err != nil || shrunk == "" {
 		return err
 	}
-	return fmt.Errorf("%s; name the snapshot that you want, such as %s, and %s", shrunk, cmp.Or(settings.Sound.ID, "an earlier one"), howToList(settings))
+	return fmt.Errorf("%s; name the snapshot that you want, such as %s from before that or the newest, %s, and %s",
+		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), howToList(settings))
 }
 
 // checkFits fails if a revision may be unable to use a snapshot. named says that a person has chosen the snapshot.
@@ -138,8 +141,11 @@ func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapsh
 	if replacesDump := !chosen.Dump && len(rev.Service.Backup.Load) > 0; o.Restore.Move || replacesDump || len(needed) == 0 {
 		needed = rev.Service.VolumeNames()
 	}
-	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, _ wire.Repository) error {
+	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
 		if err := errors.Join(r.Machine.RemoveRestored(ctx, dir), os.MkdirAll(r.Folder.Restoring(), 0o700)); err != nil {
+			return err
+		}
+		if err := r.recordRestore(ctx, repository, settings, o.ID, chosen.ID); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithCancelCause(ctx)

@@ -10,6 +10,12 @@ const DataName, VolumesName = "data", "volumes"
 // Home records which host holds the environment's data. It stays for as long as the data does.
 func (f Folder) Home() string { return f.path("home.json") }
 
+// History records from which snapshots the volumes descend.
+func (f Folder) History() string { return f.path("history.json") }
+
+// InUse exists while processes use the volumes. After a crash, its time says roughly when they were last seen.
+func (f Folder) InUse() string { return f.path("in-use") }
+
 // Swap exists while a restore has replaced the volumes and has not gone live.
 func (f Folder) Swap() string { return f.path("swap.json") }
 

@@ -1,0 +1,94 @@
+// Which objects of the database are the fleet's: those of the role that owns the schema forge. The owner may be unable to read
+// what a provider or an administrator has added, and a new server may be unable to create it.
+
+package fleetbackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+)
+
+const foreignObjectsSQL = `
+WITH fleet AS (SELECT nspowner AS owner FROM pg_namespace WHERE nspname = 'forge')
+SELECT ARRAY(
+  SELECT format('--exclude-schema=%I', nspname) FROM pg_namespace, fleet WHERE nspowner <> owner AND nspname !~ '^(pg_|public$|information_schema$)'
+  UNION ALL
+  SELECT format('--exclude-table=%I.%I', nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, fleet
+   WHERE relowner <> owner AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND (nspowner = owner OR nspname = 'public'))`
+
+// foreignObjects returns the options with which pg_dump leaves out the objects of other roles.
+func (s *service) foreignObjects(ctx context.Context) (options []string, err error) {
+	err = s.host.Store.QueryRow(ctx, foreignObjectsSQL).Scan(&options)
+	// Naming the extension that every database has leaves out all others, with their tables of configuration.
+	return append(options, "--extension=plpgsql", "--no-blobs", "--no-publications", "--no-subscriptions"), err
+}
+
+// These match lines of pg_restore --list, which end with the object's owner.
+var (
+	forgeEntry  = regexp.MustCompile(`(?m)^\d+; \d+ \d+ SCHEMA - forge( .+\n)`)
+	grantEntry  = regexp.MustCompile(`^\d+; \d+ \d+ (DEFAULT )?ACL `)
+	serverEntry = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
+)
+
+// ownEntries selects the fleet's part of a dump's table of contents. Dumps of earlier releases have the objects of all roles.
+func ownEntries(contents string) (objects, grants []byte, err error) {
+	owner := forgeEntry.FindStringSubmatch(contents)
+	if owner == nil {
+		return nil, nil, errors.New("pg_restore does not find the schema forge in the dump")
+	}
+	for entry := range strings.Lines(contents) {
+		switch {
+		case !strings.HasSuffix(entry, owner[1]), serverEntry.MatchString(entry):
+		case grantEntry.MatchString(entry):
+			grants = append(grants, entry...)
+		default:
+			objects = append(objects, entry...)
+		}
+	}
+	return objects, grants, nil
+}
+
+var (
+	grantStatement = regexp.MustCompile(`(?m)^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .*;$`)
+	forOldOwner    = regexp.MustCompile(` FOR ROLE ("[^"]*"|\S+)`)
+)
+
+// tolerantGrants turns a script of pg_restore into one that skips the roles which the new server lacks, such as a monitor's.
+func tolerantGrants(script string) string {
+	var sql strings.Builder
+	for _, statement := range grantStatement.FindAllString(script, -1) {
+		fmt.Fprintf(&sql, "DO $grant$ BEGIN %s EXCEPTION WHEN undefined_object THEN NULL; END $grant$;\n", forOldOwner.ReplaceAllString(statement, ""))
+	}
+	return sql.String()
+}
+
+// load creates the fleet's objects in one transaction, unless they exist, and returns the statements that grant access to them.
+func (t clientTools) load(ctx context.Context, dsn, dump string, exist bool) (grants string, err error) {
+	var contents, script strings.Builder
+	if err := t.run(ctx, dsn, nil, &contents, "pg_restore", "--list", dump); err != nil {
+		return "", err
+	}
+	objectEntries, grantEntries, err := ownEntries(contents.String())
+	if err != nil {
+		return "", err
+	}
+	restore := func(entries []byte, args ...string) error {
+		list := dump + ".list"
+		if err := os.WriteFile(list, entries, 0o600); err != nil {
+			return err
+		}
+		return t.run(ctx, dsn, nil, &script, "pg_restore", append(args, "--no-owner", "--no-tablespaces", "--no-password", "-L", list, dump)...)
+	}
+	if !exist {
+		// An empty name stands for PGDATABASE.
+		if err := restore(objectEntries, "--dbname=", "--single-transaction"); err != nil {
+			return "", err
+		}
+	}
+	err = restore(grantEntries, "--file=-")
+	return tolerantGrants(script.String()), err
+}

@@ -1,0 +1,187 @@
+// Histories. A recovery of a fleet begins a second history of snapshots while the first may go on, as after a rehearsal. Each
+// snapshot records the points that it continues, so no clock is needed to tell a fleet's past from another fleet's present.
+
+package restic
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// MaxPoints bounds each list of points in an Origin.
+const MaxPoints = 64
+
+// Point is a place in one of a fleet's histories.
+type Point struct {
+	Generation uint64 `json:"generation"`
+	History    uint32 `json:"history,omitempty"`
+	Number     uint64 `json:"number"`
+}
+
+func (p Point) sameHistory(other Point) bool {
+	return p.Generation == other.Generation && p.History == other.History
+}
+
+// Points has at most one point of each history, which stands for that history up to the point.
+type Points []Point
+
+func (ps Points) include(p Point) bool {
+	return slices.ContainsFunc(ps, func(last Point) bool { return last.sameHistory(p) && p.Number <= last.Number })
+}
+
+// With returns the union with further points, the latest generation first.
+func (ps Points) With(more ...Point) Points {
+	all := slices.Concat(ps, more)
+	slices.SortFunc(all, func(a, b Point) int {
+		return cmp.Or(cmp.Compare(b.Generation, a.Generation), cmp.Compare(b.History, a.History), cmp.Compare(b.Number, a.Number))
+	})
+	all = slices.CompactFunc(all, Point.sameHistory)
+	return all[:min(len(all), MaxPoints)]
+}
+
+// Origin says which fleet takes a snapshot, and gives the snapshot a place in a sequence that no clock decides. It is zero
+// before feature version 7.
+type Origin struct {
+	Fleet      string `json:"fleet"`
+	Generation uint64 `json:"generation"` // rises with each recovery of the fleet
+	Number     uint64 `json:"number"`     // rises within a generation
+
+	// History tells apart two recoveries that have reached the same generation. It is 0 in the first generation, and before
+	// feature version 8.
+	History uint32 `json:"history,omitempty"`
+	// After has the points at which this history and its ancestors branched off.
+	After Points `json:"after,omitempty"`
+	// Overrules has the other histories to which a person has preferred this one.
+	Overrules Points `json:"overrules,omitempty"`
+}
+
+func (o Origin) point() Point { return Point{o.Generation, o.History, o.Number} }
+
+// Begins reports whether a snapshot at o would be the first of a history, if the fleet's last snapshot had the origin last.
+func (o Origin) Begins(last Origin) bool {
+	goesOn := last.Fleet == o.Fleet && last.Generation == o.Generation && last.History != 0
+	return o.Generation > uint64(fsm.FirstGeneration) && !goesOn
+}
+
+// Past has the origins of the snapshots from which a new one descends. Each may be zero.
+type Past struct {
+	Recorded Origin // of the last snapshot that the fleet's database has recorded
+	Taken    Origin // of the last snapshot that the host has begun; a restored database may have forgotten it
+	Restored Origin // of the snapshot from which the host has its files
+}
+
+// Continue completes an origin that has only a fleet, a generation and a number. The branch points of a history are fixed by
+// its first snapshot, so a later restore of another history's snapshot gives no right to delete there.
+func (o Origin) Continue(past Past) Origin {
+	var after Points
+	for _, earlier := range []Origin{past.Recorded, past.Taken, past.Restored} {
+		if earlier.Fleet == o.Fleet {
+			after = after.With(earlier.After...).With(earlier.point())
+		}
+	}
+	for _, own := range []Origin{past.Recorded, past.Taken} {
+		if own.Fleet == o.Fleet {
+			o.Overrules = o.Overrules.With(own.Overrules...)
+		}
+	}
+	switch {
+	case o.Generation <= uint64(fsm.FirstGeneration):
+	case !o.Begins(past.Recorded):
+		o.History, o.After = past.Recorded.History, past.Recorded.After
+	case !o.Begins(past.Taken) && past.Taken.Number < o.Number:
+		o.History, o.After = past.Taken.History, past.Taken.After
+	default:
+		o.History, o.After = max(1, rand.Uint32()), after
+	}
+	return o
+}
+
+// Owns reports whether a snapshot is in this history, or in the past that this history continues. Snapshots from before
+// feature version 7 name no fleet, and belong to every past.
+func (o Origin) Owns(s Snapshot) bool {
+	p := s.Origin.point()
+	return s.Origin.Fleet == "" || s.Origin.Fleet == o.Fleet && (p.sameHistory(o.point()) || o.After.include(p))
+}
+
+// mayDescendFrom reports whether a snapshot is older than all that this history knows of its past. Recoveries before feature
+// version 8 have recorded no branch point, so such a snapshot is listed, but never deleted.
+func (o Origin) mayDescendFrom(s Snapshot) bool {
+	known := o.After.With(o.point())
+	return s.Origin.Fleet == o.Fleet && s.Origin.Generation < known[len(known)-1].Generation
+}
+
+// supersedes reports whether a restore may prefer this history to the last snapshot of another one without asking.
+func (o Origin) supersedes(s Snapshot) bool {
+	if s.Origin.Fleet == "" {
+		return o.Fleet != ""
+	}
+	return s.Origin.Fleet == o.Fleet && (o.After.include(s.Origin.point()) || o.Overrules.include(s.Origin.point()))
+}
+
+// own returns the snapshots that this history owns, newest first.
+func (o Origin) own(all []Snapshot) []Snapshot { return matching(all, o.Owns) }
+
+// matching returns the snapshots that meet a condition, newest first.
+func matching(all []Snapshot, condition func(Snapshot) bool) []Snapshot {
+	found := slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return !condition(s) })
+	slices.SortFunc(found, newestFirst)
+	return found
+}
+
+// lastOfEachHistory returns the newest snapshot of each history.
+func lastOfEachHistory(all []Snapshot) (last []Snapshot) {
+	for _, s := range slices.SortedFunc(slices.Values(all), newestFirst) {
+		seen := func(newer Snapshot) bool {
+			return newer.Origin.Fleet == s.Origin.Fleet && newer.Origin.point().sameHistory(s.Origin.point())
+		}
+		if !slices.ContainsFunc(last, seen) {
+			last = append(last, s)
+		}
+	}
+	return last
+}
+
+// heads returns the newest snapshot of each history that no other one supersedes.
+func (l Listing) heads() []Snapshot {
+	last := lastOfEachHistory(l.Complete)
+	return matching(last, func(s Snapshot) bool {
+		return !slices.ContainsFunc(last, func(other Snapshot) bool { return other.Origin.supersedes(s) })
+	})
+}
+
+// rivals returns the heads of the fleet's other histories, except those that o supersedes.
+func (l Listing) rivals(o Origin) []Snapshot {
+	return matching(l.heads(), func(s Snapshot) bool { return s.Origin.Fleet == o.Fleet && !o.Owns(s) && !o.supersedes(s) })
+}
+
+// Fork says that other histories of a fleet have gone on. It is zero if none has.
+type Fork struct {
+	Description string `json:"description,omitempty"`
+	Heads       Points `json:"heads,omitempty"` // adding them to Origin.Overrules ends the fork
+}
+
+// ForkOf returns the fork that a history sees in the repository.
+func (l Listing) ForkOf(o Origin) (f Fork) {
+	rivals := l.rivals(o)
+	for _, s := range rivals {
+		f.Heads = f.Heads.With(s.Origin.point())
+	}
+	if len(rivals) > 0 {
+		f.Description = "the repository also has snapshots from another copy of this fleet, such as a rehearsal or a lost server, up to " + describeAll(rivals)
+	}
+	return f
+}
+
+func describeAll(snapshots []Snapshot) string {
+	var texts []string
+	for _, s := range snapshots {
+		texts = append(texts, fmt.Sprintf("%s (%s UTC, generation %d)", s.ShortID(), s.Time.Format(time.DateTime), s.Origin.Generation))
+	}
+	return strings.Join(texts, " and ")
+}

@@ -1,0 +1,210 @@
+// The rules of histories, checked against a model that knows where each snapshot's data has come from.
+
+package restic
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// world is a repository that up to three copies of one fleet use.
+type world struct {
+	Repository
+	t        *testing.T
+	now      time.Time
+	stored   []Snapshot
+	taken    int
+	takenBy  map[string]*fleetCopy
+	pastOf   map[string]map[string]bool // the snapshots from which a snapshot descends, itself included
+	decided  map[string]bool            // the snapshots against which a person has decided
+	deleting *fleetCopy
+	seen     map[string]int // counts the situations that the test must reach
+}
+
+// fleetCopy is production, a rehearsal or a restored fleet.
+type fleetCopy struct {
+	database Expectation
+	host     Past
+	released bool          // it runs 0.7.0, which records no history
+	clock    time.Duration // by which its clock is wrong
+	fork     Fork
+	past     map[string]bool
+}
+
+func newWorld(t *testing.T, seen map[string]int) (*world, *fleetCopy) {
+	w := &world{t: t, now: noon, takenBy: map[string]*fleetCopy{}, pastOf: map[string]map[string]bool{}, decided: map[string]bool{}, seen: seen}
+	return w, &fleetCopy{database: Expectation{Origin: Origin{Fleet: "ours", Generation: 1}}, past: map[string]bool{}}
+}
+
+func (w *world) listing() Listing { return Listing{Complete: slices.Clone(w.stored)} }
+
+func (w *world) List(context.Context) (Listing, error) { return w.listing(), nil }
+
+func (w *world) Forget(_ context.Context, snapshots []Snapshot) error {
+	for _, s := range snapshots {
+		require.True(w.t, w.deleting.past[s.ID], "%s was stored by another copy since they parted", s.ID)
+		w.stored = slices.DeleteFunc(w.stored, func(other Snapshot) bool { return other.ID == s.ID })
+		if w.takenBy[s.ID] != w.deleting {
+			w.seen["the shared past expires"]++
+		}
+	}
+	return nil
+}
+
+func (w *world) backUp(c *fleetCopy, size int64, keep Keep) Outcome {
+	c.database.Origin.Number++
+	origin := c.database.Origin
+	if !c.released {
+		c.host.Recorded = c.database.Recorded
+		if last, found := w.listing().Find(c.database.Last); found && c.host.Recorded.Fleet == "" {
+			c.host.Recorded = last.Origin
+		}
+		origin = origin.Continue(c.host)
+		c.host.Taken, c.database.Recorded = origin, origin
+	}
+	w.taken++
+	s := Snapshot{ID: fmt.Sprintf("%08d", w.taken), Time: w.now.Add(c.clock), Bytes: size}
+	s.readTags(strings.Split(Contents{}.tags(origin), ","))
+	c.past[s.ID] = true
+	c.database.Last, c.database.Restored = s.ID, false
+	w.stored = append(w.stored, s)
+	w.takenBy[s.ID], w.pastOf[s.ID] = c, maps.Clone(c.past)
+	w.deleting = c
+	outcome, err := Conclude(w.t.Context(), w, s, Retention{Keep: keep})
+	require.NoError(w.t, err, "another history stops no backup")
+	c.fork = outcome.Fork
+	return outcome
+}
+
+// restore makes a new copy from a saved database. If the rules do not choose a snapshot, a person names any.
+func (w *world) restore(saved fleetCopy, generation uint64, anyOf func(int) int) *fleetCopy {
+	c := &fleetCopy{database: saved.database, released: saved.released, past: maps.Clone(w.pastOf[saved.database.Last])}
+	c.database.Origin.Generation, c.database.Restored = generation, true
+	s, err := w.listing().Choose(c.database)
+	if err != nil {
+		require.ErrorIs(w.t, err, ErrForked)
+		s = w.stored[anyOf(len(w.stored))]
+		w.seen["a restored fleet asks"]++
+	} else {
+		require.Same(w.t, w.takenBy[saved.database.Last], w.takenBy[s.ID], "the restore has left the history that it continues")
+		w.requireNothingPassedOver(s)
+		w.seen["a restored fleet chooses"]++
+	}
+	c.host.Restored = s.Origin
+	maps.Copy(c.past, w.pastOf[s.ID])
+	return c
+}
+
+func (w *world) requireNothingPassedOver(chosen Snapshot) {
+	for _, s := range w.stored {
+		require.True(w.t, w.pastOf[chosen.ID][s.ID] || w.decided[s.ID], "%s was preferred to %s unasked", chosen.ID, s.ID)
+	}
+}
+
+func (w *world) accept(c *fleetCopy, keep Keep) {
+	w.backUp(c, 100, keep)
+	for _, s := range w.stored {
+		w.decided[s.ID] = w.decided[s.ID] || !c.past[s.ID]
+	}
+	w.seen["a fork is accepted"] += len(c.fork.Heads)
+	c.database.Recorded.Overrules = c.database.Recorded.Overrules.With(c.fork.Heads...)
+	require.Zero(w.t, w.backUp(c, 100, keep).Fork)
+	s, err := w.listing().Choose(Expectation{})
+	require.NoError(w.t, err)
+	require.Equal(w.t, c.database.Last, s.ID)
+}
+
+func (w *world) checkRestores(copies []*fleetCopy) {
+	for _, c := range copies {
+		if _, kept := w.listing().Find(c.database.Last); kept && !c.database.Restored {
+			s, err := w.listing().Choose(c.database)
+			require.NoError(w.t, err)
+			require.Equal(w.t, c.database.Last, s.ID, "a running fleet restores from its own history")
+		}
+	}
+	if s, err := w.listing().Choose(Expectation{}); err == nil {
+		w.requireNothingPassedOver(s)
+	} else {
+		w.seen["the restore of a whole fleet asks"]++
+	}
+}
+
+func TestHistoriesThatFork(t *testing.T) {
+	seen := map[string]int{}
+	for seed := range uint64(120) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			w, first := newWorld(t, seen)
+			first.released = random.IntN(3) == 0
+			mayCollide := !first.released // snapshots of 0.7.0 with the same generation cannot be told apart
+			keep := Keep{Last: 1 + random.IntN(4), Daily: random.IntN(4)}
+			w.backUp(first, 100, keep)
+			copies, saved := []*fleetCopy{first}, []fleetCopy{*first}
+			for range 50 {
+				w.now = w.now.Add(time.Duration(random.IntN(30)) * time.Hour)
+				switch c, action := copies[random.IntN(len(copies))], random.IntN(14); {
+				case action == 0 && len(copies) < 3:
+					from, generation := saved[random.IntN(len(saved))], uint64(len(copies)+1)
+					if mayCollide {
+						generation = from.database.Origin.Generation + 1
+					}
+					copies = append(copies, w.restore(from, generation, random.IntN))
+				case action == 1:
+					c.clock = time.Duration(random.IntN(20000)-10000) * time.Hour
+				case action == 2:
+					c.released = false
+				case action == 3 && !c.released:
+					w.accept(c, keep)
+				case action < 7:
+					saved = append(saved, *c)
+				default:
+					w.backUp(c, 100, keep)
+				}
+				w.checkRestores(copies)
+			}
+		})
+	}
+	require.Len(t, seen, 5)
+	require.NotContains(t, slices.Collect(maps.Values(seen)), 0)
+}
+
+func TestYearOfGrowthPruningAndRestoresNeedsNoPerson(t *testing.T) {
+	for seed := range uint64(3) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		w, c := newWorld(t, map[string]int{})
+		size := int64(1000)
+		for day := 1; day <= 365; day++ {
+			w.now = w.now.AddDate(0, 0, 1)
+			size += random.Int64N(size / 20)
+			if day%30 == 0 {
+				size -= random.Int64N(size / 2)
+			}
+			if day%100 == 0 {
+				c = w.restore(*c, c.database.Origin.Generation+1, random.IntN)
+			}
+			outcome := w.backUp(c, size, Keep{Last: 3, Weekly: 4})
+			require.Empty(t, outcome.Shrunk+outcome.Fork.Description)
+			w.checkRestores([]*fleetCopy{c})
+		}
+		require.Zero(t, w.seen["a restored fleet asks"]+w.seen["the restore of a whole fleet asks"])
+		require.LessOrEqual(t, len(w.stored), 7)
+	}
+}
+
+func TestRehearsalKeepsTheNewestSnapshotOfProduction(t *testing.T) {
+	w, production := newWorld(t, map[string]int{})
+	w.backUp(production, 100, Keep{Last: 1})
+	rehearsal := w.restore(*production, 2, nil)
+	w.backUp(rehearsal, 100, Keep{Last: 1})
+	s, err := w.listing().Choose(production.database)
+	require.NoError(t, err)
+	require.Equal(t, production.database.Last, s.ID)
+}

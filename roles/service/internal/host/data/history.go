@@ -1,0 +1,92 @@
+// The file history.json, which says from which snapshots the volumes descend. A restored database cannot know that, because
+// it has forgotten the snapshots since its own backup.
+
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// history is the content of history.json, which is a stored format. It is written from feature version 8 on.
+type history struct {
+	Taken    restic.Origin `json:"taken,omitzero"`
+	Restored restic.Origin `json:"restored,omitzero"`
+	Rollout  string        `json:"rollout,omitempty"` // that has fetched Restored, which counts only if that rollout went live
+}
+
+// historyFile is safe for concurrent use.
+type historyFile struct{ mu sync.Mutex }
+
+// update changes the file. Without the file the host claims less of the past, which at worst reports a fork.
+func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var h history
+	if text, err := os.ReadFile(dir.History()); err != nil || json.Unmarshal(text, &h) != nil {
+		h = history{}
+	}
+	change(&h)
+	text, _ := json.Marshal(h) // strings and numbers
+	return atomicfile.WriteOwned(dir.History(), text)
+}
+
+// continueHistory returns the origin of the snapshots that the host is about to take.
+func (r *repositories) continueHistory(ctx context.Context, settings wire.Repository, rev model.Revision) (origin restic.Origin, err error) {
+	if !settings.Histories {
+		return settings.Origin, nil
+	}
+	past := restic.Past{Recorded: settings.Recorded}
+	lacksBranchPoint := past.Recorded.Fleet == "" && settings.Last.ID != "" && settings.Origin.Begins(past.Recorded)
+	var listing restic.Listing
+	if lacksBranchPoint || settings.Overrule {
+		err := r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) (err error) {
+			listing, err = repository.List(ctx)
+			return err
+		})
+		if err != nil {
+			return origin, err
+		}
+	}
+	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // an earlier release has taken it
+		past.Recorded = last.Origin
+	}
+	record, _ := (&recordFile{folder: r.Folder}).load() // the guard reports an unreadable record
+	err = r.history.update(r.Folder, func(h *history) {
+		past.Taken = h.Taken
+		if h.Rollout == record.Rollout {
+			past.Restored = h.Restored
+		}
+		origin = settings.Origin.Continue(past)
+		if settings.Overrule {
+			origin.Overrules = origin.Overrules.With(listing.ForkOf(origin).Heads...)
+		}
+		h.Taken = origin
+	})
+	if err != nil { // a full disk must not prevent a backup or a move
+		r.Logger.Warn("cannot record the history of the backups", "err", err)
+	}
+	return origin, nil
+}
+
+// recordRestore notes the snapshot that a rollout fetches, if the next backup will begin a new history from that snapshot.
+func (r *repositories) recordRestore(ctx context.Context, repository restic.Repository, settings wire.Repository, rollout, snapshot string) error {
+	if !settings.Histories || settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
+		return nil
+	}
+	listing, err := repository.List(ctx)
+	if err != nil {
+		return err
+	}
+	s, _ := listing.Find(snapshot) // the download reports a missing one
+	return r.history.update(r.Folder, func(h *history) { h.Restored, h.Rollout = s.Origin, rollout })
+}
