@@ -100,19 +100,23 @@ func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, addr
 }
 
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
-	r, err := backups.NewRecovery()
+	r, err := backups.Backup().NewRecovery()
 	if err != nil {
 		return state, err
 	}
 	file := userinput.Path(s.recoveryFile)
-	if err := cmp.Or(f.changeRepository(ctx, &r, s.repository, s.secrets), r.CheckTarget(file)); err != nil {
+	if err := f.changeRepository(ctx, &r, s.repository, s.secrets); err != nil {
+		return state, err
+	}
+	if err := r.CheckTarget(file); err != nil {
 		return state, err
 	}
 	if state, err = backups.SetUp(ctx, r, s.keepAll); err != nil {
 		return state, err
 	}
 	if err := r.Write(file); err != nil {
-		return state, shell.Usagef("copy "+backups.RecoveryFile()+" instead", "the backup is set up, but its recovery file was not written: %s", err.Error())
+		return state, shell.Usagef("copy "+backups.Backup().RecoveryFile()+" instead",
+			"the backup is set up, but its recovery file was not written: %s", err.Error())
 	}
 	f.Note("wrote %s", file)
 	return state, nil
@@ -181,7 +185,7 @@ func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 // backUpFolder only warns, because the command's own work is done. Without a recovery file in the folder it calls the fleet
 // only after a command that has just reached it.
 func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool) {
-	if in, err := f.installer(); err != nil || !in.HasRecoveryFile() && !(succeeded && callsFleet) {
+	if in, err := f.installer(); err != nil || !in.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
 		return
 	}
 	in, _, err := f.open(nil)

@@ -50,7 +50,10 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			"  forgeyard fleet restore shop.recovery \\\n      --postgres postgres://admin:PASSWORD@localhost/postgres",
 		RunE: func(c *cobra.Command, given []string) error {
 			in, err := f.installer()
-			if err := cmp.Or(err, f.checkRestore(c.Context(), &o, userinput.Path(given[0]))); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := f.checkRestore(c.Context(), &o, userinput.Path(given[0])); err != nil {
 				return err
 			}
 			r, err := installer.NewRestore(in, o.RestoreOptions)
@@ -87,7 +90,13 @@ func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file strin
 	if o.Binary != "" {
 		_, err = readImage(o.Binary)
 	}
-	if err := cmp.Or(err, f.checkDatabaseFlags(&o.Database), f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := f.checkDatabaseFlags(&o.Database); err != nil {
+		return err
+	}
+	if err := f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets); err != nil {
 		return err
 	}
 	if o.Database.Admin+o.Database.Owner == "" && !o.dryRun && !o.folderOnly {
@@ -131,7 +140,7 @@ func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreF
 	}
 	return r.Run(ctx, func(done installer.Restored) error {
 		if o.secrets+o.repository != "" {
-			done.Notes = append(done.Notes, "replace the recovery file in your password manager with "+setup.Fleet{Dir: f.dir}.RecoveryFile())
+			done.Notes = append(done.Notes, "replace the recovery file in your password manager with "+setup.Fleet{Dir: f.dir}.Backup().RecoveryFile())
 		}
 		return f.printRestored(done)
 	})

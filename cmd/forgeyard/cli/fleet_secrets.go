@@ -42,8 +42,8 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 		return err
 	}
 	text := "every secret is encrypted under the key " + keys.Keys[0].ID
-	if !in.HasRecoveryFile() {
-		text += fmt.Sprintf(". Back up %s now; its older keys are for older backups", in.SecretKeys())
+	if !in.Backup().HasRecoveryFile() {
+		text += fmt.Sprintf(". Back up %s now; its older keys are for older backups", in.SecretKeys().File())
 	}
 	return f.done(in.Hosts, text)
 }

@@ -57,7 +57,7 @@ type initDocument struct {
 }
 
 func (a *app) initCommand() *cobra.Command {
-	var f setup.Fleet
+	var f setup.Init
 	var printSQL bool
 	c := &cobra.Command{
 		Use: "init", Short: "Prepare the database and a folder for each machine of a fleet", Args: shell.NoArguments,
@@ -118,7 +118,7 @@ func (a *app) initCommand() *cobra.Command {
 }
 
 // checkInit refuses what is wrong before anything is written, and completes the paths.
-func (a *app) checkInit(f *setup.Fleet) (err error) {
+func (a *app) checkInit(f *setup.Init) (err error) {
 	if err := a.checkDatabaseFlags(&f.Database); err != nil {
 		return err
 	}
@@ -135,7 +135,10 @@ func (a *app) checkInit(f *setup.Fleet) (err error) {
 	}
 	f.ChatURL = strings.TrimSpace(cmp.Or(f.ChatURL, a.IO.Getenv(chatURLVariable)))
 	f.HeartbeatURL = strings.TrimSpace(cmp.Or(f.HeartbeatURL, a.IO.Getenv(heartbeatURLVariable)))
-	if err := cmp.Or(checkSecretURL("--chat-url", f.ChatURL), checkSecretURL("--heartbeat-url", f.HeartbeatURL)); err != nil {
+	if err := checkSecretURL("--chat-url", f.ChatURL); err != nil {
+		return err
+	}
+	if err := checkSecretURL("--heartbeat-url", f.HeartbeatURL); err != nil {
 		return err
 	}
 	switch {
@@ -172,7 +175,7 @@ func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 	p.Line("  %s/fleet.yaml    the machines", dir)
 	p.Line("  %s/settings.ron  the daemons' settings", dir)
 	p.Line("  %s/pki           the authority; keep it private", dir)
-	if _, err := os.Stat(setup.Fleet{Dir: r.Dir}.SecretKeys()); err == nil {
+	if _, err := os.Stat(setup.Fleet{Dir: r.Dir}.SecretKeys().File()); err == nil {
 		p.Line("  %s/secret.keys   the key of stored secrets", dir)
 	}
 	p.Line("  %s/ci.token      submits and reads runs for 12 hours", dir)

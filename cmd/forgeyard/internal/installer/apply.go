@@ -85,7 +85,7 @@ func (in Installer) startDaemons(ctx context.Context, p Plan, push func(HostPlan
 		if !slices.Contains(h.Start, setup.DaemonUnit) {
 			continue
 		}
-		if !h.state.member && in.Founds(h.Host) {
+		if !h.state.member && in.Tickets().Founds(h.Host) {
 			starting = slices.Insert(starting, 0, h)
 		} else {
 			starting = append(starting, h)
@@ -95,7 +95,7 @@ func (in Installer) startDaemons(ctx context.Context, p Plan, push func(HostPlan
 		if err := push(h); err != nil {
 			return err
 		}
-		if !h.state.member && in.Founds(h.Host) {
+		if !h.state.member && in.Tickets().Founds(h.Host) {
 			if err := in.await(ctx, h.Host, setup.Daemon, process{}); err != nil {
 				return err
 			}
@@ -115,7 +115,9 @@ func (in Installer) prepareTickets(ctx context.Context, p Plan) error {
 	if len(empty) == 0 {
 		return nil
 	}
-	waiting, err := in.WriteTickets(ctx)
+	tickets := in.Tickets()
+	tickets.Restoring = in.Restoring
+	waiting, err := tickets.Write(ctx)
 	if refusal := (*cluster.Error)(nil); errors.As(err, &refusal) && len(empty) == len(in.Hosts) && in.Restoring == nil {
 		return refusal.Hinted("check PostgreSQL and the URLs in %s; %s", filepath.Join(in.Dir, "postgres"), recoveryAdvice)
 	} else if err != nil {
@@ -143,7 +145,7 @@ func (in Installer) prepareImage(ctx context.Context, p Plan) error {
 		return err
 	}
 	live := in.liveImage(daemons)
-	image, err := os.ReadFile(in.Image())
+	image, err := os.ReadFile(in.HostFiles().Image())
 	if live == "" {
 		return err
 	}
@@ -154,7 +156,7 @@ func (in Installer) prepareImage(ctx context.Context, p Plan) error {
 			return errHost.Wrap(err, "%s: its binary cannot be fetched", from)
 		}
 	}
-	return in.SetImage(image)
+	return in.HostFiles().SetImage(image)
 }
 
 // freeUID returns the id of a system user that no host uses. Distributions assign ids downwards from 999 and upwards from 100,

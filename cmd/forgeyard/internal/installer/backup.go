@@ -36,8 +36,8 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 
 // archive refuses a folder that may lack changes which the daemons' copy has.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
-	folder, err := b.Archive(r)
-	if err == nil && state.Repository != "" && !b.Overwrite && !b.Descends(state.FolderDigest) {
+	folder, err := b.Backup().Archive(r)
+	if err == nil && state.Repository != "" && !b.Overwrite && !b.Backup().Descends(state.FolderDigest) {
 		err = errBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
@@ -46,7 +46,7 @@ func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.Folde
 
 func (b Backups) errNoKey() error {
 	return errBlocked.Because("%s is a copy from before the backup was set up", b.Dir).
-		Hinted("work with the newer copy, or save the recovery file as %s", b.RecoveryFile())
+		Hinted("work with the newer copy, or save the recovery file as %s", b.Backup().RecoveryFile())
 }
 
 // SetUp gives the daemons the repository and the folder. They then begin a backup, which Await waits for.
@@ -55,13 +55,13 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	if err != nil {
 		return state, err
 	}
-	if !b.HasRecoveryFile() && state.Repository == r.Address {
+	if !b.Backup().HasRecoveryFile() && state.Repository == r.Address {
 		return state, b.errNoKey()
 	}
 	folder, err := b.archive(r, state)
 	// The key and the password must be saved before the daemons use them.
-	if err == nil && (state.Repository == "" || !b.HasRecoveryFile()) {
-		err = r.Write(b.RecoveryFile())
+	if err == nil && (state.Repository == "" || !b.Backup().HasRecoveryFile()) {
+		err = r.Write(b.Backup().RecoveryFile())
 	}
 	if err != nil {
 		return state, err
@@ -74,21 +74,21 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	if err != nil {
 		return state, err
 	}
-	return state, r.Write(b.RecoveryFile())
+	return state, r.Write(b.Backup().RecoveryFile())
 }
 
 // StoreFolder gives the folder to the daemons if the fleet has a backup and the folder has changed. They then begin a backup.
 func (b Backups) StoreFolder(ctx context.Context) error {
 	state, err := b.State(ctx)
 	switch {
-	case err != nil && !b.HasRecoveryFile(), err == nil && state.Repository == "":
+	case err != nil && !b.Backup().HasRecoveryFile(), err == nil && state.Repository == "":
 		return nil
 	case err != nil:
 		return err
-	case !b.HasRecoveryFile():
+	case !b.Backup().HasRecoveryFile():
 		return b.errNoKey()
 	}
-	r, err := setup.ReadRecovery(b.RecoveryFile())
+	r, err := setup.ReadRecovery(b.Backup().RecoveryFile())
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.Flee
 
 // backupNotes says what a daemon's machine lacks in order to take the fleet's backup.
 func (in Installer) backupNotes(ctx context.Context, h HostPlan) (notes []string) {
-	if !in.Has(h.Host, setup.Daemon) || !in.HasRecoveryFile() {
+	if !in.Has(h.Host, setup.Daemon) || !in.Backup().HasRecoveryFile() {
 		return nil
 	}
 	const unable = "it cannot take the fleet's backup: "

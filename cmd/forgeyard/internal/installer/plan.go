@@ -126,8 +126,8 @@ const parallelLogins = 8
 
 // Plan compares the hosts with the folder. With overwrite, the folder's files replace files that were edited on a host.
 func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (Plan, error) {
-	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}, Notes: append(in.AuthorityNotes(), in.AddressNotes()...)}
-	if admin, err := in.AdminCertificate(); err == nil && admin.Due { // the first call of the fleet reports an unreadable file
+	p := Plan{Hosts: make([]HostPlan, len(hosts)), Problems: []string{}, Notes: append(in.Certificates().AuthorityNotes(), in.AddressNotes()...)}
+	if admin, err := in.Certificates().Admin(); err == nil && admin.Due { // the first call of the fleet reports an unreadable file
 		p.Renew = []Renewal{{admin.File, admin.Expires, admin}}
 	}
 	var looks errgroup.Group
@@ -144,7 +144,7 @@ func (in Installer) Plan(ctx context.Context, hosts []string, overwrite bool) (P
 	for _, host := range in.Dropped() {
 		p.Problems = append(p.Problems, fmt.Sprintf("%s has lost a role in fleet.yaml; put it back, or run: forgeyard fleet remove %[1]s", host))
 	}
-	if len(hosts) > 0 && !slices.ContainsFunc(p.Hosts, HostPlan.reached) && in.HasRecoveryFile() {
+	if len(hosts) > 0 && !slices.ContainsFunc(p.Hosts, HostPlan.reached) && in.Backup().HasRecoveryFile() {
 		p.Problems = append(p.Problems, recoveryAdvice)
 	}
 	live := in.liveImage(p)
@@ -174,7 +174,7 @@ func (in Installer) liveImage(p Plan) (live string) {
 
 func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (HostPlan, error) {
 	h := HostPlan{Host: host, Changes: []Change{}, Start: []setup.Unit{}, Restart: []setup.Unit{}, Notes: in.notesOn(host)}
-	manifest, err := in.Manifest(host)
+	manifest, err := in.HostFiles().Manifest(host)
 	if err != nil {
 		return h, err
 	}
@@ -190,7 +190,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 	}
 	h.state = parseState(out)
 	h.Image, h.New = h.state.image, h.state.image == ""
-	if h.state.owner != "" && h.state.owner != in.Owner(host) {
+	if h.state.owner != "" && h.state.owner != in.HostFiles().Owner(host) {
 		h.Problem = "this machine is installed already, as " + h.state.owner +
 			"; give a machine one name in one fleet. This leaves it as it is: forgeyard fleet remove " + host
 		return h, nil
@@ -205,7 +205,7 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 		if err != nil {
 			return h, err
 		}
-		action := h.state.actionFor(file.Path, setup.Digest(want), in.Released(host)[file.Path], overwrite)
+		action := h.state.actionFor(file.Path, setup.Digest(want), in.HostFiles().Released(host)[file.Path], overwrite)
 		if action == "" {
 			continue
 		}
@@ -240,9 +240,9 @@ func (in Installer) planHost(ctx context.Context, host string, overwrite bool) (
 // machine.
 func (in Installer) owns(host string, s state) bool {
 	if s.owner == "" {
-		return len(in.Released(host)) > 0
+		return len(in.HostFiles().Released(host)) > 0
 	}
-	return s.owner == in.Owner(host)
+	return s.owner == in.HostFiles().Owner(host)
 }
 
 // actionFor returns "" for a file that is already current on the host. install.sh decides in the same way.
@@ -279,8 +279,8 @@ func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 }
 
 func (in Installer) notesOn(host string) []string {
-	notes := append([]string{}, in.DockerNotes(host)...)
-	for _, path := range in.Overrides(host) {
+	notes := append([]string{}, in.HostFiles().DockerNotes(host)...)
+	for _, path := range in.HostFiles().Overrides(host) {
 		notes = append(notes, path+" was edited, so it no longer follows the fleet's description; delete it to have it generated")
 	}
 	return notes

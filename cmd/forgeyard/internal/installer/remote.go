@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -40,6 +41,7 @@ type Installer struct {
 	JobWait time.Duration // how long an agent's jobs may run before it is restarted
 	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
 	RestartKeepers bool
+	Restoring      *firststart.Restoring // see setup.Tickets
 }
 
 //go:embed scripts

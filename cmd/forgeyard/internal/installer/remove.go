@@ -112,7 +112,7 @@ func (in Installer) leave(ctx context.Context, host string, r setup.Role, lost b
 }
 
 func (in Installer) revoke(ctx context.Context, host string, r setup.Role) error {
-	request, err := in.Revocation(host, r, "forgeyard fleet remove")
+	request, err := in.Certificates().Revocation(host, r, "forgeyard fleet remove")
 	if len(request.Certificates) > 0 {
 		_, err = call1(ctx, in, (*client.Client).Revoke, request)
 	}

@@ -26,7 +26,7 @@ const skippedRenewal = "its certificates are due, but are not renewed while its 
 
 // planRenewals adds the machine's certificates that are due to its plan, which must have its changes already.
 func (in Installer) planRenewals(h *HostPlan) error {
-	certificates, err := in.Certificates(h.Host)
+	certificates, err := in.Certificates().Of(h.Host)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (in Installer) planRenewals(h *HostPlan) error {
 		if err != nil {
 			return err
 		}
-		switch action := h.state.actionFor(c.Path, setup.Digest(content), in.Released(h.Host)[c.Path], false); {
+		switch action := h.state.actionFor(c.Path, setup.Digest(content), in.HostFiles().Released(h.Host)[c.Path], false); {
 		case action == Keep: // somebody has put another certificate on the machine, so the age of the folder's says nothing
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
@@ -67,7 +67,7 @@ func (in Installer) renewDue(ctx context.Context, p Plan) error {
 		in.Note("%s", note)
 	}
 	for _, r := range p.Renew {
-		if err := in.Fleet.Renew(r.certificate); err != nil {
+		if err := in.Certificates().Renew(r.certificate); err != nil {
 			return err
 		}
 		in.Note("renewed %s", r.Path)
@@ -89,7 +89,7 @@ func (in Installer) renewDue(ctx context.Context, p Plan) error {
 
 // renewOn renews certificates in the folder, and installs them if the machine has been installed from this folder.
 func (in Installer) renewOn(ctx context.Context, h HostPlan, certificates []setup.Certificate) error {
-	if err := in.Fleet.Renew(certificates...); err != nil || h.New || !in.owns(h.Host, h.state) {
+	if err := in.Certificates().Renew(certificates...); err != nil || h.New || !in.owns(h.Host, h.state) {
 		return err
 	}
 	if err := in.push(ctx, h, "--certificates"); err != nil {
@@ -111,16 +111,16 @@ func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error
 		return err
 	}
 	if admin {
-		c, err := in.AdminCertificate()
+		c, err := in.Certificates().Admin()
 		if err == nil {
-			err = in.Fleet.Renew(c)
+			err = in.Certificates().Renew(c)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	for _, h := range p.Hosts {
-		certificates, err := in.Certificates(h.Host)
+		certificates, err := in.Certificates().Of(h.Host)
 		if err == nil {
 			err = in.renewOn(ctx, h, certificates)
 		}

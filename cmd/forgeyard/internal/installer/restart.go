@@ -86,7 +86,7 @@ func poll(ctx context.Context, limit time.Duration, try func() (final bool, err 
 
 // member finds a host's daemon among the members that these daemons know. Its Node is zero if it is none.
 func (in Installer) member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
-	subject, err := in.Subject(host, setup.Daemon)
+	subject, err := in.Certificates().Subject(host, setup.Daemon)
 	if err != nil {
 		return row, nil, err
 	}

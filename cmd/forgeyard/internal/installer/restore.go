@@ -52,7 +52,7 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	if err := cmp.Or(report(outcome), err); err != nil {
 		return err
 	}
-	return r.in.EndRestore()
+	return r.in.Backup().EndRestore()
 }
 
 // resume picks up a restore that an earlier command has begun.
@@ -97,7 +97,7 @@ func (r *Restore) acceptAgain(db setup.Target) error {
 		return errNotEmpty(db)
 	}
 	r.progress.Database = db.String()
-	return r.in.SaveProgress(r.progress)
+	return r.in.Backup().SaveProgress(r.progress)
 }
 
 // placeFolder moves the folder out of the scratch folder. A folder that has survived may be newer, so it is kept.
@@ -114,7 +114,7 @@ func (r *Restore) placeFolder() error {
 func (r *Restore) restoreDaemons(ctx context.Context) error {
 	store, err := r.fetchStore(ctx, false)
 	if err == nil && r.in.Dir != r.dir { // the whole snapshot has been read, so the first change follows
-		if err = r.in.SaveProgress(r.progress); err == nil {
+		if err = r.in.Backup().SaveProgress(r.progress); err == nil {
 			err = r.placeFolder()
 		}
 	}
@@ -141,7 +141,7 @@ func (r *Restore) restoreDaemons(ctx context.Context) error {
 		return err
 	}
 	r.progress.Ticket = nil
-	return r.in.SaveProgress(r.progress)
+	return r.in.Backup().SaveProgress(r.progress)
 }
 
 func (r *Restore) loadDatabase(ctx context.Context) error {
@@ -153,7 +153,7 @@ func (r *Restore) loadDatabase(ctx context.Context) error {
 		return err
 	}
 	r.progress.Loaded = true
-	return r.in.SaveProgress(r.progress)
+	return r.in.Backup().SaveProgress(r.progress)
 }
 
 // copyStore brings the store's files to the first daemon's machine. It needs no second copy of them if that is this machine.
@@ -207,7 +207,7 @@ func (r *Restore) oldNodes(ctx context.Context) (hosts []string, err error) {
 		return nil, err
 	}
 	for _, h := range p.Hosts {
-		key, err := os.ReadFile(pki.KeyFileOf(r.in.Certificate(h.Host, setup.Daemon)))
+		key, err := os.ReadFile(pki.KeyFileOf(r.in.Certificates().File(h.Host, setup.Daemon)))
 		switch have := h.state.files[nodeKeyPath]; {
 		case err != nil:
 			return nil, err

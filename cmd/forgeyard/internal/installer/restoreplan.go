@@ -207,8 +207,8 @@ func errLiving(host string) error {
 
 // refuseLiving asks the daemons under their old names. A refusal is an answer too, because the snapshot's admin may have been revoked.
 func (r *Restore) refuseLiving(ctx context.Context, _ *RestorePlan) error {
-	if admin, err := r.in.AdminCertificate(); err != nil || admin.Due {
-		if err := cmp.Or(err, r.in.Fleet.Renew(admin)); err != nil {
+	if admin, err := r.in.Certificates().Admin(); err != nil || admin.Due {
+		if err := cmp.Or(err, r.in.Certificates().Renew(admin)); err != nil {
 			r.in.Note("the admin's certificate was not renewed: %v", err) // after the confirmation there is a folder in which to fix that
 		}
 	}
@@ -242,10 +242,10 @@ func (r *Restore) replaceMachines(_ context.Context, p *RestorePlan) error {
 		if !slices.Contains(machines, host) || slices.Contains(machines, name) {
 			return errRestore.Because("--replace %s=%s needs a machine of the fleet and a new name; the fleet has %s", host, name, strings.Join(machines, ", "))
 		}
-		for _, file := range r.in.Overrides(host) {
+		for _, file := range r.in.HostFiles().Overrides(host) {
 			p.Notes = append(p.Notes, fmt.Sprintf("the edits of %s for %s are dropped; --folder-only still gives you that file", filepath.Base(file), host))
 		}
-		if err := cmp.Or(r.in.Retire(&r.progress, host, r.in.Installed(host)...), r.in.Rename(host, name)); err != nil {
+		if err := cmp.Or(r.in.Certificates().Retire(&r.progress, host, r.in.Installed(host)...), r.in.Rename(host, name)); err != nil {
 			return err
 		}
 		if p.Machines[host] = "leaves the fleet"; name != "" {
@@ -289,7 +289,7 @@ func (r *Restore) planMachines(ctx context.Context, p *RestorePlan) error {
 			p.Machines[h.Host] = "has survived, and connects again"
 		}
 		if !isSuccessor { // a successor's certificates are new
-			err = cmp.Or(err, r.in.Retire(&r.progress, h.Host, retired...))
+			err = cmp.Or(err, r.in.Certificates().Retire(&r.progress, h.Host, retired...))
 		}
 		notes := r.in.backupNotes(ctx, h)
 		if h.New {
@@ -299,7 +299,7 @@ func (r *Restore) planMachines(ctx context.Context, p *RestorePlan) error {
 			p.Notes = append(p.Notes, h.Host+": "+note)
 		}
 	}
-	return cmp.Or(err, r.in.Refound(), r.reopen(r.in.Dir))
+	return cmp.Or(err, r.in.Tickets().Refound(), r.reopen(r.in.Dir))
 }
 
 func (r *Restore) planDatabase(ctx context.Context, p *RestorePlan) error {

@@ -29,7 +29,7 @@ func (in Installer) SecretsActive(ctx context.Context) error {
 // adds no second key to a fleet that already has one or whose secrets need one. If the fleet does not answer, the next command
 // asks again.
 func (in Installer) OfferSecrets(ctx context.Context) error {
-	if in.HasSecretKeys() || in.SecretsActive(ctx) != nil {
+	if in.SecretKeys().Exist() || in.SecretsActive(ctx) != nil {
 		return nil
 	}
 	for _, host := range in.Hosts {
@@ -37,16 +37,16 @@ func (in Installer) OfferSecrets(ctx context.Context) error {
 			return nil
 		}
 	}
-	in.Note("writing %s, the key of stored secrets; keep a backup of it", in.SecretKeys())
-	return in.EnableSecrets()
+	in.Note("writing %s, the key of stored secrets; keep a backup of it", in.SecretKeys().File())
+	return in.SecretKeys().Enable()
 }
 
 // foreignKeys returns the reason why installing the folder would destroy keys on a host, or "" if it would not.
 func (in Installer) foreignKeys(h HostPlan) string {
-	if in.MayReplaceKeys(cmp.Or(h.state.files[setup.SecretKeysPath], h.state.recorded[setup.SecretKeysPath])) {
+	if in.SecretKeys().MayReplace(cmp.Or(h.state.files[setup.SecretKeysPath], h.state.recorded[setup.SecretKeysPath])) {
 		return ""
 	}
-	return "it has keys for secrets that did not come from this folder, which may be an old copy; copy its " + setup.SecretKeysPath + " to " + in.SecretKeys()
+	return "it has keys for secrets that did not come from this folder, which may be an old copy; copy its " + setup.SecretKeysPath + " to " + in.SecretKeys().File()
 }
 
 // keepKeys refuses to destroy keys, also with --overwrite.
@@ -87,8 +87,8 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	if err := in.SecretsActive(ctx); err != nil {
 		return secret.Keys{}, err
 	}
-	if !in.HasSecretKeys() {
-		return secret.Keys{}, errBlocked.Because("the folder has no %s", in.SecretKeys()).
+	if !in.SecretKeys().Exist() {
+		return secret.Keys{}, errBlocked.Because("the folder has no %s", in.SecretKeys().File()).
 			Hinted("restore it from your backup; a fleet without a key gets one from forgeyard fleet apply")
 	}
 	unlock, err := in.lock(ctx)
@@ -100,12 +100,12 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	if err := cmp.Or(err, p.refusal(), in.keepKeys(p)); err != nil {
 		return secret.Keys{}, err
 	}
-	id, err := in.AddNextKey()
+	id, err := in.SecretKeys().AddNext()
 	if err == nil {
 		err = in.spreadKeys(ctx, p, "has the new key", func(k secret.Key) bool { return k.ID == id && k.Held })
 	}
 	if err == nil {
-		err = in.PreferNextKey()
+		err = in.SecretKeys().PreferNext()
 	}
 	if err == nil {
 		err = in.spreadKeys(ctx, p, "encrypts with the new key", func(k secret.Key) bool { return k.ID == id && k.Encrypts })
@@ -122,7 +122,7 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	if err != nil {
 		return keys, err
 	}
-	return keys, in.EndRotation()
+	return keys, in.SecretKeys().EndRotation()
 }
 
 // spreadKeys installs the folder's keys, and asks each daemon to confirm that it has them.

@@ -57,7 +57,7 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 		}
 	}
 	if in.liveImage(p) != "" { // a daemon was among the hosts
-		if err := in.SetImage(image); err != nil {
+		if err := in.HostFiles().SetImage(image); err != nil {
 			return err
 		}
 	}

@@ -29,7 +29,7 @@ func TestPrivateAddressesInTheKeepersUnit(t *testing.T) {
 			require.ErrorContains(t, err, c.want, name)
 		} else {
 			require.NoError(t, err, name)
-			require.Contains(t, fmt.Sprint(string(render("forgeyard-keeper.service", f.page(c.host))), f.AddressNotes()), c.want, name)
+			require.Contains(t, fmt.Sprint(string(render("forgeyard-keeper.service", f.HostFiles().page(c.host))), f.AddressNotes()), c.want, name)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func TestPrivateAddressesInTheKeepersUnit(t *testing.T) {
 func TestOnlyHostGetsALocalAddressUntilItIsRemoved(t *testing.T) {
 	f := Fleet{Dir: t.TempDir(), Hosts: []string{"a"}, DeployHosts: []string{"203.0.113.7"}}
 	require.NoError(t, errors.Join(f.Describe(), f.giveLocalAddress(), f.readDescription()))
-	require.True(t, f.page("203.0.113.7").HasLocalAddress())
+	require.True(t, f.HostFiles().page("203.0.113.7").HasLocalAddress())
 	require.NoError(t, os.WriteFile(filepath.Join(f.Dir, "founder.json"), []byte("{}"), 0o600))
 	require.NoError(t, errors.Join(f.Forget("203.0.113.7"), f.readDescription()))
 	require.Empty(t, f.privateAddresses)

@@ -12,9 +12,9 @@ import (
 )
 
 // agentFlag returns the last value that a host's agent has for a flag, and whether it has the flag at all.
-func (f Fleet) agentFlag(host, name string) (value string, given bool) {
-	args := slices.Concat(f.agentFlags["all"], f.agentFlags[host])
-	if unit := filepath.Join(f.HostDir(host), string(AgentUnit)); slices.Contains(f.Overrides(host), unit) {
+func (h HostFiles) agentFlag(host, name string) (value string, given bool) {
+	args := slices.Concat(h.fleet.agentFlags["all"], h.fleet.agentFlags[host])
+	if unit := filepath.Join(h.fleet.HostDir(host), string(AgentUnit)); slices.Contains(h.Overrides(host), unit) {
 		text, _ := os.ReadFile(unit) // Overrides has read it
 		args = strings.Fields(strings.ReplaceAll(string(text), `"`, ""))
 	}
@@ -34,8 +34,8 @@ func lastFlag(args []string, name string) (value string, given bool) {
 }
 
 // secretsFolder is the folder of files/agent that a host's --secrets-dir names; "" if it names none of those.
-func (f Fleet) secretsFolder(host string) string {
-	dir, _ := f.agentFlag(host, "--secrets-dir")
+func (h HostFiles) secretsFolder(host string) string {
+	dir, _ := h.agentFlag(host, "--secrets-dir")
 	if rel, err := filepath.Rel("/etc/"+Agent.user(), dir); err == nil && filepath.IsLocal(rel) {
 		return rel
 	}
@@ -44,18 +44,18 @@ func (f Fleet) secretsFolder(host string) string {
 
 // withholdSecrets keeps from a host the folder secrets, and any that holds another agent's secrets, unless it is its own.
 // Builds without a right to secrets run on the agents without --secrets-dir, and can read every file there.
-func (f Fleet) withholdSecrets(host string, files map[string][]byte) {
+func (h HostFiles) withholdSecrets(host string, files map[string][]byte) {
 	secret := map[string]bool{"secrets": true}
-	for _, other := range f.Agents {
-		secret[f.secretsFolder(other)] = true
+	for _, other := range h.fleet.Agents {
+		secret[h.secretsFolder(other)] = true
 	}
-	delete(secret, f.secretsFolder(host))
+	delete(secret, h.secretsFolder(host))
 	maps.DeleteFunc(files, func(name string, _ []byte) bool { return secret[path.Dir(name)] })
 }
 
 // Podman reports whether the host's agent runs containers with Podman.
 func (p page) Podman() bool {
-	runtime, named := p.agentFlag(p.Host, "--container-runtime")
-	only, given := p.agentFlag(p.Host, "--containers-only")
+	runtime, named := p.HostFiles().agentFlag(p.Host, "--container-runtime")
+	only, given := p.HostFiles().agentFlag(p.Host, "--containers-only")
 	return p.Agent && (strings.Contains(runtime, "podman") || !named && given && only != "false")
 }

@@ -19,10 +19,10 @@ func TestOnlyItsOwnSecretsReachAnAgent(t *testing.T) {
 	}}
 	for host, want := range map[string][]string{"plain": {"proxy.crt"}, "trusted": {"proxy.crt", "secrets/TOKEN"}, "team": {"proxy.crt", "team/KEY"}} {
 		files := map[string][]byte{"proxy.crt": nil, "secrets/TOKEN": nil, "team/KEY": nil}
-		f.withholdSecrets(host, files)
+		f.HostFiles().withholdSecrets(host, files)
 		require.Equal(t, want, slices.Sorted(maps.Keys(files)), host)
 
-		script := string(render("install.sh", f.page(host)))
+		script := string(render("install.sh", f.HostFiles().page(host)))
 		require.Equal(t, host == "team", strings.Contains(script, "enable-linger"), host)
 		out, err := exec.Command("sh", "-nc", script).CombinedOutput()
 		require.NoError(t, err, "%s", out)

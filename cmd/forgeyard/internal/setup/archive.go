@@ -5,7 +5,6 @@ package setup
 import (
 	"archive/tar"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
@@ -22,6 +21,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 )
+
+// Backup is a folder's part in the fleet's backup: its archive, the recovery file, and the progress of a restore.
+type Backup struct{ fleet Fleet }
+
+// Backup returns that part of the folder.
+func (f Fleet) Backup() Backup { return Backup{fleet: f} }
 
 // historyName has the digest of each archive that was made of this folder, or of the one from which it was copied.
 const historyName = "backup.sums"
@@ -65,10 +70,10 @@ func archivedFiles(folder fs.FS, dir string) (names []string, err error) {
 }
 
 // Archive packs the folder as a .tar.gz, and encrypts it with age.
-func (f Fleet) Archive(r Recovery) (a model.FolderArchive, err error) {
+func (b Backup) Archive(r Recovery) (a model.FolderArchive, err error) {
 	key, wrongKey := age.ParseX25519Identity(r.Key)
-	names, err := archivedFiles(os.DirFS(f.Dir), ".")
-	if err := cmp.Or(wrongKey, err); err != nil {
+	names, err := archivedFiles(os.DirFS(b.fleet.Dir), ".")
+	if err := errors.Join(wrongKey, err); err != nil {
 		return a, errFolder.Wrap(err, "")
 	}
 	var content bytes.Buffer
@@ -79,25 +84,33 @@ func (f Fleet) Archive(r Recovery) (a model.FolderArchive, err error) {
 	compressed, digest := gzip.NewWriter(encrypted), sha256.New()
 	files := tar.NewWriter(io.MultiWriter(compressed, digest))
 	add := func(name string) error {
-		text, err := os.ReadFile(filepath.Join(f.Dir, name))
-		if err := cmp.Or(err, files.WriteHeader(&tar.Header{Name: name, Mode: modeOf(name), Size: int64(len(text))})); err != nil {
+		text, err := os.ReadFile(filepath.Join(b.fleet.Dir, name))
+		if err != nil {
+			return err
+		}
+		if err := files.WriteHeader(&tar.Header{Name: name, Mode: modeOf(name), Size: int64(len(text))}); err != nil {
 			return err
 		}
 		_, err = files.Write(text)
 		return err
 	}
 	for _, name := range names {
-		err = cmp.Or(err, add(name))
+		if err := add(name); err != nil {
+			return a, errFolder.Wrap(err, "")
+		}
 	}
 	a.Key, a.Digest = r.keyID(), fmt.Sprintf("%.8x", digest.Sum(nil))
-	history := readDigests(filepath.Join(f.Dir, historyName))
+	history := readDigests(filepath.Join(b.fleet.Dir, historyName))
 	history[a.Digest] = a.Digest
-	err = cmp.Or(err, history.write(filepath.Join(f.Dir, historyName)), add(historyName))
-	if err := cmp.Or(err, files.Close(), compressed.Close(), encrypted.Close()); err != nil {
+	if err := history.write(filepath.Join(b.fleet.Dir, historyName)); err != nil {
+		return a, errFolder.Wrap(err, "")
+	}
+	if err := errors.Join(add(historyName), files.Close(), compressed.Close(), encrypted.Close()); err != nil {
 		return a, errFolder.Wrap(err, "")
 	}
 	if a.Content = content.Bytes(); len(a.Content) > maxArchive {
-		return a, errFolder.Because("the archive of %s has %d MiB; the limit is %d", f.Dir, len(a.Content)>>20, maxArchive>>20).Hinted("move large files out")
+		return a, errFolder.Because("the archive of %s has %d MiB; the limit is %d", b.fleet.Dir, len(a.Content)>>20, maxArchive>>20).
+			Hinted("move large files out")
 	}
 	return a, nil
 }
@@ -110,8 +123,8 @@ func modeOf(name string) int64 {
 }
 
 // Descends reports whether the folder has once had the files with this digest. If not, it may be an outdated copy.
-func (f Fleet) Descends(digest string) bool {
-	return readDigests(filepath.Join(f.Dir, historyName))[digest] != ""
+func (b Backup) Descends(digest string) bool {
+	return readDigests(filepath.Join(b.fleet.Dir, historyName))[digest] != ""
 }
 
 // unpack writes an archive's files and the recovery file into dir.
@@ -134,7 +147,7 @@ func (r Recovery) unpack(archive []byte, dir string) error {
 			return r.Write(filepath.Join(dir, recoveryName))
 		}
 		text, unread := io.ReadAll(files)
-		if err := cmp.Or(err, unread); err != nil || !filepath.IsLocal(header.Name) {
+		if err := errors.Join(err, unread); err != nil || !filepath.IsLocal(header.Name) {
 			return errFolder.Wrap(err, "the snapshot's copy of the folder is damaged").Hinted("choose another snapshot with --snapshot")
 		}
 		if err := replace(filepath.Join(dir, header.Name), text, fs.FileMode(modeOf(header.Name))); err != nil {

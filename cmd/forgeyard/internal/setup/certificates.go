@@ -3,10 +3,10 @@
 package setup
 
 import (
-	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -15,6 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
+
+// Certificates issues, renews and reads the certificates in a folder.
+type Certificates struct{ fleet Fleet }
+
+// Certificates returns that part of the folder.
+func (f Fleet) Certificates() Certificates { return Certificates{fleet: f} }
 
 const day = 24 * time.Hour
 
@@ -47,11 +53,11 @@ func checkCertificateDays(days *int) error {
 
 // validity returns the period of a new certificate that may last the given days. The certificates of different machines expire
 // up to a week apart, so that a missed renewal stops one machine before it stops the fleet.
-func (f Fleet) validity(host string, days int) pki.Validity {
-	if f.certificateDays != nil {
-		days = min(days, *f.certificateDays)
+func (certs Certificates) validity(host string, days int) pki.Validity {
+	if certs.fleet.certificateDays != nil {
+		days = min(days, *certs.fleet.certificateDays)
 	}
-	place := max(0, slices.Index(f.Machines(), host)) % 12
+	place := max(0, slices.Index(certs.fleet.Machines(), host)) % 12
 	return pki.Validity{NotAfter: time.Now().Add(time.Duration(days-place*min(7, days/52)) * day)}
 }
 
@@ -62,23 +68,23 @@ func isDue(cert *x509.Certificate, limit, now time.Time) bool {
 	return now.After(cert.NotAfter) || now.After(half) && limit.After(cert.NotAfter)
 }
 
-// Certificates lists a machine's certificates, except for an API certificate from the user's own authority.
-func (f Fleet) Certificates(host string) (all []Certificate, err error) {
-	for _, file := range f.standardFiles(host) {
-		path, name := filepath.Join(f.HostDir(host), file.Source), filepath.Base(file.Source)
+// Of lists a machine's certificates, except for an API certificate from the user's own authority.
+func (certs Certificates) Of(host string) (all []Certificate, err error) {
+	for _, file := range certs.fleet.HostFiles().standardFiles(host) {
+		path, name := filepath.Join(certs.fleet.HostDir(host), file.Source), filepath.Base(file.Source)
 		if filepath.Ext(name) != ".crt" || name == pki.CAFile {
 			continue
 		}
 		if name == "api.crt" {
 			// The user's own file may have a form that only the daemon can read, so an error also means that it is not the fleet's.
 			cert, unreadable := pki.ReadCertificate(path)
-			ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(f.Dir), pki.APICAFile))
-			if cmp.Or(unreadable, missing) == nil && cert.CheckSignatureFrom(ca) == nil {
-				all = append(all, Certificate{path, file.Path, cert.NotAfter, isDue(cert, ca.NotAfter, time.Now()), f.validity(host, apiDays)})
+			ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(certs.fleet.Dir), pki.APICAFile))
+			if unreadable == nil && missing == nil && cert.CheckSignatureFrom(ca) == nil {
+				all = append(all, Certificate{path, file.Path, cert.NotAfter, isDue(cert, ca.NotAfter, time.Now()), certs.validity(host, apiDays)})
 			}
 			continue
 		}
-		c, err := f.readCertificate(path, f.validity(host, machineDays))
+		c, err := certs.read(path, certs.validity(host, machineDays))
 		if err != nil {
 			return nil, err
 		}
@@ -88,13 +94,13 @@ func (f Fleet) Certificates(host string) (all []Certificate, err error) {
 	return all, nil
 }
 
-// AdminCertificate returns the certificate with which the folder's commands call the fleet.
-func (f Fleet) AdminCertificate() (Certificate, error) {
-	return f.readCertificate(filepath.Join(f.Dir, "admin", "admin.crt"), f.validity("", adminDays))
+// Admin returns the certificate with which the folder's commands call the fleet.
+func (certs Certificates) Admin() (Certificate, error) {
+	return certs.read(filepath.Join(certs.fleet.Dir, "admin", "admin.crt"), certs.validity("", adminDays))
 }
 
-func (f Fleet) readCertificate(file string, next pki.Validity) (Certificate, error) {
-	ca, err := pki.LoadAuthority(pkiDir(f.Dir))
+func (certs Certificates) read(file string, next pki.Validity) (Certificate, error) {
+	ca, err := pki.LoadAuthority(pkiDir(certs.fleet.Dir))
 	if err != nil {
 		return Certificate{}, err
 	}
@@ -106,15 +112,15 @@ func (f Fleet) readCertificate(file string, next pki.Validity) (Certificate, err
 }
 
 // Renew replaces certificates in the folder by new ones for the same holders.
-func (f Fleet) Renew(certificates ...Certificate) error {
+func (certs Certificates) Renew(certificates ...Certificate) error {
 	for _, c := range certificates {
-		if err := f.Record(c.File); err != nil {
+		if err := certs.Record(c.File); err != nil {
 			return err
 		}
-		if _, err := pki.Renew(pkiDir(f.Dir), c.File, c.validity); err != nil {
+		if _, err := pki.Renew(pkiDir(certs.fleet.Dir), c.File, c.validity); err != nil {
 			return err
 		}
-		if err := f.Record(c.File); err != nil {
+		if err := certs.Record(c.File); err != nil {
 			return err
 		}
 	}
@@ -123,40 +129,77 @@ func (f Fleet) Renew(certificates ...Certificate) error {
 
 // Record makes sure that the authority's directory has a copy of a certificate, by which it can be revoked later.
 // Earlier releases kept no copy of the certificates that they renewed.
-func (f Fleet) Record(file string) error {
+func (certs Certificates) Record(file string) error {
 	cert, err := pki.ReadCertificate(file)
 	if err != nil {
 		return err
 	}
 	holder, err := pki.SubjectOf(cert)
-	if err != nil || slices.ContainsFunc(pki.IssuedTo(pkiDir(f.Dir), holder.Kind, holder.ID), cert.Equal) {
+	if err != nil || slices.ContainsFunc(pki.IssuedTo(pkiDir(certs.fleet.Dir), holder.Kind, holder.ID), cert.Equal) {
 		return nil // an API certificate has no holder, and cannot be revoked
 	}
 	issued := pki.Issued{Certificate: cert, CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})}
-	return issued.Record(pkiDir(f.Dir))
+	return issued.Record(pkiDir(certs.fleet.Dir))
 }
 
 // AuthorityNotes returns advice if the authority is near its end, because no renewal lasts beyond that.
-func (f Fleet) AuthorityNotes() []string {
-	ca, err := pki.LoadAuthority(pkiDir(f.Dir))
+func (certs Certificates) AuthorityNotes() []string {
+	ca, err := pki.LoadAuthority(pkiDir(certs.fleet.Dir))
 	if err != nil || time.Until(ca.Expires()) > authorityNotice { // Open has reported the error
 		return nil
 	}
 	return []string{fmt.Sprintf("the authority and all its certificates end on %s; run forgeyard pki extend --dir %s, and then forgeyard fleet renew",
-		ca.Expires().Format(time.DateOnly), pkiDir(f.Dir))}
+		ca.Expires().Format(time.DateOnly), pkiDir(certs.fleet.Dir))}
 }
 
 // Revocation returns the request that revokes all valid certificates which a machine has had for a role.
-func (f Fleet) Revocation(host string, r Role, reason string) (model.RevokeRequest, error) {
+func (certs Certificates) Revocation(host string, r Role, reason string) (model.RevokeRequest, error) {
 	request := model.RevokeRequest{Holder: string(r.Kind()) + " " + host, Reason: reason}
-	subject, err := f.Subject(host, r)
-	if err := cmp.Or(err, f.Record(f.Certificate(host, r))); err != nil {
+	subject, err := certs.Subject(host, r)
+	if err != nil {
 		return request, err
 	}
-	for _, cert := range pki.IssuedTo(pkiDir(f.Dir), subject.Kind, subject.ID) {
+	if err := certs.Record(certs.File(host, r)); err != nil {
+		return request, err
+	}
+	for _, cert := range pki.IssuedTo(pkiDir(certs.fleet.Dir), subject.Kind, subject.ID) {
 		if time.Now().Before(cert.NotAfter) {
 			request.Certificates = append(request.Certificates, fsm.Revocation{ID: pki.SerialOf(cert), Expires: fsm.UnixMilli(cert.NotAfter.UnixMilli())})
 		}
 	}
 	return request, nil
+}
+
+// File is the path of the certificate that a host has for a role.
+func (certs Certificates) File(host string, r Role) string {
+	return filepath.Join(certs.fleet.HostDir(host), r.folder(), string(r.Kind())+".crt")
+}
+
+// Subject is whom a host's certificate for a role names.
+func (certs Certificates) Subject(host string, r Role) (pki.Subject, error) {
+	cert, err := pki.ReadCertificate(certs.File(host, r))
+	if err != nil {
+		return pki.Subject{}, err
+	}
+	return pki.SubjectOf(cert)
+}
+
+// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and notes the old ones for revocation.
+func (certs Certificates) Retire(p *Progress, host string, roles ...Role) error {
+	for _, r := range roles {
+		request, err := certs.Revocation(host, r, "forgeyard fleet restore")
+		if err != nil {
+			return err
+		}
+		if err := os.Remove(certs.File(host, r)); err != nil {
+			return err
+		}
+		if err := os.Remove(pki.KeyFileOf(certs.File(host, r))); err != nil {
+			return err
+		}
+		if len(request.Certificates) > 0 {
+			p.Revocations = append(p.Revocations, request)
+		}
+	}
+	return nil
 }

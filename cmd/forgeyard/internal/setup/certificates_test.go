@@ -18,7 +18,7 @@ import (
 
 // writeFolder writes a folder as init does, but without a database.
 func writeFolder(t *testing.T, description string, newFleet bool) Fleet {
-	f := Fleet{Dir: t.TempDir(), Name: "shop", Binary: os.DevNull, ChatURL: "https://chat.example.org/secret"}
+	f := Init{Fleet: Fleet{Dir: t.TempDir()}, Name: "shop", Binary: os.DevNull, ChatURL: "https://chat.example.org/secret"}
 	ca, err := pki.NewAuthority(pkiDir(f.Dir), pki.AuthorityOptions{})
 	require.NoError(t, err)
 	for name, text := range map[string]string{"fleet.yaml": description, "postgres/owner.url": "postgres://db/x", "postgres/app.url": "postgres://db/x"} {
@@ -26,8 +26,8 @@ func writeFolder(t *testing.T, description string, newFleet bool) Fleet {
 	}
 	require.NoError(t, f.writeOperator(ca, newFleet))
 	require.NoError(t, f.readDescription())
-	require.NoError(t, f.writeHosts())
-	return f
+	require.NoError(t, f.HostFiles().writeHosts())
+	return f.Fleet
 }
 
 func TestLifetimesOfCertificates(t *testing.T) {
@@ -35,7 +35,7 @@ func TestLifetimesOfCertificates(t *testing.T) {
 		f := writeFolder(t, "daemons: [a]\nagents: [b]\ndeploy_hosts: [c]\n"+setting, true)
 		var days []int
 		for _, machine := range f.Machines() {
-			certificates, err := f.Certificates(machine)
+			certificates, err := f.Certificates().Of(machine)
 			require.NoError(t, err)
 			for _, c := range certificates {
 				require.False(t, c.Due)
@@ -63,11 +63,11 @@ func TestCertificateIsDueAfterHalfOfItsLife(t *testing.T) {
 
 func TestEveryRenewedCertificateCanBeRevokedByItsHolder(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
-	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificate("b", Agent), pki.Validity{}) // as earlier releases renewed
+	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // as earlier releases renewed
 	require.NoError(t, err)
-	certificates, err := f.Certificates("b")
+	certificates, err := f.Certificates().Of("b")
 	require.NoError(t, err)
-	require.NoError(t, f.Renew(certificates...))
+	require.NoError(t, f.Certificates().Renew(certificates...))
 	recorded := pki.IssuedTo(pkiDir(f.Dir), pki.KindAgent, "b")
 	require.Len(t, recorded, 3)
 	require.True(t, slices.ContainsFunc(recorded, unrecorded.Certificate.Equal))

@@ -4,7 +4,6 @@ package setup
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -50,6 +49,21 @@ func (r Role) Kind() pki.Kind {
 // folder is the role's part of a host's folder.
 func (r Role) folder() string {
 	return map[Role]string{Daemon: "daemon", Agent: "agent", TrustedAgent: "trusted", DeployHost: "host"}[r]
+}
+
+// Fleet is a folder of forgeyard init, with what its fleet.yaml says. It contacts no machine.
+type Fleet struct {
+	Dir           string
+	Hosts         []string // of daemons; the first creates the cluster
+	Agents        []string
+	TrustedAgents []string // machines that run a second agent for stored secrets
+	DeployHosts   []string // machines that run services
+	KeeperFlags   []string
+
+	privateAddresses map[string]string   // by host
+	certificateDays  *int                // nil: the default
+	agentFlags       map[string][]string // by host, or for "all"
+	dockerAccess     []string            // agents, by their agentKey
 }
 
 // Of lists the hosts that have a role.
@@ -110,7 +124,7 @@ func OpenRestored(dir string) (Fleet, error) {
 	if err := f.readDescription(); err != nil {
 		return f, err
 	}
-	return f, f.writeHosts()
+	return f, f.HostFiles().writeHosts()
 }
 
 func (f *Fleet) readDescription() error {
@@ -139,7 +153,7 @@ func (f *Fleet) readDescription() error {
 	if err := errors.Join(CheckHosts(d.Daemons), CheckHosts(d.Agents), CheckHosts(d.Trusted), CheckHosts(d.DeployHosts)); err != nil {
 		return errFolder.Because("%s: %v", file, err).Hinted("give each name or address once, without user, scheme or port")
 	}
-	if err := cmp.Or(checkCertificateDays(d.CertificateDays), d.checkPrivateAddresses()); err != nil {
+	if err := errors.Join(checkCertificateDays(d.CertificateDays), d.checkPrivateAddresses()); err != nil {
 		return errFolder.Because("%s: %v", file, err)
 	}
 	f.certificateDays, f.privateAddresses = d.CertificateDays, d.PrivateAddresses
@@ -235,13 +249,13 @@ func (f Fleet) Forget(host string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.forgetFounder(host), os.RemoveAll(f.HostDir(host)))
+	return errors.Join(f.Tickets().forgetFounder(host), os.RemoveAll(f.HostDir(host)))
 }
 
 // Installed lists the roles for which a host has a certificate. They can be more than fleet.yaml says.
 func (f Fleet) Installed(host string) (roles []Role) {
 	for _, r := range Roles() {
-		if exists(f.Certificate(host, r)) {
+		if exists(f.Certificates().File(host, r)) {
 			roles = append(roles, r)
 		}
 	}
@@ -257,4 +271,45 @@ func (f Fleet) Dropped() (hosts []string) {
 		}
 	}
 	return hosts
+}
+
+// Rename gives a machine another name in fleet.yaml, and deletes its folder. Without a new name the machine leaves the fleet.
+func (f Fleet) Rename(host, name string) error {
+	if name == "" {
+		return f.Forget(host)
+	}
+	names := map[string]string{host: name, host + trustedSuffix: name + trustedSuffix}
+	err := editDescription(f.Dir, func(top *yaml.Node) {
+		for field := range slices.Chunk(top.Content, 2) {
+			for _, n := range field[1].Content {
+				if next, found := names[strings.Trim(n.Value, " []")]; found {
+					n.Value, n.Tag = next, "!!str"
+				}
+			}
+		}
+	})
+	hadAddress := f.privateAddress(host) != ""
+	if err != nil {
+		return err
+	}
+	if err := os.RemoveAll(f.HostDir(host)); err != nil {
+		return err
+	}
+	if err := f.readDescription(); err != nil || !hadAddress {
+		return err
+	}
+	return f.giveLocalAddress()
+}
+
+// HostDir is a host's folder.
+func (f Fleet) HostDir(host string) string { return filepath.Join(f.Dir, "hosts", host) }
+
+// Machines are those of daemons, agents and services, each once.
+func (f Fleet) Machines() (all []string) {
+	for _, host := range slices.Concat(f.Hosts, f.Agents, f.TrustedAgents, f.DeployHosts) {
+		if !slices.Contains(all, host) {
+			all = append(all, host)
+		}
+	}
+	return all
 }

@@ -28,27 +28,27 @@ type dockerUse struct {
 	Runtime bool // its flags name Docker as the container runtime
 }
 
-func (f Fleet) dockerUseOf(host string, r Role) dockerUse {
-	if !f.Has(host, r) {
+func (h HostFiles) dockerUseOf(host string, r Role) dockerUse {
+	if !h.fleet.Has(host, r) {
 		return dockerUse{}
 	}
-	runtime, _ := f.agentFlag(host, "--container-runtime")
-	if own, given := f.agentFlags[agentKey(host, r)]; given && r == TrustedAgent {
+	runtime, _ := h.agentFlag(host, "--container-runtime")
+	if own, given := h.fleet.agentFlags[agentKey(host, r)]; given && r == TrustedAgent {
 		runtime, _ = lastFlag(own, "--container-runtime")
 	}
 	program, _, _ := strings.Cut(runtime, " ")
-	return dockerUse{Access: slices.Contains(f.dockerAccess, agentKey(host, r)), Runtime: strings.HasSuffix(program, "docker")}
+	return dockerUse{Access: slices.Contains(h.fleet.dockerAccess, agentKey(host, r)), Runtime: strings.HasSuffix(program, "docker")}
 }
 
 // NeedsDockerGroup reports whether a unit of the host joins the group docker.
 func (p page) NeedsDockerGroup() bool {
-	return p.dockerUseOf(p.Host, Agent).Access || p.dockerUseOf(p.Host, TrustedAgent).Access
+	return p.HostFiles().dockerUseOf(p.Host, Agent).Access || p.HostFiles().dockerUseOf(p.Host, TrustedAgent).Access
 }
 
 // DockerNotes says which of a host's agents are root there through Docker, which cannot reach it, and what is exposed.
-func (f Fleet) DockerNotes(host string) (notes []string) {
+func (h HostFiles) DockerNotes(host string) (notes []string) {
 	for _, r := range []Role{Agent, TrustedAgent} {
-		switch use := f.dockerUseOf(host, r); {
+		switch use := h.dockerUseOf(host, r); {
 		case use.Access:
 			notes = append(notes, fmt.Sprintf("docker_access lets %s use Docker, so its jobs can become root on this machine", r.user()))
 		case use.Runtime:
@@ -56,14 +56,14 @@ func (f Fleet) DockerNotes(host string) (notes []string) {
 				"That access is root on this machine; to grant it, add %s to docker_access in fleet.yaml", r.user(), agentKey(host, r)))
 		}
 	}
-	if f.dockerUseOf(host, Agent) == (dockerUse{}) {
+	if h.dockerUseOf(host, Agent) == (dockerUse{}) {
 		return notes
 	}
 	for _, other := range []struct {
 		role    Role
 		exposed string
 	}{{TrustedAgent, "the trusted agent's secrets and releases"}, {DeployHost, "the services of this deploy host"}} {
-		if f.Has(host, other.role) {
+		if h.fleet.Has(host, other.role) {
 			notes = append(notes, "warning: through Docker, a job of any branch or pull request can reach "+other.exposed+
 				"; move the agent to another machine, or use Podman")
 		}

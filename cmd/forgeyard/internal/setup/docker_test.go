@@ -27,9 +27,9 @@ func TestDockerAccess(t *testing.T) {
 			f := Fleet{Dir: t.TempDir()}
 			require.NoError(t, os.WriteFile(descriptionFile(f.Dir), []byte(hosts+c.settings), 0o600))
 			require.NoError(t, f.readDescription())
-			require.Regexp(t, c.notes, strings.Join(f.DockerNotes(c.host), " | "))
-			p := f.page(c.host)
-			for unit, access := range map[string]bool{string(render(string(AgentUnit), p)): c.agent, string(f.trustedUnit(p)): c.trusted} {
+			require.Regexp(t, c.notes, strings.Join(f.HostFiles().DockerNotes(c.host), " | "))
+			p := f.HostFiles().page(c.host)
+			for unit, access := range map[string]bool{string(render(string(AgentUnit), p)): c.agent, string(f.HostFiles().trustedUnit(p)): c.trusted} {
 				require.Equal(t, access, strings.Contains(unit, "\nSupplementaryGroups=docker\n"), unit)
 				require.Contains(t, unit, "After=network-online.target docker.service")
 			}

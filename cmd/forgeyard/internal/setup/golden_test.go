@@ -30,11 +30,11 @@ func requireGolden(t *testing.T, name, have string) {
 
 func TestFilesOfAFolder(t *testing.T) {
 	f := writeFolder(t, "daemons: [10.0.0.11]\nagents: [ci.example.org]\ndeploy_hosts: [10.0.0.11]\n", true)
-	require.NoError(t, f.EnableSecrets())
-	require.NoError(t, f.Refound())
+	require.NoError(t, f.SecretKeys().Enable())
+	require.NoError(t, f.Tickets().Refound())
 	f, err := Open(f.Dir)
 	require.NoError(t, err)
-	node, err := f.Subject("10.0.0.11", Daemon)
+	node, err := f.Certificates().Subject("10.0.0.11", Daemon)
 	require.NoError(t, err)
 	stable := strings.NewReplacer(f.Dir, "DIR", node.Cluster.String(), "CLUSTER")
 	random, records := regexp.MustCompile(`^(pki|token)/|\.(crt|keys?|pub|token|sums)$`), regexp.MustCompile(`(manifest|owner|generated|\.json|\.yaml)$`)
@@ -65,7 +65,7 @@ func TestRecordOfARestore(t *testing.T) {
 		Revocations: []model.RevokeRequest{{Holder: "node old", Reason: "forgeyard fleet restore"}},
 		Ticket:      &firststart.Restoring{State: []byte("state"), Above: 2, Detail: "from the snapshot 0123abcd"},
 	}
-	require.NoError(t, f.SaveProgress(progress))
+	require.NoError(t, f.Backup().SaveProgress(progress))
 	text, err := os.ReadFile(filepath.Join(f.Dir, "restore.json"))
 	require.NoError(t, err)
 	requireGolden(t, "restore.json.golden", string(text))

@@ -24,6 +24,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
+// HostFiles generates and reads the folders below hosts.
+type HostFiles struct{ fleet Fleet }
+
+// HostFiles returns that part of the folder.
+func (f Fleet) HostFiles() HostFiles { return HostFiles{fleet: f} }
+
 //go:embed templates
 var templateFiles embed.FS
 
@@ -46,25 +52,24 @@ type page struct {
 	AgentFlags    []string
 	Docker        dockerUse // of the agent whose unit is rendered
 	Store         string    // the directory of a file:// artifact store
-	NewFleet      bool      // it has no releases yet, so its settings can get a retention without deleting anything
 }
 
-func (f Fleet) page(host string) page {
+func (h HostFiles) page(host string) page {
 	p := page{
-		Fleet: f, Host: host, Label: Label(host), Listen: "0.0.0.0",
-		Daemon: slices.Contains(f.Hosts, host), Agent: slices.Contains(f.Agents, host), DeployHost: slices.Contains(f.DeployHosts, host),
+		Fleet: h.fleet, Host: host, Label: Label(host), Listen: "0.0.0.0",
+		Daemon: slices.Contains(h.fleet.Hosts, host), Agent: slices.Contains(h.fleet.Agents, host), DeployHost: slices.Contains(h.fleet.DeployHosts, host),
 	}
-	p.Trusted = f.Has(host, TrustedAgent)
+	p.Trusted = h.fleet.Has(host, TrustedAgent)
 	if net.ParseIP(host) != nil {
 		p.Listen = host
 	}
 	for _, r := range Roles() {
-		if f.Has(host, r) {
+		if h.fleet.Has(host, r) {
 			p.Units = append(p.Units, r.Units()...)
 		}
 	}
-	p.AgentFlags = slices.Concat(f.agentFlags["all"], f.agentFlags[host])
-	p.Docker = f.dockerUseOf(host, Agent)
+	p.AgentFlags = slices.Concat(h.fleet.agentFlags["all"], h.fleet.agentFlags[host])
+	p.Docker = h.dockerUseOf(host, Agent)
 	return p
 }
 
@@ -100,7 +105,7 @@ func unitWord(s string) string {
 
 func bracketed(host string) string { return strings.TrimSuffix(net.JoinHostPort(host, ""), ":") }
 
-func render(name string, p page) []byte {
+func render[P page | settingsPage](name string, p P) []byte {
 	var out bytes.Buffer
 	if err := templates.ExecuteTemplate(&out, name, p); err != nil {
 		panic(err) // the templates are part of the program
@@ -117,37 +122,29 @@ func isLocal(host string) bool {
 	return strings.HasPrefix(host, "/") || config.Loopback(net.JoinHostPort(host, "1"))
 }
 
-// HostDir is a host's folder.
-func (f Fleet) HostDir(host string) string { return filepath.Join(f.Dir, "hosts", host) }
-
-// Certificate is the path of the certificate that a host has for a role.
-func (f Fleet) Certificate(host string, r Role) string {
-	return filepath.Join(f.HostDir(host), r.folder(), string(r.Kind())+".crt")
-}
-
 func settingsFile(dir string) string { return filepath.Join(dir, "settings.ron") }
 
 // settingsOf fills in settings.ron for a daemon, and checks the result. An error has the line of settings.ron.
-func (f Fleet) settingsOf(p page) (text []byte, store string, err error) {
-	if text, err = os.ReadFile(settingsFile(f.Dir)); err != nil {
+func (h HostFiles) settingsOf(p page) (text []byte, store string, err error) {
+	if text, err = os.ReadFile(settingsFile(h.fleet.Dir)); err != nil {
 		return nil, "", errFolder.Wrap(err, "")
 	}
 	var seeds string
-	for _, other := range f.Hosts {
+	for _, other := range h.fleet.Hosts {
 		if other != p.Host {
 			seeds += `"` + net.JoinHostPort(other, "7443") + `", `
 		}
 	}
 	filled := strings.NewReplacer("${NAME}", p.Label, "${HOST}", bracketed(p.Host), "${LISTEN}", bracketed(p.Listen), "${SEEDS}", seeds).
 		Replace(string(userinput.Text(text)))
-	trial := filepath.Join(f.HostDir(p.Host), "settings.ron")
+	trial := filepath.Join(h.fleet.HostDir(p.Host), "settings.ron")
 	if err := replace(trial, []byte(filled), 0o600); err != nil {
 		return nil, "", err
 	}
 	defer os.Remove(trial)
 	loaded, err := config.Load(config.Options{File: trial})
 	if err != nil {
-		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(f.Dir))).
+		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(h.fleet.Dir))).
 			Hinted("correct settings.ron; no machine was changed")
 	}
 	if u, err := url.Parse(loaded.CAS.URL); err == nil && u.Scheme == "file" && len(u.Path) > 1 {
@@ -157,39 +154,39 @@ func (f Fleet) settingsOf(p page) (text []byte, store string, err error) {
 }
 
 // writeHosts brings every host's folder, and the operator's list of endpoints, up to date.
-func (f Fleet) writeHosts() error {
-	ca, err := pki.LoadAuthority(pkiDir(f.Dir))
+func (h HostFiles) writeHosts() error {
+	ca, err := pki.LoadAuthority(pkiDir(h.fleet.Dir))
 	if err != nil {
 		return err
 	}
-	for _, host := range f.Machines() {
-		if err := f.writeHost(ca, host); err != nil {
+	for _, host := range h.fleet.Machines() {
+		if err := h.writeHost(ca, host); err != nil {
 			return err
 		}
 	}
 	return errors.Join(
-		replace(filepath.Join(f.Dir, "admin", pki.CAFile), ca.BundlePEM(), 0o600),
-		replace(filepath.Join(f.Dir, "env"), render("env", f.page("")), 0o600),
-		replace(filepath.Join(f.Dir, "install.sh"), render("install-all.sh", page{}), 0o700),
+		replace(filepath.Join(h.fleet.Dir, "admin", pki.CAFile), ca.BundlePEM(), 0o600),
+		replace(filepath.Join(h.fleet.Dir, "env"), render("env", h.page("")), 0o600),
+		replace(filepath.Join(h.fleet.Dir, "install.sh"), render("install-all.sh", page{}), 0o700),
 	)
 }
 
-func (f Fleet) writeHost(ca *pki.Authority, host string) error {
-	dir, p := f.HostDir(host), f.page(host)
-	manifest, generated := f.standardFiles(host), map[string][]byte{}
+func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
+	dir, p := h.fleet.HostDir(host), h.page(host)
+	manifest, generated := h.standardFiles(host), map[string][]byte{}
 	for _, r := range Roles() {
-		if !f.Has(host, r) {
+		if !h.fleet.Has(host, r) {
 			continue
 		}
-		if err := f.writeKeys(ca, host, r); err != nil {
+		if err := h.writeKeys(ca, host, r); err != nil {
 			return err
 		}
-		files, err := f.ownFiles(r)
+		files, err := h.ownFiles(r)
 		if r == Agent {
-			f.withholdSecrets(host, files)
+			h.withholdSecrets(host, files)
 		}
 		if err == nil && r == Daemon {
-			err = f.addDaemonFiles(&p, files)
+			err = h.addDaemonFiles(&p, files)
 		}
 		if err != nil {
 			return err
@@ -208,29 +205,29 @@ func (f Fleet) writeHost(ca *pki.Authority, host string) error {
 		}
 		for _, unit := range r.Units() {
 			if unit == TrustedUnit {
-				generated[string(unit)] = f.trustedUnit(p)
+				generated[string(unit)] = h.trustedUnit(p)
 			} else {
 				generated[string(unit)] = render(string(unit), p)
 			}
 		}
 	}
 	return errors.Join(
-		writeGenerated(dir, generated), writeManifest(dir, manifest), f.linkBinary(dir),
+		writeGenerated(dir, generated), writeManifest(dir, manifest), h.linkBinary(dir),
 		replace(filepath.Join(dir, markFile), fmt.Appendf(nil, "%s of cluster %s\n", host, ca.Cluster()), 0o600),
 		replace(filepath.Join(dir, "install.sh"), render("install.sh", p), 0o700),
 	)
 }
 
 // addDaemonFiles adds the configuration and the database's logins, and notes the store in the page.
-func (f Fleet) addDaemonFiles(p *page, files map[string][]byte) (err error) {
-	if files["forgeyard.ron"], p.Store, err = f.settingsOf(*p); err != nil {
+func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) {
+	if files["forgeyard.ron"], p.Store, err = h.settingsOf(*p); err != nil {
 		return err
 	}
 	if files["environment"] == nil {
 		files["environment"] = render("environment", *p)
 	}
 	for _, role := range []string{"owner", "app"} {
-		logins, err := databaseFiles(f.Dir, role)
+		logins, err := databaseFiles(h.fleet.Dir, role)
 		if err != nil {
 			return err
 		}
@@ -240,17 +237,17 @@ func (f Fleet) addDaemonFiles(p *page, files map[string][]byte) (err error) {
 }
 
 // writeKeys issues the certificates that a role lacks, and updates the authorities that it trusts.
-func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role) error {
-	dir, subject := filepath.Dir(f.Certificate(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(host)}
+func (h HostFiles) writeKeys(ca *pki.Authority, host string, r Role) error {
+	dir, subject := filepath.Dir(h.fleet.Certificates().File(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(host)}
 	if r == Daemon {
 		subject = pki.Node(ca.Cluster(), cluster.NewNodeID())
 	}
-	if err := errors.Join(issueMissing(ca, f.Dir, dir, subject, f.validity(host, machineDays)),
+	if err := errors.Join(issueMissing(ca, h.fleet.Dir, dir, subject, h.fleet.Certificates().validity(host, machineDays)),
 		replace(filepath.Join(dir, pki.CAFile), ca.BundlePEM(), 0o600)); err != nil || r != Daemon {
 		return err
 	}
 	if !exists(filepath.Join(dir, "api.crt")) {
-		issued, err := pki.IssueAPI(pkiDir(f.Dir), []string{host}, f.validity(host, apiDays))
+		issued, err := pki.IssueAPI(pkiDir(h.fleet.Dir), []string{host}, h.fleet.Certificates().validity(host, apiDays))
 		if err != nil {
 			return err
 		}
@@ -258,11 +255,11 @@ func (f Fleet) writeKeys(ca *pki.Authority, host string, r Role) error {
 			return err
 		}
 	}
-	publicKey, err := os.ReadFile(filepath.Join(f.Dir, "token", token.PublicFile))
+	publicKey, err := os.ReadFile(filepath.Join(h.fleet.Dir, "token", token.PublicFile))
 	if err != nil {
 		return err
 	}
-	return errors.Join(replace(filepath.Join(dir, token.PublicFile), publicKey, 0o600), f.writeSecretKeys(dir))
+	return errors.Join(replace(filepath.Join(dir, token.PublicFile), publicKey, 0o600), h.fleet.SecretKeys().copyTo(dir))
 }
 
 // writeGenerated keeps a file that somebody has edited in the host's folder, and deletes those that are no longer generated.
@@ -284,23 +281,23 @@ func writeGenerated(dir string, files map[string][]byte) (err error) {
 }
 
 // Image is the path of the binary that a new host gets.
-func (f Fleet) Image() string { return filepath.Join(f.Dir, "bin", "forgeyard") }
+func (h HostFiles) Image() string { return filepath.Join(h.fleet.Dir, "bin", "forgeyard") }
 
 // SetImage makes a binary the one that new hosts get.
-func (f Fleet) SetImage(content []byte) error {
-	err := replace(f.Image(), content, 0o700)
-	for _, host := range f.Machines() {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(f.HostDir(host), "forgeyard")), f.linkBinary(f.HostDir(host)))
+func (h HostFiles) SetImage(content []byte) error {
+	err := replace(h.Image(), content, 0o700)
+	for _, host := range h.fleet.Machines() {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(h.fleet.HostDir(host), "forgeyard")), h.linkBinary(h.fleet.HostDir(host)))
 	}
 	return err
 }
 
-func (f Fleet) linkBinary(hostDir string) error {
+func (h HostFiles) linkBinary(hostDir string) error {
 	own := filepath.Join(hostDir, "forgeyard")
-	if exists(own) || os.Link(f.Image(), own) == nil {
+	if exists(own) || os.Link(h.Image(), own) == nil {
 		return nil
 	}
-	content, err := os.ReadFile(f.Image())
+	content, err := os.ReadFile(h.Image())
 	if err != nil {
 		return err
 	}
@@ -309,6 +306,6 @@ func (f Fleet) linkBinary(hostDir string) error {
 
 // Store is the directory of the daemons' artifact store; "" if they have a bucket or none.
 func (f Fleet) Store() string {
-	_, store, _ := f.settingsOf(f.page(f.Hosts[0])) // Open has checked the settings
+	_, store, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
 	return store
 }

@@ -59,9 +59,9 @@ const (
 )
 
 // standardFiles are those that every host with these roles has. An authority comes before its certificates.
-func (f Fleet) standardFiles(host string) (files []File) {
+func (h HostFiles) standardFiles(host string) (files []File) {
 	for _, r := range Roles() {
-		if !f.Has(host, r) {
+		if !h.fleet.Has(host, r) {
 			continue
 		}
 		add := func(unit Unit, dir string, names ...string) {
@@ -75,7 +75,7 @@ func (f Fleet) standardFiles(host string) (files []File) {
 			add(DaemonUnit, etc, "forgeyard.ron", "environment", "postgres-owner.url", "postgres-app.url")
 			add(NoUnit, etc, "api.key", "api.crt")
 			add(NoUnit, etc+"/token-keys", token.PublicFile)
-			if f.HasSecretKeys() {
+			if h.fleet.SecretKeys().Exist() {
 				add(NoUnit, identity, secretKeysFile)
 			}
 		}
@@ -90,8 +90,8 @@ func (f Fleet) standardFiles(host string) (files []File) {
 var plainPath = regexp.MustCompile(`^[\w.@+-]+(/[\w.@+-]+)?$`)
 
 // ownFiles reads files/daemon or files/agent, by the path below it.
-func (f Fleet) ownFiles(r Role) (map[string][]byte, error) {
-	dir, files := filepath.Join(f.Dir, "files", r.folder()), map[string][]byte{}
+func (h HostFiles) ownFiles(r Role) (map[string][]byte, error) {
+	dir, files := filepath.Join(h.fleet.Dir, "files", r.folder()), map[string][]byte{}
 	if !exists(dir) || r == DeployHost {
 		return files, nil
 	}
@@ -116,8 +116,8 @@ func writeManifest(dir string, files []File) error {
 }
 
 // Manifest lists the files of a host.
-func (f Fleet) Manifest(host string) (files []File, err error) {
-	text, err := os.ReadFile(filepath.Join(f.HostDir(host), manifestFile))
+func (h HostFiles) Manifest(host string) (files []File, err error) {
+	text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), manifestFile))
 	for line := range strings.Lines(string(text)) {
 		var file File
 		if _, err := fmt.Sscanf(line, "%s %o %s %s %s", &file.Owner, &file.Mode, &file.Unit, &file.Source, &file.Path); err != nil {
@@ -154,21 +154,21 @@ func (d Digests) write(path string) error {
 }
 
 // Owner names a host and its cluster. install.sh leaves it on the machine, and refuses one that has another.
-func (f Fleet) Owner(host string) string {
-	text, _ := os.ReadFile(filepath.Join(f.HostDir(host), markFile)) // Open has written it
+func (h HostFiles) Owner(host string) string {
+	text, _ := os.ReadFile(filepath.Join(h.fleet.HostDir(host), markFile)) // Open has written it
 	return strings.TrimSpace(string(text))
 }
 
 // Released returns what the last release's script has installed on a host, by path.
-func (f Fleet) Released(host string) Digests {
-	return readDigests(filepath.Join(f.HostDir(host), releasedFile))
+func (h HostFiles) Released(host string) Digests {
+	return readDigests(filepath.Join(h.fleet.HostDir(host), releasedFile))
 }
 
 // Overrides lists the files in a host's folder that somebody has edited there. They are no longer generated.
-func (f Fleet) Overrides(host string) (paths []string) {
-	generated := readDigests(filepath.Join(f.HostDir(host), generatedFile))
-	for _, file := range f.standardFiles(host) {
-		path := filepath.Join(f.HostDir(host), file.Source)
+func (h HostFiles) Overrides(host string) (paths []string) {
+	generated := readDigests(filepath.Join(h.fleet.HostDir(host), generatedFile))
+	for _, file := range h.standardFiles(host) {
+		path := filepath.Join(h.fleet.HostDir(host), file.Source)
 		if text, err := os.ReadFile(path); err == nil && file.Unit != NoUnit && Digest(text) != generated[file.Source] {
 			paths = append(paths, path)
 		}

@@ -3,7 +3,6 @@
 package setup
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -104,22 +103,22 @@ func (r Recovery) CheckTarget(path string) error {
 func (r Recovery) Write(path string) error { return replace(path, r.text(), 0o600) }
 
 // RecoveryFile is the path of the folder's own copy.
-func (f Fleet) RecoveryFile() string { return filepath.Join(f.Dir, recoveryName) }
+func (b Backup) RecoveryFile() string { return filepath.Join(b.fleet.Dir, recoveryName) }
 
 // HasRecoveryFile reports whether a backup was set up from this folder.
-func (f Fleet) HasRecoveryFile() bool {
-	_, err := os.Stat(f.RecoveryFile())
+func (b Backup) HasRecoveryFile() bool {
+	_, err := os.Stat(b.RecoveryFile())
 	return err == nil
 }
 
 // NewRecovery returns the folder's recovery file, or a new one without a repository.
-func (f Fleet) NewRecovery() (Recovery, error) {
-	if f.HasRecoveryFile() {
-		return ReadRecovery(f.RecoveryFile())
+func (b Backup) NewRecovery() (Recovery, error) {
+	if b.HasRecoveryFile() {
+		return ReadRecovery(b.RecoveryFile())
 	}
-	node, unread := f.Subject(f.Hosts[0], Daemon)
+	node, unread := b.fleet.Certificates().Subject(b.fleet.Hosts[0], Daemon)
 	key, err := age.GenerateX25519Identity()
-	if err := cmp.Or(unread, err); err != nil {
+	if err := errors.Join(unread, err); err != nil {
 		return Recovery{}, err
 	}
 	return Recovery{Cluster: node.Cluster, Key: key.String()}, nil

@@ -73,7 +73,7 @@ func TestArchiveOpensOnlyWithItsKey(t *testing.T) {
 	for name := range kept {
 		require.NoError(t, create(filepath.Join(f.Dir, name), []byte(name)))
 	}
-	archive, err := f.Archive(r)
+	archive, err := f.Backup().Archive(r)
 	require.NoError(t, err)
 	require.ErrorIs(t, someRecovery(t).unpack(archive.Content, out), errRecoveryFile)
 	require.Error(t, r.unpack(archive.Content[:len(archive.Content)-1], out))
@@ -81,7 +81,7 @@ func TestArchiveOpensOnlyWithItsKey(t *testing.T) {
 	for name, want := range kept {
 		require.Equal(t, want, exists(filepath.Join(out, name)), name)
 	}
-	require.True(t, Fleet{Dir: out}.Descends(archive.Digest))
+	require.True(t, Fleet{Dir: out}.Backup().Descends(archive.Digest))
 }
 
 func TestRenameChangesEveryMentionOfAMachine(t *testing.T) {

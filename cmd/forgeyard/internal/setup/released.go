@@ -47,12 +47,12 @@ func convertReleased(dir string) error {
 	env, _ := os.ReadFile(filepath.Join(dir, "env"))
 	place := func(host string) int { return strings.Index(string(env), "//"+bracketed(host)+":") }
 	slices.SortStableFunc(f.Hosts, func(a, b string) int { return cmp.Compare(uint(place(a)), uint(place(b))) })
-	settings, err := f.withPlaceholders(f.Hosts[0])
+	settings, err := f.HostFiles().withPlaceholders(f.Hosts[0])
 	if err != nil {
 		return err
 	}
 	for _, host := range f.Machines() {
-		err = errors.Join(err, f.recordReleased(host, settings))
+		err = errors.Join(err, f.HostFiles().recordReleased(host, settings))
 	}
 	if err := errors.Join(err, create(settingsFile(dir), []byte(settings))); err != nil {
 		return err
@@ -61,9 +61,9 @@ func convertReleased(dir string) error {
 }
 
 // withPlaceholders returns a daemon's configuration with placeholders for what is particular to its host.
-func (f Fleet) withPlaceholders(host string) (string, error) {
-	text, err := os.ReadFile(filepath.Join(f.HostDir(host), "daemon", "forgeyard.ron"))
-	p := f.page(host)
+func (h HostFiles) withPlaceholders(host string) (string, error) {
+	text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), "daemon", "forgeyard.ron"))
+	p := h.page(host)
 	return strings.NewReplacer(
 		`node_id: "`+p.Label+`"`, `node_id: "${NAME}"`, `listen: "`+bracketed(p.Listen)+":", `listen: "${LISTEN}:`,
 		`advertise: "`+bracketed(host)+":", `advertise: "${HOST}:`, `hosts: ["`+host+`"]`, `hosts: ["${HOST}"]`,
@@ -71,10 +71,10 @@ func (f Fleet) withPlaceholders(host string) (string, error) {
 }
 
 // recordReleased notes what the released script has installed on the host, and which of it nobody has edited in the folder.
-func (f Fleet) recordReleased(host, settings string) error {
+func (h HostFiles) recordReleased(host, settings string) error {
 	installed, generated := Digests{}, Digests{}
-	for _, file := range f.standardFiles(host) {
-		text, err := os.ReadFile(filepath.Join(f.HostDir(host), file.Source))
+	for _, file := range h.standardFiles(host) {
+		text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), file.Source))
 		if err != nil {
 			continue // that release had fewer files
 		}
@@ -85,11 +85,11 @@ func (f Fleet) recordReleased(host, settings string) error {
 				continue
 			}
 		case ".ron":
-			if own, _ := f.withPlaceholders(host); own != settings {
+			if own, _ := h.withPlaceholders(host); own != settings {
 				continue
 			}
 		case ".url":
-			saved, _ := os.ReadFile(filepath.Join(f.Dir, "postgres", strings.TrimPrefix(filepath.Base(file.Source), "postgres-")))
+			saved, _ := os.ReadFile(filepath.Join(h.fleet.Dir, "postgres", strings.TrimPrefix(filepath.Base(file.Source), "postgres-")))
 			if string(saved) != string(text) {
 				continue
 			}
@@ -100,5 +100,6 @@ func (f Fleet) recordReleased(host, settings string) error {
 		}
 		generated[file.Source] = Digest(text)
 	}
-	return errors.Join(installed.write(filepath.Join(f.HostDir(host), releasedFile)), generated.write(filepath.Join(f.HostDir(host), generatedFile)))
+	dir := h.fleet.HostDir(host)
+	return errors.Join(installed.write(filepath.Join(dir, releasedFile)), generated.write(filepath.Join(dir, generatedFile)))
 }

@@ -3,23 +3,15 @@
 package setup
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
-	"gopkg.in/yaml.v3"
-
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
-	"github.com/forgeyard/forgeyard/roles/secret"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -43,24 +35,27 @@ func ReadProgress(dir string) (p Progress, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, nil
 	}
-	if err := cmp.Or(err, json.Unmarshal(text, &p)); err != nil {
+	if err != nil {
+		return p, errFolder.Wrap(err, "%s cannot be read", filepath.Join(dir, progressName))
+	}
+	if err := json.Unmarshal(text, &p); err != nil {
 		return p, errFolder.Wrap(err, "%s cannot be read", filepath.Join(dir, progressName))
 	}
 	return p, nil
 }
 
 // SaveProgress records a restore's progress.
-func (f Fleet) SaveProgress(p Progress) error {
+func (b Backup) SaveProgress(p Progress) error {
 	text, err := json.Marshal(p)
 	if err != nil {
 		return err
 	}
-	return replace(filepath.Join(f.Dir, progressName), text, 0o600)
+	return replace(filepath.Join(b.fleet.Dir, progressName), text, 0o600)
 }
 
 // EndRestore deletes the record of the progress, and the ticket with the snapshot's state.
-func (f Fleet) EndRestore() error {
-	return cmp.Or(firststart.Remove(filepath.Join(f.HostDir(f.Hosts[0]), "daemon")), os.RemoveAll(filepath.Join(f.Dir, progressName)))
+func (b Backup) EndRestore() error {
+	return errors.Join(firststart.Remove(filepath.Join(b.fleet.HostDir(b.fleet.Hosts[0]), "daemon")), os.RemoveAll(filepath.Join(b.fleet.Dir, progressName)))
 }
 
 // refuseHalfRestored keeps other commands from creating a new cluster in the database into which a dump is to be loaded.
@@ -77,10 +72,19 @@ func refuseHalfRestored(dir string) error {
 func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	f := Fleet{Dir: dir}
 	image, err := os.ReadFile(s.Binary)
-	if err := cmp.Or(err, os.RemoveAll(dir), r.unpack(s.Folder, dir)); err != nil {
+	if err != nil {
 		return f, err
 	}
-	if err := cmp.Or(f.SetImage(image), f.addSecretKeys(s.SecretKeys)); err != nil {
+	if err := os.RemoveAll(dir); err != nil {
+		return f, err
+	}
+	if err := r.unpack(s.Folder, dir); err != nil {
+		return f, err
+	}
+	if err := f.HostFiles().SetImage(image); err != nil {
+		return f, err
+	}
+	if err := f.SecretKeys().add(s.SecretKeys); err != nil {
 		return f, err
 	}
 	if err := f.keepDropped(); err != nil {
@@ -111,72 +115,8 @@ func (f Fleet) SuccessorNotes(host string) []string {
 	return nil
 }
 
-// addSecretKeys adds the keys of a rotation that began after the archive was made. They come first, as they will have on the daemons.
-func (f Fleet) addSecretKeys(daemons []byte) error {
-	have, err := os.ReadFile(f.SecretKeys())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	var added []byte
-	known, err := secret.KeyIDs(have)
-	for line := range bytes.Lines(daemons) {
-		if ids, _ := secret.KeyIDs(line); len(ids) == 1 && !slices.Contains(known, ids[0]) {
-			added, known = append(added, line...), append(known, ids[0])
-		}
-	}
-	if err != nil || added == nil {
-		return err
-	}
-	return replace(f.SecretKeys(), slices.Concat([]byte(keysHeading), added, bytes.TrimPrefix(userinput.Text(have), []byte(keysHeading))), 0o600)
-}
-
 // Holds reports whether dir is a folder of the recovery file's fleet.
 func (r Recovery) Holds(dir string) bool {
 	ca, err := pki.LoadAuthority(pkiDir(dir))
 	return err == nil && ca.Cluster() == r.Cluster
-}
-
-// Retire deletes a machine's certificates for some roles, so that the next Open issues new ones, and notes the old ones for revocation.
-func (f Fleet) Retire(p *Progress, host string, roles ...Role) error {
-	for _, r := range roles {
-		request, err := f.Revocation(host, r, "forgeyard fleet restore")
-		if err := cmp.Or(err, os.Remove(f.Certificate(host, r)), os.Remove(pki.KeyFileOf(f.Certificate(host, r)))); err != nil {
-			return err
-		}
-		if len(request.Certificates) > 0 {
-			p.Revocations = append(p.Revocations, request)
-		}
-	}
-	return nil
-}
-
-// Rename gives a machine another name in fleet.yaml, and deletes its folder. Without a new name the machine leaves the fleet.
-func (f Fleet) Rename(host, name string) error {
-	if name == "" {
-		return f.Forget(host)
-	}
-	names := map[string]string{host: name, host + trustedSuffix: name + trustedSuffix}
-	err := editDescription(f.Dir, func(top *yaml.Node) {
-		for field := range slices.Chunk(top.Content, 2) {
-			for _, n := range field[1].Content {
-				if next, found := names[strings.Trim(n.Value, " []")]; found {
-					n.Value, n.Tag = next, "!!str"
-				}
-			}
-		}
-	})
-	hadAddress := f.privateAddress(host) != ""
-	if err := cmp.Or(err, os.RemoveAll(f.HostDir(host)), f.readDescription()); err != nil || !hadAddress {
-		return err
-	}
-	return f.giveLocalAddress()
-}
-
-// Refound makes the first daemon the one that gets the ticket of a restore.
-func (f Fleet) Refound() error {
-	text, err := json.Marshal(founder{Host: f.Hosts[0]})
-	if err != nil {
-		return err
-	}
-	return replace(filepath.Join(f.Dir, "founder.json"), append(text, '\n'), 0o600)
 }

@@ -5,6 +5,7 @@ package setup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -40,7 +41,7 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	}
 	cfg, err := pgconn.ParseConfig(db.owner)
 	old, unread := readDSN(ownerFile(dir))
-	if err := cmp.Or(err, unread); err != nil {
+	if err := errors.Join(err, unread); err != nil {
 		return err
 	}
 	t := Target{Name: cfg.Database, Server: fmt.Sprint(cfg.Host, ":", cfg.Port), Local: isLocal(cfg.Host), Unchanged: old == db.owner}
@@ -66,7 +67,7 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 func (d Database) moveLogins(db *database) (adminURL string, err error) {
 	old, unread := pgconn.ParseConfig(db.owner)
 	admin, err := pgconn.ParseConfig(d.Admin)
-	if err := cmp.Or(unread, err); err != nil {
+	if err := errors.Join(unread, err); err != nil {
 		return "", err
 	}
 	d.Name = cmp.Or(d.Name, old.Database)

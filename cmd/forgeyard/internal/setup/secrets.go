@@ -15,6 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret"
 )
 
+// SecretKeys is a folder's file with the keys of stored secrets.
+type SecretKeys struct{ fleet Fleet }
+
+// SecretKeys returns that part of the folder.
+func (f Fleet) SecretKeys() SecretKeys { return SecretKeys{fleet: f} }
+
 const (
 	secretKeysFile = "secret.keys"
 	// SecretKeysPath is the default of the setting secrets.keys on a host.
@@ -22,45 +28,45 @@ const (
 	keysHeading    = "# The keys of stored secrets; the first encrypts. A backup of the database needs the keys of its time.\n"
 )
 
-// SecretKeys is the path of the keys that every daemon gets.
-func (f Fleet) SecretKeys() string { return filepath.Join(f.Dir, secretKeysFile) }
+// File is the path of the keys that every daemon gets.
+func (k SecretKeys) File() string { return filepath.Join(k.fleet.Dir, secretKeysFile) }
 
 // nextKey holds the new key from the first step of a rotation to its last, so that a repeated command makes no other.
-func (f Fleet) nextKey() string { return f.SecretKeys() + ".next" }
+func (k SecretKeys) nextKey() string { return k.File() + ".next" }
 
-// keyHistory has the digest of every content that SecretKeys has had.
-func (f Fleet) keyHistory() string { return f.SecretKeys() + ".sums" }
+// keyHistory has the digest of every content that File has had.
+func (k SecretKeys) keyHistory() string { return k.File() + ".sums" }
 
 func standaloneKeys(dir string) string { return filepath.Join(dir, "data", "identity", secretKeysFile) }
 
 func newKeysFile() []byte { return []byte(keysHeading + secret.NewKey() + "\n") }
 
-// HasSecretKeys reports whether the folder has keys. That of an earlier release has none.
-func (f Fleet) HasSecretKeys() bool { return exists(f.SecretKeys()) }
+// Exist reports whether the folder has keys. That of an earlier release has none.
+func (k SecretKeys) Exist() bool { return exists(k.File()) }
 
-// EnableSecrets makes the first agent trusted unless one is, and writes a first key, or takes over a standalone daemon's.
-func (f Fleet) EnableSecrets() error {
-	if err := f.readDescription(); err != nil {
+// Enable makes the first agent trusted unless one is, and writes a first key, or takes over a standalone daemon's.
+func (k SecretKeys) Enable() error {
+	if err := k.fleet.readDescription(); err != nil {
 		return err
 	}
-	if len(f.TrustedAgents) == 0 && len(f.Agents) > 0 {
-		if err := (Fleet{Dir: f.Dir, TrustedAgents: f.Agents[:1]}).Describe(); err != nil {
+	if len(k.fleet.TrustedAgents) == 0 && len(k.fleet.Agents) > 0 {
+		if err := (Fleet{Dir: k.fleet.Dir, TrustedAgents: k.fleet.Agents[:1]}).Describe(); err != nil {
 			return err
 		}
 	}
-	keys, err := os.ReadFile(standaloneKeys(f.Dir))
+	keys, err := os.ReadFile(standaloneKeys(k.fleet.Dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		keys, err = newKeysFile(), nil
 	}
 	if err != nil {
 		return err
 	}
-	return create(f.SecretKeys(), keys)
+	return create(k.File(), keys)
 }
 
-// writeSecretKeys copies the keys into a daemon's folder.
-func (f Fleet) writeSecretKeys(dir string) error {
-	keys, err := os.ReadFile(f.SecretKeys())
+// copyTo copies the keys into a daemon's folder.
+func (k SecretKeys) copyTo(dir string) error {
+	keys, err := os.ReadFile(k.File())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -68,26 +74,26 @@ func (f Fleet) writeSecretKeys(dir string) error {
 		_, err = secret.KeyIDs(keys)
 	}
 	if err != nil {
-		return errFolder.Because("%s: %v", f.SecretKeys(), err)
+		return errFolder.Because("%s: %v", k.File(), err)
 	}
-	history := readDigests(f.keyHistory())
+	history := readDigests(k.keyHistory())
 	history[Digest(keys)] = Digest(keys)
-	return errors.Join(history.write(f.keyHistory()), replace(filepath.Join(dir, secretKeysFile), keys, 0o600))
+	return errors.Join(history.write(k.keyHistory()), replace(filepath.Join(dir, secretKeysFile), keys, 0o600))
 }
 
-// MayReplaceKeys reports whether a host's keys, by their digest, came from this folder. If not, the folder may be an
+// MayReplace reports whether a host's keys, by their digest, came from this folder. If not, the folder may be an
 // old copy, and installing it would destroy the only key.
-func (f Fleet) MayReplaceKeys(digest string) bool {
-	return digest == "" || f.HasSecretKeys() && readDigests(f.keyHistory())[digest] != ""
+func (k SecretKeys) MayReplace(digest string) bool {
+	return digest == "" || k.Exist() && readDigests(k.keyHistory())[digest] != ""
 }
 
-// AddNextKey begins a rotation, or goes on with one: the new key is in the folder, and does not encrypt yet unless
-// PreferNextKey was called before. It returns the key's id.
-func (f Fleet) AddNextKey() (id string, err error) {
-	if err := create(f.nextKey(), []byte(secret.NewKey()+"\n")); err != nil {
+// AddNext begins a rotation, or goes on with one: the new key is in the folder, and does not encrypt yet unless
+// PreferNext was called before. It returns the key's id.
+func (k SecretKeys) AddNext() (id string, err error) {
+	if err := create(k.nextKey(), []byte(secret.NewKey()+"\n")); err != nil {
 		return "", err
 	}
-	return f.placeNextKey(func(keys, next []byte) []byte {
+	return k.placeNextKey(func(keys, next []byte) []byte {
 		if bytes.Contains(keys, next) {
 			return keys
 		}
@@ -95,29 +101,29 @@ func (f Fleet) AddNextKey() (id string, err error) {
 	})
 }
 
-// PreferNextKey makes the new key the one that encrypts. Every daemon must have it by then.
-func (f Fleet) PreferNextKey() error {
-	_, err := f.placeNextKey(func(keys, next []byte) []byte {
+// PreferNext makes the new key the one that encrypts. Every daemon must have it by then.
+func (k SecretKeys) PreferNext() error {
+	_, err := k.placeNextKey(func(keys, next []byte) []byte {
 		return slices.Concat([]byte(keysHeading), next, bytes.ReplaceAll(bytes.TrimPrefix(keys, []byte(keysHeading)), next, nil))
 	})
 	return err
 }
 
 // EndRotation lets the next rotation make another key.
-func (f Fleet) EndRotation() error { return os.Remove(f.nextKey()) }
+func (k SecretKeys) EndRotation() error { return os.Remove(k.nextKey()) }
 
-func (f Fleet) placeNextKey(place func(keys, next []byte) []byte) (id string, err error) {
-	keys, unread := os.ReadFile(f.SecretKeys())
-	next, err := os.ReadFile(f.nextKey())
+func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id string, err error) {
+	keys, unread := os.ReadFile(k.File())
+	next, err := os.ReadFile(k.nextKey())
 	ids, malformed := secret.KeyIDs(next)
 	if err := errors.Join(unread, err, malformed); err != nil || len(ids) != 1 {
-		return "", errFolder.Wrap(err, "%s must hold the keys, and %s one new key", f.SecretKeys(), f.nextKey())
+		return "", errFolder.Wrap(err, "%s must hold the keys, and %s one new key", k.File(), k.nextKey())
 	}
 	keys = append(bytes.TrimRight(userinput.Text(keys), "\n"), '\n')
-	if err := replace(f.SecretKeys(), place(keys, next), 0o600); err != nil {
+	if err := replace(k.File(), place(keys, next), 0o600); err != nil {
 		return "", err
 	}
-	return ids[0], f.writeHosts()
+	return ids[0], k.fleet.HostFiles().writeHosts()
 }
 
 // trustedSuffix follows a host's label in the id of its trusted agent.
@@ -136,8 +142,8 @@ func (r Role) IsAgent() bool { return r == Agent || r == TrustedAgent }
 
 // trustedUnit is the agent's unit for the other user. It has the same flags, unless fleet.yaml has some for it, but not
 // the other user's files of secrets.
-func (f Fleet) trustedUnit(p page) []byte {
-	flags, own := f.agentFlags[p.Host+trustedSuffix]
+func (h HostFiles) trustedUnit(p page) []byte {
+	flags, own := h.fleet.agentFlags[p.Host+trustedSuffix]
 	if !own {
 		for i := 0; i < len(p.AgentFlags); i++ {
 			if flag := p.AgentFlags[i]; flag == "--secrets-dir" {
@@ -147,7 +153,7 @@ func (f Fleet) trustedUnit(p page) []byte {
 			}
 		}
 	}
-	p.AgentFlags, p.Docker = flags, f.dockerUseOf(p.Host, TrustedAgent)
+	p.AgentFlags, p.Docker = flags, h.dockerUseOf(p.Host, TrustedAgent)
 	other := strings.NewReplacer(Agent.user(), TrustedAgent.user(), "Forgeyard agent", "Forgeyard trusted agent")
 	return []byte(other.Replace(string(render(string(AgentUnit), p))))
 }
@@ -161,4 +167,23 @@ func (p page) PodmanUsers() (users []string) {
 		users = append(users, TrustedAgent.user())
 	}
 	return users
+}
+
+// add adds the keys of a rotation that began after the archive was made. They come first, as they will have on the daemons.
+func (k SecretKeys) add(daemons []byte) error {
+	have, err := os.ReadFile(k.File())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	var added []byte
+	known, err := secret.KeyIDs(have)
+	for line := range bytes.Lines(daemons) {
+		if ids, _ := secret.KeyIDs(line); len(ids) == 1 && !slices.Contains(known, ids[0]) {
+			added, known = append(added, line...), append(known, ids[0])
+		}
+	}
+	if err != nil || added == nil {
+		return err
+	}
+	return replace(k.File(), slices.Concat([]byte(keysHeading), added, bytes.TrimPrefix(userinput.Text(have), []byte(keysHeading))), 0o600)
 }

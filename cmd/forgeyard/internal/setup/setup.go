@@ -17,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -38,33 +37,24 @@ var (
 	}
 )
 
-// Fleet is what forgeyard init is asked for, or what its folder describes.
-type Fleet struct {
-	Dir         string
-	Name        string
-	Hosts       []string // of daemons; the first creates the cluster
-	Agents      []string
-	DeployHosts []string // machines that run services
-	Database    Database
-	CAS         string
-	ACMEEmail   string // of an account with Let's Encrypt; "": none
-	Binary      string // the Linux binary for the hosts
-	Adopt       bool   // take over the database of a standalone daemon
-
-	TrustedAgents []string // machines that run a second agent for stored secrets
-
-	// Restoring is the first daemon's ticket while forgeyard fleet restore installs that daemon.
-	Restoring *firststart.Restoring
+// Init is what forgeyard init is asked for.
+type Init struct {
+	Fleet
+	Name      string
+	Database  Database
+	CAS       string
+	ACMEEmail string // of an account with Let's Encrypt; "": none
+	Binary    string // the Linux binary for the hosts
+	Adopt     bool   // take over the database of a standalone daemon
 
 	// These are secrets, so the settings name files that hold them.
 	ChatURL, HeartbeatURL string
+}
 
-	privateAddresses map[string]string // by host
-	certificateDays  *int              // nil: the default
-
-	KeeperFlags  []string
-	agentFlags   map[string][]string // by host, or for "all"
-	dockerAccess []string            // agents, by their agentKey
+// settingsPage is what the templates of settings know.
+type settingsPage struct {
+	Init
+	NewFleet bool // it has no releases yet, so its settings can get a retention without deleting anything
 }
 
 // Result says what was written.
@@ -87,7 +77,7 @@ const maxVoters = 5
 func (f Fleet) Voters() int { return min(maxVoters, (len(f.Hosts)-1)/2*2+1) }
 
 // Write prepares the database and writes the directory.
-func (f Fleet) Write(ctx context.Context) (Result, error) {
+func (f Init) Write(ctx context.Context) (Result, error) {
 	if err := refuseHalfRestored(f.Dir); err != nil {
 		return Result{}, err
 	}
@@ -103,7 +93,7 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	first, err := f.founder(ctx, db)
+	first, err := f.Tickets().founder(ctx, db, f.Adopt)
 	if err != nil {
 		return Result{}, err
 	}
@@ -115,35 +105,25 @@ func (f Fleet) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	if !again { // an older folder gets them from fleet apply, which can ask the daemons
-		if err := errors.Join(f.EnableSecrets(), f.giveLocalAddress()); err != nil {
+		if err := errors.Join(f.SecretKeys().Enable(), f.giveLocalAddress()); err != nil {
 			return Result{}, err
 		}
 	}
 	if err := f.readDescription(); err != nil {
 		return Result{}, err
 	}
-	if err := f.writeHosts(); err != nil {
+	if err := f.HostFiles().writeHosts(); err != nil {
 		return Result{}, err
 	}
 	r := Result{
 		Cluster: ca.Cluster(), Dir: f.Dir, Hosts: f.Hosts, Agents: append([]string{}, f.Agents...), DeployHosts: f.DeployHosts,
 		Voters: f.Voters(), Warnings: f.warnings(ctx, db, again),
 	}
-	r.Waiting, err = f.writeTickets(ctx, db, first)
+	r.Waiting, err = f.Tickets().writeTickets(ctx, db, first)
 	return r, err
 }
 
-// Machines are those of daemons, agents and services, each once.
-func (f Fleet) Machines() (all []string) {
-	for _, host := range slices.Concat(f.Hosts, f.Agents, f.TrustedAgents, f.DeployHosts) {
-		if !slices.Contains(all, host) {
-			all = append(all, host)
-		}
-	}
-	return all
-}
-
-func (f Fleet) warnings(ctx context.Context, db *database, again bool) []string {
+func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 	w := append([]string{}, f.AddressNotes()...)
 	if f.Voters() < 3 {
 		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
@@ -189,7 +169,7 @@ func authority(ctx context.Context, dir string, db *database, adopt bool) (*pki.
 }
 
 // writeOperator writes what stays with the operator: an admin certificate, a signing key, a token, the settings and the binary.
-func (f Fleet) writeOperator(ca *pki.Authority, newFleet bool) error {
+func (f Init) writeOperator(ca *pki.Authority, newFleet bool) error {
 	admin := pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAdmin, ID: "admin"}
 	if _, err := certificate(ca, f.Dir, filepath.Join(f.Dir, "admin"), admin, adminDays); err != nil {
 		return err
@@ -211,12 +191,12 @@ func (f Fleet) writeOperator(ca *pki.Authority, newFleet bool) error {
 	if err != nil {
 		return err
 	}
-	if !exists(f.Image()) {
+	if !exists(f.HostFiles().Image()) {
 		binary, err := os.ReadFile(f.Binary)
 		if err != nil {
 			return err
 		}
-		if err := replace(f.Image(), binary, 0o700); err != nil {
+		if err := replace(f.HostFiles().Image(), binary, 0o700); err != nil {
 			return err
 		}
 	}
@@ -229,14 +209,14 @@ func (f Fleet) writeOperator(ca *pki.Authority, newFleet bool) error {
 }
 
 // urlFiles returns the URLs that init was given, by the name of their file in files/daemon.
-func (f Fleet) urlFiles() map[string]string {
+func (f Init) urlFiles() map[string]string {
 	files := map[string]string{"chat.url": f.ChatURL, "heartbeat.url": f.HeartbeatURL}
 	maps.DeleteFunc(files, func(_, url string) bool { return url == "" })
 	return files
 }
 
 // writeSettings writes settings.ron and the files that it names, unless it exists.
-func (f Fleet) writeSettings(newFleet bool) error {
+func (f Init) writeSettings(newFleet bool) error {
 	if exists(settingsFile(f.Dir)) {
 		return nil
 	}
@@ -245,14 +225,14 @@ func (f Fleet) writeSettings(newFleet bool) error {
 			return err
 		}
 	}
-	return create(settingsFile(f.Dir), render("settings.ron", page{Fleet: f, NewFleet: newFleet}))
+	return create(settingsFile(f.Dir), render("settings.ron", settingsPage{Init: f, NewFleet: newFleet}))
 }
 
 // certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns whom the certificate names.
 func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days int) (pki.Subject, error) {
 	name := string(subject.Kind)
 	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)
-	if err := issueMissing(ca, dir, out, subject, Fleet{}.validity("", days)); err != nil {
+	if err := issueMissing(ca, dir, out, subject, Fleet{}.Certificates().validity("", days)); err != nil {
 		return subject, err
 	}
 	if err := create(bundle, ca.BundlePEM()); err != nil {

@@ -49,7 +49,8 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 			return s, err
 		}
 	}
-	return s, create(s.Config, render("standalone.ron", page{NewFleet: newFleet, Fleet: Fleet{Dir: dir, CAS: fileURL(filepath.Join(dir, "cas"))}}))
+	settings := settingsPage{NewFleet: newFleet, Init: Init{Fleet: Fleet{Dir: dir}, CAS: fileURL(filepath.Join(dir, "cas"))}}
+	return s, create(s.Config, render("standalone.ron", settings))
 }
 
 // RenewStandalone renews the certificates of a prepared machine that are past half of their life.
@@ -59,9 +60,9 @@ func RenewStandalone(dir string) error {
 	}
 	f := Fleet{Dir: dir}
 	for _, name := range []string{"data/identity/node.crt", "agent/agent.crt", "trusted/agent.crt", "host/host.crt"} {
-		c, err := f.readCertificate(filepath.Join(dir, name), f.validity("", machineDays))
+		c, err := f.Certificates().read(filepath.Join(dir, name), f.Certificates().validity("", machineDays))
 		if c.Due {
-			err = f.Renew(c)
+			err = f.Certificates().Renew(c)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -16,6 +16,16 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
+// Tickets decides how each daemon of a folder becomes a member.
+type Tickets struct {
+	fleet Fleet
+	// Restoring is the first daemon's ticket while forgeyard fleet restore installs that daemon.
+	Restoring *firststart.Restoring
+}
+
+// Tickets returns that part of the folder.
+func (f Fleet) Tickets() Tickets { return Tickets{fleet: f} }
+
 // founder is chosen at the first run and remembered, so that no later run names a second one.
 type founder struct {
 	Host       string         `json:"host"`
@@ -31,7 +41,7 @@ func (f founder) pending(generation fsm.Generation, epoch fsm.Epoch) bool {
 	return epoch == 0
 }
 
-func (f Fleet) founder(ctx context.Context, db *database) (first founder, err error) {
+func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first founder, err error) {
 	var generation fsm.Generation
 	var epoch fsm.Epoch
 	var daemons int
@@ -41,8 +51,8 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 	if err != nil && sqlState(err) != "42P01" { // a new database has no tables
 		return first, errDatabase.Wrap(err, "")
 	}
-	file := filepath.Join(f.Dir, "founder.json")
-	first = founder{Host: f.Hosts[0], Adopt: epoch > 0, Generation: generation}
+	file := filepath.Join(t.fleet.Dir, "founder.json")
+	first = founder{Host: t.fleet.Hosts[0], Adopt: epoch > 0, Generation: generation}
 	if exists(file) {
 		text, err := os.ReadFile(file)
 		if err == nil {
@@ -51,7 +61,7 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 		if err != nil {
 			return first, fmt.Errorf("%s: %w", file, err)
 		}
-	} else if first.Adopt && !f.Adopt {
+	} else if first.Adopt && !adopt {
 		return first, errInUse.Because("a daemon has worked on this database")
 	}
 	if first.Adopt && first.pending(generation, epoch) && daemons > 0 {
@@ -65,9 +75,9 @@ func (f Fleet) founder(ctx context.Context, db *database) (first founder, err er
 }
 
 // forgetFounder clears the name in founder.json if it is host. A new machine with that name then joins the cluster instead of creating one.
-func (f Fleet) forgetFounder(host string) error {
+func (t Tickets) forgetFounder(host string) error {
 	var first founder
-	file := filepath.Join(f.Dir, "founder.json")
+	file := filepath.Join(t.fleet.Dir, "founder.json")
 	text, err := os.ReadFile(file)
 	if err != nil || json.Unmarshal(text, &first) != nil || first.Host != host {
 		return err
@@ -79,50 +89,41 @@ func (f Fleet) forgetFounder(host string) error {
 	return replace(file, append(text, '\n'), 0o600)
 }
 
-// WriteTickets gives each daemon that has never been a member a fresh ticket, and lists these. It connects to the database.
-func (f Fleet) WriteTickets(ctx context.Context) (waiting []string, err error) {
-	db, err := Database{}.prepare(ctx, f.Dir)
+// Write gives each daemon that has never been a member a fresh ticket, and lists these. It connects to the database.
+func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
+	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
 		return nil, err
 	}
 	defer db.close(ctx)
-	first, err := f.founder(ctx, db)
+	first, err := t.founder(ctx, db, false)
 	if err != nil {
 		return nil, err
 	}
-	node, err := f.Subject(f.Hosts[0], Daemon)
+	node, err := t.fleet.Certificates().Subject(t.fleet.Hosts[0], Daemon)
 	if err == nil {
 		err = db.open(ctx, node.Cluster)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return f.writeTickets(ctx, db, first)
-}
-
-// Subject is whom a host's certificate for a role names.
-func (f Fleet) Subject(host string, r Role) (pki.Subject, error) {
-	cert, err := pki.ReadCertificate(f.Certificate(host, r))
-	if err != nil {
-		return pki.Subject{}, err
-	}
-	return pki.SubjectOf(cert)
+	return t.writeTickets(ctx, db, first)
 }
 
 // Founds reports whether the host's ticket creates the cluster.
-func (f Fleet) Founds(host string) bool {
-	ticket, err := firststart.Read(filepath.Join(f.HostDir(host), "daemon"))
+func (t Tickets) Founds(host string) bool {
+	ticket, err := firststart.Read(filepath.Join(t.fleet.HostDir(host), "daemon"))
 	return err == nil && (ticket.Found != nil || ticket.Restore != nil)
 }
 
-func (f Fleet) writeTickets(ctx context.Context, db *database, first founder) ([]string, error) {
+func (t Tickets) writeTickets(ctx context.Context, db *database, first founder) ([]string, error) {
 	waiting := []string{}
-	for _, host := range f.Hosts {
-		node, err := f.Subject(host, Daemon)
+	for _, host := range t.fleet.Hosts {
+		node, err := t.fleet.Certificates().Subject(host, Daemon)
 		if err != nil {
 			return nil, err
 		}
-		waits, err := f.writeTicket(ctx, db, first, host, node)
+		waits, err := t.writeTicket(ctx, db, first, host, node)
 		if err != nil {
 			return nil, err
 		}
@@ -134,10 +135,10 @@ func (f Fleet) writeTickets(ctx context.Context, db *database, first founder) ([
 }
 
 // writeTicket gives a host that is no member yet a fresh ticket, and takes the ticket of one that is.
-func (f Fleet) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
+func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
 	var ticket firststart.Ticket
-	if host == first.Host && f.Restoring != nil {
-		ticket.Restore = f.Restoring
+	if host == first.Host && t.Restoring != nil {
+		ticket.Restore = t.Restoring
 	} else if host == first.Host {
 		at, err := db.store.Inspect(ctx)
 		if err != nil {
@@ -146,10 +147,10 @@ func (f Fleet) writeTicket(ctx context.Context, db *database, first founder, hos
 		if first.pending(at.Generation, at.HighestEpoch) {
 			ticket.Found = &firststart.Founding{Generation: at.Generation, Epoch: at.HighestEpoch, Adopt: first.Adopt}
 		}
-	} else if ticket.Join, err = db.joining(ctx, subject, slices.Index(f.Hosts, host) < f.Voters()); err != nil {
+	} else if ticket.Join, err = db.joining(ctx, subject, slices.Index(t.fleet.Hosts, host) < t.fleet.Voters()); err != nil {
 		return false, err
 	}
-	dir := filepath.Join(f.HostDir(host), "daemon")
+	dir := filepath.Join(t.fleet.HostDir(host), "daemon")
 	if ticket == (firststart.Ticket{}) {
 		return false, firststart.Remove(dir)
 	}
@@ -171,4 +172,13 @@ func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool
 	node, _ := subject.NodeID() // it was made by pki.Node
 	token, err := membership.IssueToken(ctx, db.store.Tokens(), subject.Cluster, node, "forgeyard init")
 	return &firststart.Joining{Token: token, Voter: voter}, err
+}
+
+// Refound makes the first daemon the one that gets the ticket of a restore.
+func (t Tickets) Refound() error {
+	text, err := json.Marshal(founder{Host: t.fleet.Hosts[0]})
+	if err != nil {
+		return err
+	}
+	return replace(filepath.Join(t.fleet.Dir, "founder.json"), append(text, '\n'), 0o600)
 }
