@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	fleetplan "github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -32,7 +33,7 @@ type fleetApp struct {
 type fleetPlanDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	installer.Plan
+	fleetplan.Plan
 }
 
 type fleetChangeDocument struct {
@@ -59,12 +60,12 @@ func (a *app) fleetCommand() *cobra.Command {
 
 // installer returns an installer that has not read its folder yet.
 func (f *fleetApp) installer() (in installer.Installer, err error) {
-	in = installer.Installer{Note: f.Note, JobWait: f.jobWait, Show: func(text string) {
+	in = installer.Installer{Outside: installer.Real(), Overwrite: f.overwrite, Note: f.Note, JobWait: f.jobWait, Show: func(text string) {
 		for line := range strings.Lines(text) {
 			fmt.Fprintln(f.IO.Err, "  | "+shell.Clean(strings.TrimRight(line, "\r\n")))
 		}
 	}}
-	in.Dir, err = filepath.Abs(userinput.Path(f.dir))
+	in.Folder.Dir, err = filepath.Abs(userinput.Path(f.dir))
 	return in, err
 }
 
@@ -73,7 +74,7 @@ func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string,
 	if in, err = f.installer(); err != nil {
 		return in, nil, err
 	}
-	if in.Fleet, err = setup.Open(in.Dir); err != nil {
+	if in.Folder, err = setup.Open(in.Folder.Dir); err != nil {
 		return in, nil, err
 	}
 	hosts, err = in.Select(named)
@@ -107,7 +108,7 @@ func (f *fleetApp) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			plan, err := in.Plan(c.Context(), hosts, f.overwrite)
+			plan, err := in.Plan(c.Context(), hosts)
 			if err != nil {
 				return err
 			}
@@ -124,7 +125,7 @@ func (f *fleetApp) planCommand() *cobra.Command {
 	})
 }
 
-func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
+func drawFleetPlan(p *shell.Painter, plan fleetplan.Plan) {
 	for _, h := range plan.Hosts {
 		switch {
 		case h.Problem != "":
@@ -138,7 +139,7 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 			p.Line("%s  %s", h.Host, p.Warn("change"))
 		}
 		for _, c := range h.Changes {
-			p.Line("  %-8s %s%s", string(c.Action), c.Path, map[installer.Action]string{installer.Keep: " (edited on the machine)"}[c.Action])
+			p.Line("  %-8s %s%s", string(c.Action), c.Path, map[fleetplan.Action]string{fleetplan.Keep: " (edited on the machine)"}[c.Action])
 			for _, line := range c.Lines {
 				p.Line("    %s", line)
 			}
@@ -166,7 +167,7 @@ func drawFleetPlan(p *shell.Painter, plan installer.Plan) {
 	}
 }
 
-func drawRenewals(p *shell.Painter, renewals []installer.Renewal) {
+func drawRenewals(p *shell.Painter, renewals []fleetplan.Renewal) {
 	for _, r := range renewals {
 		p.Line("  renew    %s (valid until %s)", r.Path, r.Expires.Format(time.DateOnly))
 	}
@@ -191,21 +192,7 @@ func (f *fleetApp) apply(ctx context.Context, named []string) error {
 	if err != nil {
 		return err
 	}
-	plan, err := in.Plan(ctx, hosts, f.overwrite)
-	if err != nil {
-		return err
-	}
-	for _, h := range plan.Hosts {
-		for _, note := range h.Notes {
-			f.Note("%s: %s", h.Host, note)
-		}
-		for _, c := range h.Changes {
-			if c.Action == installer.Keep {
-				f.Note("%s: keeping %s, which was edited there", h.Host, c.Path)
-			}
-		}
-	}
-	if err := in.Apply(ctx, plan, f.overwrite); err != nil {
+	if err := in.Apply(ctx, hosts); err != nil {
 		return err
 	}
 	return f.done(hosts, "up to date: "+strings.Join(hosts, ", "))
@@ -232,7 +219,7 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			more := setup.Fleet{Dir: in.Dir}
+			more := setup.Fleet{Dir: in.Folder.Dir}
 			*[]*[]string{&more.Hosts, &more.Agents, &more.DeployHosts}[kind] = given[1:]
 			if trusted {
 				more.TrustedAgents = more.Agents
@@ -356,9 +343,9 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 				return err
 			}
 			text := "removed " + hosts[0]
-			if in.Has(hosts[0], setup.Daemon) && len(in.Hosts) == 3 {
+			if in.Folder.Has(hosts[0], setup.Daemon) && len(in.Folder.Hosts) == 3 {
 				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon MACHINE"
-			} else if in.Has(hosts[0], setup.Daemon) {
+			} else if in.Folder.Has(hosts[0], setup.Daemon) {
 				text += "; the other machines still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon MACHINE"
 			}
 			return f.done(hosts, text)

@@ -100,7 +100,7 @@ func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, addr
 }
 
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
-	r, err := backups.Backup().NewRecovery()
+	r, err := backups.Installer.Folder.Backup().NewRecovery()
 	if err != nil {
 		return state, err
 	}
@@ -115,7 +115,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 		return state, err
 	}
 	if err := r.Write(file); err != nil {
-		return state, shell.Usagef("copy "+backups.Backup().RecoveryFile()+" instead",
+		return state, shell.Usagef("copy "+backups.Installer.Folder.Backup().RecoveryFile()+" instead",
 			"the backup is set up, but its recovery file was not written: %s", err.Error())
 	}
 	f.Note("wrote %s", file)
@@ -185,7 +185,7 @@ func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 // backUpFolder only warns, because the command's own work is done. Without a recovery file in the folder it calls the fleet
 // only after a command that has just reached it.
 func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool) {
-	if in, err := f.installer(); err != nil || !in.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
+	if in, err := f.installer(); err != nil || !in.Folder.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
 		return
 	}
 	in, _, err := f.open(nil)

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,7 +59,11 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cmp.Or(f.restore(c.Context(), r, o), r.Close())
+			if err := f.restore(c.Context(), r, o); err != nil {
+				_ = r.Close() // the next restore deletes what is left
+				return err
+			}
+			return r.Close()
 		},
 	}
 	flags := c.Flags()
@@ -80,7 +83,6 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 }
 
 func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file string) (err error) {
-	o.Overwrite = f.overwrite
 	if o.Recovery, err = shell.UntilInterrupted(ctx, func() (setup.Recovery, error) { return setup.ReadRecovery(file) }); err != nil {
 		return err
 	}

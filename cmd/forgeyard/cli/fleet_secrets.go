@@ -42,10 +42,10 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 		return err
 	}
 	text := "every secret is encrypted under the key " + keys.Keys[0].ID
-	if !in.Backup().HasRecoveryFile() {
-		text += fmt.Sprintf(". Back up %s now; its older keys are for older backups", in.SecretKeys().File())
+	if !in.Folder.Backup().HasRecoveryFile() {
+		text += fmt.Sprintf(". Back up %s now; its older keys are for older backups", in.Folder.SecretKeys().File())
 	}
-	return f.done(in.Hosts, text)
+	return f.done(in.Folder.Hosts, text)
 }
 
 // trustedAgent returns a command that runs standalone's second agent. It has the daemon trust the agent first, so the

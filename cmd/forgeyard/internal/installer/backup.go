@@ -10,8 +10,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -21,32 +21,35 @@ var errBackup = &cluster.Error{
 
 // Backups works on the backup of an installer's fleet.
 type Backups struct {
-	Installer
+	Installer Installer
 	Overwrite bool // this folder replaces the daemons' copy, even if that came from another folder
 }
 
+func (b Backups) files() setup.Backup { return b.Installer.Folder.Backup() }
+
 // State returns the state of the backup.
 func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
-	state, err := call(ctx, b.Installer, b.Hosts, (*client.Client).FleetBackup)
+	state, err := call(ctx, b.Installer, b.Installer.Folder.Hosts, API.FleetBackup)
 	if isMissing(err) {
-		err = errBlocked.Because("the daemons are too old to back the fleet up").Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
+		err = plan.ErrBlocked.Because("the daemons are too old to back the fleet up").
+			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
 	}
 	return state, err
 }
 
 // archive refuses a folder that may lack changes which the daemons' copy has.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
-	folder, err := b.Backup().Archive(r)
-	if err == nil && state.Repository != "" && !b.Overwrite && !b.Backup().Descends(state.FolderDigest) {
-		err = errBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Dir).
+	folder, err := b.files().Archive(r)
+	if err == nil && state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
+		err = plan.ErrBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Installer.Folder.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
 	return folder, err
 }
 
 func (b Backups) errNoKey() error {
-	return errBlocked.Because("%s is a copy from before the backup was set up", b.Dir).
-		Hinted("work with the newer copy, or save the recovery file as %s", b.Backup().RecoveryFile())
+	return plan.ErrBlocked.Because("%s is a copy from before the backup was set up", b.Installer.Folder.Dir).
+		Hinted("work with the newer copy, or save the recovery file as %s", b.files().RecoveryFile())
 }
 
 // SetUp gives the daemons the repository and the folder. They then begin a backup, which Await waits for.
@@ -55,46 +58,46 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	if err != nil {
 		return state, err
 	}
-	if !b.Backup().HasRecoveryFile() && state.Repository == r.Address {
+	if !b.files().HasRecoveryFile() && state.Repository == r.Address {
 		return state, b.errNoKey()
 	}
 	folder, err := b.archive(r, state)
 	// The key and the password must be saved before the daemons use them.
-	if err == nil && (state.Repository == "" || !b.Backup().HasRecoveryFile()) {
-		err = r.Write(b.Backup().RecoveryFile())
+	if err == nil && (state.Repository == "" || !b.files().HasRecoveryFile()) {
+		err = r.Write(b.files().RecoveryFile())
 	}
 	if err != nil {
 		return state, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*readyWithin)
 	defer cancel()
-	state, err = callPatiently(ctx, b.Installer, b.Hosts, func(c *client.Client, ctx context.Context) (model.FleetBackup, error) {
+	state, err = callPatiently(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		return c.SetUpFleetBackup(ctx, model.FleetBackupSettings{Repository: r.Address, Secrets: r.Secrets, KeepAll: keepAll, Folder: folder})
 	})
 	if err != nil {
 		return state, err
 	}
-	return state, r.Write(b.Backup().RecoveryFile())
+	return state, r.Write(b.files().RecoveryFile())
 }
 
 // StoreFolder gives the folder to the daemons if the fleet has a backup and the folder has changed. They then begin a backup.
 func (b Backups) StoreFolder(ctx context.Context) error {
 	state, err := b.State(ctx)
 	switch {
-	case err != nil && !b.Backup().HasRecoveryFile(), err == nil && state.Repository == "":
+	case err != nil && !b.files().HasRecoveryFile(), err == nil && state.Repository == "":
 		return nil
 	case err != nil:
 		return err
-	case !b.Backup().HasRecoveryFile():
+	case !b.files().HasRecoveryFile():
 		return b.errNoKey()
 	}
-	r, err := setup.ReadRecovery(b.Backup().RecoveryFile())
+	r, err := setup.ReadRecovery(b.files().RecoveryFile())
 	if err != nil {
 		return err
 	}
 	folder, err := b.archive(r, state)
 	if err == nil && folder.Digest != state.FolderDigest {
-		_, err = call1(ctx, b.Installer, (*client.Client).StoreFolder, folder)
+		_, err = call1(ctx, b.Installer, API.StoreFolder, folder)
 	}
 	return err
 }
@@ -104,12 +107,12 @@ func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) 
 	if err := b.StoreFolder(ctx); err != nil {
 		return model.FleetBackup{}, err
 	}
-	return call1(ctx, b.Installer, (*client.Client).RequestFleetBackup, request)
+	return call1(ctx, b.Installer, API.RequestFleetBackup, request)
 }
 
 // Await waits for the backup that an answer has announced, and fails unless that backup has succeeded.
 func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
-	return callPatiently(ctx, b.Installer, b.Hosts, func(c *client.Client, ctx context.Context) (model.FleetBackup, error) {
+	return callPatiently(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		began, seen, runner := time.Now(), time.Now(), ""
 		for request := state.Requested; state.Served < request; {
 			if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/100, time.Second)); err != nil {
@@ -121,10 +124,13 @@ func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.Flee
 			if state = next; state.RunningOn != "" {
 				if seen = time.Now(); runner != state.RunningOn {
 					runner = state.RunningOn
-					b.Note("%s: taking a backup", runner)
+					b.Installer.Note("%s: taking a backup", runner)
 				}
 			} else if state.Served < request && time.Since(seen) > readyWithin {
-				return state, errBackup.Wrap(cmp.Or(err, errors.New("no daemon is taking it")), "").Hinted("see: forgeyard cluster doctor")
+				if err == nil {
+					err = errors.New("no daemon is taking it")
+				}
+				return state, errBackup.Wrap(err, "").Hinted("see: forgeyard cluster doctor")
 			}
 		}
 		if state.Problem != "" || len(state.Snapshots) == 0 {
@@ -132,23 +138,4 @@ func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.Flee
 		}
 		return state, nil
 	})
-}
-
-// backupNotes says what a daemon's machine lacks in order to take the fleet's backup.
-func (in Installer) backupNotes(ctx context.Context, h HostPlan) (notes []string) {
-	if !in.Has(h.Host, setup.Daemon) || !in.Backup().HasRecoveryFile() {
-		return nil
-	}
-	const unable = "it cannot take the fleet's backup: "
-	if h.state.is("running", setup.DaemonUnit) { // the daemon also knows the versions
-		if state, _ := call(ctx, in, []string{h.Host}, (*client.Client).FleetBackup); state.Unable != "" {
-			return []string{unable + state.Unable}
-		}
-	}
-	for _, program := range []string{"restic", "pg_dump"} {
-		if h.state.facts["lacks "+program] {
-			notes = append(notes, unable+"install "+program)
-		}
-	}
-	return notes
 }

@@ -8,33 +8,31 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/client"
 )
 
 // handOverWithin is how long an upgrade waits for a keeper's rollouts, watches and commands.
 const handOverWithin = 5 * time.Minute
 
 // upgradeKeeper runs after the host's link was upgraded, which has shown that the new binary works.
-func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
+func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	ask := func(args ...string) (string, error) {
-		out, err := in.change(ctx, h.Host, "keeper", nil, args...)
+		out, err := u.in.change(ctx, host, machine.Keeper, nil, args...)
 		return strings.TrimSpace(out), err
-	}
-	if in.RestartKeepers && h.state.is("outdated", setup.KeeperUnit) {
-		return in.restartKeeper(ctx, h.Host)
 	}
 	switch state, err := ask("replace"); {
 	case err != nil || state == "current":
 		return err
-	case state == "unable" && in.RestartKeepers:
-		return in.restartKeeper(ctx, h.Host)
+	case state == "unable" && u.in.RestartKeepers:
+		return u.restartKeeper(ctx, host)
 	case state == "unable":
-		in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; "+
-			"--restart-keepers replaces it, with a gap in this host's services", h.Host)
+		u.in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; "+
+			"--restart-keepers replaces it, with a gap in this host's services", host)
 		return nil
 	}
-	in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", h.Host)
+	u.in.Note("%s: replacing the keeper and the proxy, once no rollout, watch or command runs", host)
 	errBehind := errors.New("the keeper is behind")
 	err := poll(ctx, handOverWithin, func() (bool, error) {
 		if state, err := ask(); err != nil || state == "current" {
@@ -43,25 +41,25 @@ func (in Installer) upgradeKeeper(ctx context.Context, h HostPlan) error {
 		return false, errBehind
 	})
 	if errors.Is(err, errBehind) {
-		return errBlocked.Because("the keeper on %s is still busy after %s, and replaces itself when it is not", h.Host, handOverWithin).
+		return plan.ErrBlocked.Because("the keeper on %s is still busy after %s, and replaces itself when it is not", host, handOverWithin).
 			Hinted("see journalctl -u forgeyard-keeper there, and repeat the command for the other hosts")
 	} else if err != nil {
 		return err
 	}
-	return in.await(ctx, h.Host, setup.DeployHost, process{})
+	return u.await(ctx, host, setup.DeployHost, process{})
 }
 
 // restartKeeper returns when the host serves the same revisions again, so that only one host is interrupted at a time.
-func (in Installer) restartKeeper(ctx context.Context, host string) error {
-	before, err := in.healthyOn(ctx, host)
+func (u units) restartKeeper(ctx context.Context, host string) error {
+	before, err := u.healthyOn(ctx, host)
 	if err != nil {
 		return err
 	}
-	in.Note("%s: restarting the keeper; the services of this host have a gap now", host)
-	if _, err := in.change(ctx, host, "restart", nil, string(setup.KeeperUnit)); err != nil {
+	u.in.Note("%s: restarting the keeper; the services of this host have a gap now", host)
+	if _, err := u.in.change(ctx, host, machine.Restart, nil, string(setup.KeeperUnit)); err != nil {
 		return err
 	}
-	link, err := in.link(ctx, host)
+	link, err := u.in.link(ctx, host)
 	if err != nil {
 		return err
 	}
@@ -69,11 +67,11 @@ func (in Installer) restartKeeper(ctx context.Context, host string) error {
 	if link.LastSeen != nil { // reports that were stored before this time may come from the old keeper
 		stopped.stopped = *link.LastSeen
 	}
-	if err := in.await(ctx, host, setup.DeployHost, stopped); err != nil {
+	if err := u.await(ctx, host, setup.DeployHost, stopped); err != nil {
 		return err
 	}
 	return poll(ctx, readyWithin, func() (bool, error) {
-		now, err := in.healthyOn(ctx, host)
+		now, err := u.healthyOn(ctx, host)
 		for name := range before {
 			if err == nil && !now[name] {
 				err = errHost.Because("%s is not healthy on %s after the keeper's restart; see: forgeyard env status %[1]s", name, host)
@@ -83,8 +81,8 @@ func (in Installer) restartKeeper(ctx context.Context, host string) error {
 	})
 }
 
-func (in Installer) healthyOn(ctx context.Context, host string) (map[string]bool, error) {
-	list, err := call(ctx, in, in.Hosts, (*client.Client).Environments)
+func (u units) healthyOn(ctx context.Context, host string) (map[string]bool, error) {
+	list, err := call(ctx, u.in, u.in.Folder.Hosts, API.Environments)
 	healthy := map[string]bool{}
 	for _, e := range list.Environments {
 		for _, h := range e.Hosts {

@@ -4,11 +4,12 @@
 package installer
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"slices"
-	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 )
 
 // lock takes a lock on each reachable host of a daemon, so it also excludes a command that runs on another machine with a copy
@@ -20,48 +21,15 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 			release()
 		}
 	}
-	for _, host := range slices.Sorted(slices.Values(in.Hosts)) { // always in the same order, so that one of two commands gets all locks
-		release, busy, err := lockHost(ctx, host)
-		if err != nil {
-			continue // a command that needs this host reports the error itself
-		}
-		held = append(held, release)
-		if busy {
+	for _, host := range slices.Sorted(slices.Values(in.Folder.Hosts)) { // always in the same order, so that one of two commands gets all locks
+		switch release, err := in.Machines.Lock(ctx, host); {
+		case err == nil:
+			held = append(held, release)
+		case errors.Is(err, machine.ErrBusy): // a command that needs this host reports any other error itself
 			unlock()
-			return nil, errBlocked.Because("another command is changing this fleet, as %s says; no machine was changed", host).
+			return nil, plan.ErrBlocked.Because("another command is changing this fleet, as %s says; no machine was changed", host).
 				Hinted("repeat the command when that one has ended")
 		}
 	}
 	return unlock, nil
-}
-
-func lockHost(ctx context.Context, host string) (release func(), busy bool, err error) {
-	// After Ctrl-C an upgrade still rolls back, and needs the lock to do so.
-	holding, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer context.AfterFunc(ctx, stop)()
-	cmd, err := remote(holding, host, "lock")
-	if err != nil {
-		stop()
-		return nil, false, err
-	}
-	cmd.WaitDelay = time.Second
-	input, noInput := cmd.StdinPipe()
-	output, noOutput := cmd.StdoutPipe()
-	if err := errors.Join(noInput, noOutput, cmd.Start()); err != nil {
-		stop()
-		return nil, false, err
-	}
-	release = func() {
-		input.Close()
-		defer time.AfterFunc(time.Second, stop).Stop() // a host that has crashed does not close the connection
-		_ = cmd.Wait()
-		stop()
-	}
-	for lines := bufio.NewScanner(output); lines.Scan(); { // a login may print more
-		if lines.Text() == "locked" || lines.Text() == "busy" {
-			return release, lines.Text() == "busy", nil
-		}
-	}
-	release()
-	return nil, false, errHost.Because("%s cannot be locked", host)
 }

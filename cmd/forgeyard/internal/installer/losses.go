@@ -12,7 +12,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -25,14 +24,14 @@ type Restored struct {
 }
 
 func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
-	switch lost, err := callPatiently(ctx, r.in, r.in.Hosts, (*client.Client).LostReleases); {
+	switch lost, err := callPatiently(ctx, r.in, r.in.Folder.Hosts, API.LostReleases); {
 	case err != nil:
 		outcome.Notes = append(outcome.Notes, fmt.Sprintf("the files of releases cannot be looked for (%v); see: forgeyard cluster doctor", err))
 	case lost.Count > 0:
 		outcome.Notes = append(outcome.Notes,
 			fmt.Sprintf("releases whose files have gone from the artifact store: %d (%s); ship them again", lost.Count, strings.Join(lost.Newest, ", ")))
 	}
-	list, err := call(ctx, r.in, r.in.Hosts, (*client.Client).Environments)
+	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
 	successors := map[string]string{}
 	for _, host := range r.progress.Empty {
 		successors[setup.Label(host)] = setup.Label(host)

@@ -36,6 +36,9 @@ func (r Role) Units() []Unit {
 	return map[Role][]Unit{Daemon: {DaemonUnit}, Agent: {AgentUnit}, TrustedAgent: {TrustedUnit}, DeployHost: {KeeperUnit, LinkUnit}}[r]
 }
 
+// MainUnit is the unit that connects a role to the fleet, and that a change restarts.
+func (r Role) MainUnit() Unit { return r.Units()[len(r.Units())-1] }
+
 // user runs the role, and is the name of its directory in /etc.
 func (r Role) user() string {
 	return map[Role]string{Daemon: "forgeyard", Agent: "forgeyard-agent", TrustedAgent: "forgeyard-trusted", DeployHost: "forgeyard-host"}[r]

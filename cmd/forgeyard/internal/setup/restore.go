@@ -29,6 +29,30 @@ type Progress struct {
 	Loaded      bool                  `json:"loaded"`             // the database has the dump
 }
 
+// Phase is how far a restore has come.
+type Phase int
+
+// The phases, in order.
+const (
+	NotBegun   Phase = iota
+	Confirmed        // the folder is in place
+	DataLoaded       // the database has the dump
+	DaemonsRun
+)
+
+// Phase returns the phase that a stored progress describes.
+func (p Progress) Phase() Phase {
+	switch {
+	case p.Snapshot.ID == "":
+		return NotBegun
+	case p.Ticket == nil:
+		return DaemonsRun
+	case p.Loaded:
+		return DataLoaded
+	}
+	return Confirmed
+}
+
 // ReadProgress returns the zero Progress if no restore is under way in the folder.
 func ReadProgress(dir string) (p Progress, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, progressName))

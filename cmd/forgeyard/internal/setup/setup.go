@@ -101,18 +101,7 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	again := exists(settingsFile(f.Dir))
-	if err := errors.Join(f.writeOperator(ca, !first.Adopt && !exists(filepath.Join(f.Dir, "hosts"))), f.Describe()); err != nil {
-		return Result{}, err
-	}
-	if !again { // an older folder gets them from fleet apply, which can ask the daemons
-		if err := errors.Join(f.SecretKeys().Enable(), f.giveLocalAddress()); err != nil {
-			return Result{}, err
-		}
-	}
-	if err := f.readDescription(); err != nil {
-		return Result{}, err
-	}
-	if err := f.HostFiles().writeHosts(); err != nil {
+	if f.Fleet, err = f.WriteFiles(ca, !first.Adopt && !exists(filepath.Join(f.Dir, "hosts"))); err != nil {
 		return Result{}, err
 	}
 	r := Result{
@@ -121,6 +110,23 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 	}
 	r.Waiting, err = f.Tickets().writeTickets(ctx, db, first)
 	return r, err
+}
+
+// WriteFiles is the part of Write that needs no database.
+func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
+	again := exists(settingsFile(f.Dir))
+	if err := errors.Join(f.writeOperator(ca, newFleet), f.Describe()); err != nil {
+		return Fleet{}, err
+	}
+	if !again { // an older folder gets them from fleet apply, which can ask the daemons
+		if err := errors.Join(f.SecretKeys().Enable(), f.giveLocalAddress()); err != nil {
+			return Fleet{}, err
+		}
+	}
+	if err := f.readDescription(); err != nil {
+		return Fleet{}, err
+	}
+	return f.Fleet, f.HostFiles().writeHosts()
 }
 
 func (f Init) warnings(ctx context.Context, db *database, again bool) []string {

@@ -31,6 +31,8 @@ type founder struct {
 	Host       string         `json:"host"`
 	Adopt      bool           `json:"adopt"`
 	Generation fsm.Generation `json:"generation"` // of an adopted database; the adoption raises it
+
+	waits bool // the cluster was still to be created when the founder was read
 }
 
 // pending reports whether the cluster is still to be created.
@@ -64,7 +66,8 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 	} else if first.Adopt && !adopt {
 		return first, errInUse.Because("a daemon has worked on this database")
 	}
-	if first.Adopt && first.pending(generation, epoch) && daemons > 0 {
+	first.waits = first.pending(generation, epoch)
+	if first.Adopt && first.waits && daemons > 0 {
 		return first, errInUse.Because("a daemon is still connected to the database")
 	}
 	text, err := json.Marshal(first)
@@ -110,10 +113,43 @@ func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 	return t.writeTickets(ctx, db, first)
 }
 
-// Founds reports whether the host's ticket creates the cluster.
-func (t Tickets) Founds(host string) bool {
-	ticket, err := firststart.Read(filepath.Join(t.fleet.HostDir(host), "daemon"))
-	return err == nil && (ticket.Found != nil || ticket.Restore != nil)
+// Admission says how a daemon without data can become a member.
+type Admission int
+
+// The admissions.
+const (
+	Refused Admission = iota // it has been a member, so it could vote twice in one term
+	Joins
+	Founds
+)
+
+// Admissions says which ticket Write would give each daemon. It only reads the database.
+func (t Tickets) Admissions(ctx context.Context) (map[string]Admission, error) {
+	db, err := Database{}.prepare(ctx, t.fleet.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer db.close(ctx)
+	first, err := t.founder(ctx, db, false)
+	if err != nil {
+		return nil, err
+	}
+	admissions := map[string]Admission{}
+	for _, host := range t.fleet.Hosts {
+		node, err := t.fleet.Certificates().Subject(host, Daemon)
+		if err != nil {
+			return nil, err
+		}
+		switch joined, err := db.hasJoined(ctx, node); {
+		case err != nil:
+			return nil, errDatabase.Wrap(err, "")
+		case host == first.Host && (first.waits || t.Restoring != nil):
+			admissions[host] = Founds
+		case host != first.Host && !joined:
+			admissions[host] = Joins
+		}
+	}
+	return admissions, nil
 }
 
 func (t Tickets) writeTickets(ctx context.Context, db *database, first founder) ([]string, error) {
@@ -161,11 +197,17 @@ func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, h
 	return true, replace(filepath.Join(dir, firststart.File), append(text, '\n'), 0o600)
 }
 
+func (db *database) hasJoined(ctx context.Context, node pki.Subject) (joined bool, err error) {
+	err = db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)", node.ID).Scan(&joined)
+	if sqlState(err) == "42P01" { // a new database has no tables
+		return false, nil
+	}
+	return joined, err
+}
+
 // joining is nil for a node that has joined.
 func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool) (*firststart.Joining, error) {
-	var joined bool
-	err := db.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM coordination.join_tokens WHERE node_id = $1 AND redeemed_at IS NOT NULL)",
-		subject.ID).Scan(&joined)
+	joined, err := db.hasJoined(ctx, subject)
 	if err != nil || joined {
 		return nil, err
 	}

@@ -1,6 +1,6 @@
 // Recognising the machine on which the installer itself runs.
 
-package installer
+package machine
 
 import (
 	"context"

@@ -1,11 +1,8 @@
-// Renewing certificates: all of them on request, and those past half of their life with every apply and upgrade.
+// Renewing keys and certificates: on request, and certificates past half of their life with every apply and upgrade.
 
-package installer
+package plan
 
 import (
-	"cmp"
-	"context"
-	"os"
 	"path"
 	"slices"
 	"time"
@@ -25,11 +22,8 @@ type Renewal struct {
 const skippedRenewal = "its certificates are due, but are not renewed while its ca.crt differs from the folder's; run: forgeyard fleet renew"
 
 // planRenewals adds the machine's certificates that are due to its plan, which must have its changes already.
-func (in Installer) planRenewals(h *HostPlan) error {
-	certificates, err := in.Certificates().Of(h.Host)
-	if err != nil {
-		return err
-	}
+func (h *HostPlan) planRenewals() {
+	certificates := h.machine.Certificates
 	// The folder may be a copy from before a rotation. An upgrade must not bring its retired authority back.
 	otherAuthority := slices.ContainsFunc(certificates, func(c setup.Certificate) bool {
 		authority := path.Join(path.Dir(c.Path), pki.CAFile)
@@ -37,18 +31,14 @@ func (in Installer) planRenewals(h *HostPlan) error {
 	})
 	var edited []Renewal
 	for _, c := range certificates {
-		content, err := os.ReadFile(c.File)
-		if err != nil {
-			return err
-		}
-		switch action := h.state.actionFor(c.Path, setup.Digest(content), in.HostFiles().Released(h.Host)[c.Path], false); {
+		switch action := h.machine.actionFor(c.Path, false); {
 		case action == Keep: // somebody has put another certificate on the machine, so the age of the folder's says nothing
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
 		case otherAuthority && c.Due:
 			h.Notes = append(h.Notes, skippedRenewal)
-			return nil
+			return
 		case c.Due:
 			h.Renew = append(h.Renew, Renewal{c.Path, c.Expires, c})
 		case action == Update && !otherAuthority:
@@ -58,78 +48,54 @@ func (in Installer) planRenewals(h *HostPlan) error {
 	if h.Renew != nil || h.renewalUnfinished { // installing replaces the edited ones too, and the folder's may be expired or revoked
 		h.Renew = append(h.Renew, edited...)
 	}
-	return nil
 }
 
-// renewDue makes the plan's renewals. It runs before any step that calls the fleet, because certificates may have expired.
-func (in Installer) renewDue(ctx context.Context, p Plan) error {
-	for _, note := range p.Notes {
-		in.Note("%s", note)
-	}
+// renewDue adds the renewals. They come before any step that calls the fleet, because certificates may have expired.
+func (p *Plan) renewDue() {
 	for _, r := range p.Renew {
-		if err := in.Certificates().Renew(r.certificate); err != nil {
-			return err
-		}
-		in.Note("renewed %s", r.Path)
+		p.renewOn(Machine{}, r.certificate)
 	}
 	for _, h := range p.Hosts {
 		var due []setup.Certificate
 		for _, r := range h.Renew {
 			due = append(due, r.certificate)
 		}
-		if due == nil && !h.renewalUnfinished {
-			continue
-		}
-		if err := in.renewOn(ctx, h, due); err != nil {
-			return err
+		if due != nil || h.renewalUnfinished {
+			p.renewOn(h.machine, due...)
 		}
 	}
-	return nil
 }
 
 // renewOn renews certificates in the folder, and installs them if the machine has been installed from this folder.
-func (in Installer) renewOn(ctx context.Context, h HostPlan, certificates []setup.Certificate) error {
-	if err := in.Certificates().Renew(certificates...); err != nil || h.New || !in.owns(h.Host, h.state) {
-		return err
+func (p *Plan) renewOn(m Machine, certificates ...setup.Certificate) {
+	p.Steps = append(p.Steps, Step{Kind: RenewCertificates, Host: m.Host, Certificates: certificates})
+	if !m.isEmpty() && m.isOurs() {
+		p.add(InstallCertificates, m.Host, "")
 	}
-	if err := in.push(ctx, h, "--certificates"); err != nil {
-		return err
-	}
-	in.Note("%s: renewed its certificates", h.Host)
-	return nil
 }
 
 // Renew issues new certificates and installs them. Their holders load them without a restart. It needs no running daemon.
-func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error {
-	unlock, err := in.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	p, err := in.Plan(ctx, hosts, true)
-	if err := cmp.Or(err, p.refusal()); err != nil {
-		return err
-	}
+func Renew(f Facts, admin bool) Plan {
+	p := compare(f, true)
 	if admin {
-		c, err := in.Certificates().Admin()
-		if err == nil {
-			err = in.Certificates().Renew(c)
-		}
-		if err != nil {
-			return err
+		p.renewOn(Machine{}, f.Admin)
+	}
+	for _, m := range f.Machines {
+		p.renewOn(m, m.Certificates...)
+	}
+	return p
+}
+
+// RotateKey gives every daemon a new key for stored secrets, makes it the first, and encrypts all secrets again.
+func RotateKey(f Facts) Plan {
+	p := compare(f, true)
+	p.refuse(f.keepKeys())
+	for _, change := range []Kind{AddKey, PreferKey} {
+		p.add(change, "", "")
+		for _, m := range f.Machines {
+			p.add(InstallKeys, m.Host, "")
 		}
 	}
-	for _, h := range p.Hosts {
-		certificates, err := in.Certificates().Of(h.Host)
-		if err == nil {
-			err = in.renewOn(ctx, h, certificates)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	for _, note := range p.Notes {
-		in.Note("%s", note)
-	}
-	return nil
+	p.add(EncryptSecrets, "", "")
+	return p
 }

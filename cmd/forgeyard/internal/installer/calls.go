@@ -1,0 +1,84 @@
+// Calling the daemons.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// call asks the daemons on these hosts, in turn, as the folder's admin.
+func call[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return callPatiently(ctx, in, hosts, method)
+}
+
+// callPatiently is call without a time limit.
+func callPatiently[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (answer T, err error) {
+	c, err := in.Dial(in.Folder, hosts)
+	if err != nil {
+		return answer, err
+	}
+	defer c.Close()
+	return method(c, ctx)
+}
+
+// call1 calls a client method with one argument at any daemon.
+func call1[A, T any](ctx context.Context, in Installer, method func(API, context.Context, A) (T, error), arg A) (T, error) {
+	return call(ctx, in, in.Folder.Hosts, func(c API, ctx context.Context) (T, error) { return method(c, ctx, arg) })
+}
+
+func isMissing(err error) bool {
+	var refused *client.Error
+	return errors.As(err, &refused) && refused.Problem.Code == "FY-API-002"
+}
+
+// poll repeats try until it returns nil or a final error, or the time is over. It returns the last error.
+func poll(ctx context.Context, limit time.Duration, try func() (final bool, err error)) error {
+	for deadline := time.Now().Add(limit); ; {
+		if final, err := try(); err == nil || final || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pollEvery):
+		}
+	}
+}
+
+// member finds a host's daemon among the members that these daemons know. Its Node is zero if it is none.
+func (in Installer) member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
+	subject, err := in.Folder.Certificates().Subject(host, setup.Daemon)
+	if err != nil {
+		return row, nil, err
+	}
+	list, err := call(ctx, in, asked, API.Members)
+	all = slices.DeleteFunc(list.Members, func(m health.MemberRow) bool { return m.State == fsm.Removed })
+	if i := slices.IndexFunc(all, func(m health.MemberRow) bool { return m.Node.String() == subject.ID }); i >= 0 {
+		row = all[i]
+	}
+	return row, all, err
+}
+
+func countVoters(members []health.MemberRow) int {
+	return len(slices.DeleteFunc(slices.Clone(members), func(m health.MemberRow) bool { return m.Role != fsm.Voter }))
+}
+
+// link returns a deploy host as the fleet knows it; the zero Host if it has never connected.
+func (in Installer) link(ctx context.Context, host string) (service.Host, error) {
+	list, err := call(ctx, in, in.Folder.Hosts, API.Hosts)
+	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == setup.Label(host) }); i >= 0 {
+		return list.Hosts[i], nil
+	}
+	return service.Host{}, err
+}

@@ -1,0 +1,110 @@
+// Package machine observes a machine of the fleet, and runs a script there as root. It decides nothing.
+package machine
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Script is a file in the folder scripts, whose first line explains its arguments.
+type Script string
+
+// The scripts.
+const (
+	Fetch     Script = "fetch"
+	Install   Script = "install"
+	Journal   Script = "journal"
+	Keeper    Script = "keeper"
+	Restart   Script = "restart"
+	SetAside  Script = "setaside"
+	Stage     Script = "stage"
+	Store     Script = "store"
+	Switch    Script = "switch"
+	Uninstall Script = "uninstall"
+	Watch     Script = "watch"
+
+	inspect Script = "inspect"
+	lock    Script = "lock"
+)
+
+// ErrBusy says that another command has a machine's lock.
+var ErrBusy = errors.New("the machine is locked")
+
+// Machines reaches machines by their names or addresses. It is safe for concurrent use.
+type Machines interface {
+	// Inspect changes nothing. The state has the digests of those of the paths that exist.
+	Inspect(ctx context.Context, host string, paths []string) (State, error)
+	// Run returns a script's standard output. The error is its standard error.
+	Run(ctx context.Context, host string, script Script, input io.Reader, args ...string) ([]byte, error)
+	// Lock takes the machine's lock, which also ends when this process is killed.
+	Lock(ctx context.Context, host string) (release func(), err error)
+}
+
+// State is what a machine has.
+type State struct {
+	Image    string // the SHA-256 of its binary; "" if nothing is installed
+	Owner    string // see setup.HostFiles.Owner; the first releases recorded none
+	Platform string // such as linux/amd64
+	Member   bool   // its daemon has joined, and has its data
+
+	Files    setup.Digests          // as they are now
+	Recorded setup.Digests          // as they were installed
+	Texts    map[string]string      // of configurations and units
+	Units    map[setup.Unit]Process // those that run
+
+	Lacks     []string // programs that the fleet's backup needs
+	TakenUIDs []int
+}
+
+// Process is the process of a unit.
+type Process struct {
+	Outdated   bool // its files have changed since its start
+	OtherImage bool // it does not run the machine's binary
+}
+
+// Runs reports whether a unit is running.
+func (s State) Runs(unit setup.Unit) bool {
+	_, runs := s.Units[unit]
+	return runs
+}
+
+// parseState reads the output of inspect.sh, and skips whatever else a login prints.
+func parseState(out []byte) State {
+	s := State{Files: setup.Digests{}, Recorded: setup.Digests{}, Texts: map[string]string{}, Units: map[setup.Unit]Process{}}
+	for line := range strings.Lines(string(out)) {
+		fact, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		value, path, _ := strings.Cut(rest, " ")
+		switch fact {
+		case "image":
+			s.Image = value
+		case "owner":
+			s.Owner = rest
+		case "platform":
+			s.Platform = value
+		case "member":
+			s.Member = true
+		case "file":
+			s.Files[path] = value
+		case "recorded":
+			s.Recorded[path] = value
+		case "text":
+			text, _ := base64.StdEncoding.DecodeString(strings.TrimSuffix(value, "-")) // it only explains a change
+			s.Texts[path] = string(text)
+		case "running", "outdated", "other-image":
+			p := s.Units[setup.Unit(value)]
+			s.Units[setup.Unit(value)] = Process{Outdated: p.Outdated || fact == "outdated", OtherImage: p.OtherImage || fact == "other-image"}
+		case "lacks":
+			s.Lacks = append(s.Lacks, value)
+		case "taken":
+			uid, _ := strconv.Atoi(value) // 0 is never chosen
+			s.TakenUIDs = append(s.TakenUIDs, uid)
+		}
+	}
+	return s
+}

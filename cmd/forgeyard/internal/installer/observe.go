@@ -1,0 +1,162 @@
+// Gathering the facts for a plan. Nothing here changes the fleet.
+
+package installer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// parallelLogins is below the number of simultaneous logins that the sshd of a jump host allows by default.
+const parallelLogins = 8
+
+type observer struct{ in Installer }
+
+// facts observes the given machines, and all daemons.
+func (o observer) facts(ctx context.Context, hosts []string) (plan.Facts, error) {
+	folder := o.in.Folder
+	f := plan.Facts{
+		Dropped: folder.Dropped(), KeysFile: folder.SecretKeys().File(), HasBackup: folder.Backup().HasRecoveryFile(),
+		Notes: append(folder.Certificates().AuthorityNotes(), folder.AddressNotes()...),
+	}
+	f.Admin, _ = folder.Certificates().Admin() // the first call of the fleet reports an unreadable file
+	all := slices.DeleteFunc(folder.Machines(), func(host string) bool { return !slices.Contains(hosts, host) && !folder.Has(host, setup.Daemon) })
+	found := make([]plan.Machine, len(all))
+	var looks errgroup.Group
+	looks.SetLimit(parallelLogins)
+	for i, host := range all {
+		looks.Go(func() (err error) {
+			found[i], err = o.machine(ctx, host)
+			return err
+		})
+	}
+	if err := errors.Join(looks.Wait(), ctx.Err()); err != nil {
+		return f, err
+	}
+	for _, m := range found {
+		if slices.Contains(hosts, m.Host) {
+			f.Machines = append(f.Machines, m)
+		}
+		if m.Has(setup.Daemon) {
+			f.Daemons = append(f.Daemons, m)
+		}
+	}
+	return f, nil
+}
+
+// identify returns what the folder knows even of a machine that fleet.yaml no longer lists.
+func (o observer) identify(host string) plan.Machine {
+	folder := o.in.Folder
+	return plan.Machine{
+		Host: host, Issued: folder.Installed(host), Owner: folder.HostFiles().Owner(host), Released: folder.HostFiles().Released(host),
+		Roles: slices.DeleteFunc(setup.Roles(), func(r setup.Role) bool { return !folder.Has(host, r) }),
+	}
+}
+
+func (o observer) machine(ctx context.Context, host string) (plan.Machine, error) {
+	m, folder := o.identify(host), o.in.Folder
+	m.Notes = folder.HostFiles().DockerNotes(host)
+	for _, path := range folder.HostFiles().Overrides(host) {
+		m.Notes = append(m.Notes, path+" was edited, so it no longer follows the fleet's description; delete it to have it generated")
+	}
+	manifest, err := folder.HostFiles().Manifest(host)
+	if err != nil {
+		return m, err
+	}
+	for _, file := range manifest {
+		content, err := os.ReadFile(filepath.Join(folder.HostDir(host), file.Source))
+		if err != nil {
+			return m, err
+		}
+		m.Files = append(m.Files, plan.File{File: file, Content: content})
+	}
+	if m.Certificates, err = folder.Certificates().Of(host); err != nil {
+		return m, err
+	}
+	o.inspect(ctx, &m)
+	m.ForeignKeys = !folder.SecretKeys().MayReplace(cmp.Or(m.State.Files[setup.SecretKeysPath], m.State.Recorded[setup.SecretKeysPath]))
+	if m.Has(setup.Daemon) && m.State.Runs(setup.DaemonUnit) {
+		o.askDaemon(ctx, &m)
+	}
+	return m, nil
+}
+
+func (o observer) inspect(ctx context.Context, m *plan.Machine) {
+	var paths []string
+	for _, file := range m.Files {
+		paths = append(paths, file.Path)
+	}
+	var err error
+	if m.State, err = o.in.Machines.Inspect(ctx, m.Host, paths); err != nil {
+		m.Unreachable = strings.Join(strings.Fields(err.Error()), " ")
+	}
+}
+
+func (o observer) askDaemon(ctx context.Context, m *plan.Machine) {
+	row, _, err := o.in.member(ctx, m.Host, []string{m.Host})
+	if err != nil {
+		return
+	}
+	if m.Standing = plan.Follower; row.Leader {
+		m.Standing = plan.Leader
+	}
+	if o.in.Folder.Backup().HasRecoveryFile() {
+		state, _ := call(ctx, o.in, []string{m.Host}, API.FleetBackup) // a plan must also work without PostgreSQL
+		m.CannotBackUp = state.Unable
+	}
+}
+
+// admissions asks the database only if a daemon needs a ticket.
+func (o observer) admissions(ctx context.Context, f plan.Facts) (map[string]setup.Admission, error) {
+	if !slices.ContainsFunc(f.Machines, plan.Machine.NeedsTicket) {
+		return nil, nil
+	}
+	admissions, err := o.in.Database.Admissions(ctx, o.in.tickets())
+	mayBeLost := o.in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member })
+	if refusal, ok := errors.AsType[*cluster.Error](err); ok && mayBeLost {
+		return nil, refusal.Hinted("check PostgreSQL and the URLs in %s; %s", filepath.Join(o.in.Folder.Dir, "postgres"), plan.RecoveryAdvice)
+	}
+	return admissions, err
+}
+
+func (o observer) removal(ctx context.Context, host string, lost bool) (plan.Removal, error) {
+	r := plan.Removal{Machine: o.identify(host), Lost: lost}
+	if lost || len(r.Machine.Issued) == 0 || len(o.in.Folder.Hosts) == 0 {
+		return r, nil
+	}
+	if o.inspect(ctx, &r.Machine); !slices.Contains(r.Machine.Issued, setup.DeployHost) {
+		return r, nil
+	}
+	link, err := o.in.link(ctx, host)
+	r.Serves = link.Environments
+	return r, err
+}
+
+// answering lists the hosts on which a daemon answers. A refusal is an answer too, because the folder's admin may have been revoked.
+func (o observer) answering(ctx context.Context, hosts []string) []string {
+	answers := make([]string, len(hosts))
+	var asking tasks.Children
+	for i, host := range hosts {
+		asking.Go(func() {
+			_, err := call(ctx, o.in, []string{host}, API.Versions)
+			if refused, ok := errors.AsType[*client.Error](err); err == nil || ok && refused.Status != 0 {
+				answers[i] = host
+			}
+		})
+	}
+	asking.Wait()
+	return slices.DeleteFunc(answers, func(host string) bool { return host == "" })
+}

@@ -1,0 +1,185 @@
+// The steps of apply and upgrade.
+
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Apply renews the certificates that are due, starts the daemons that do not run, and then changes one machine at a time:
+// daemons with the leader last, agents, and the hosts of services.
+func Apply(f Facts, overwrite bool) Plan {
+	p := compare(f, overwrite)
+	p.refuse(f.keepKeys())
+	p.refuse(f.NoAdmissions)
+	p.refuse(f.refuseLostMembers())
+	p.Options = []string{"--uid", strconv.Itoa(f.freeUID())}
+	if overwrite {
+		p.Options = append(p.Options, "--overwrite")
+	}
+	p.remarkOnMachines()
+	p.renewDue()
+	if slices.ContainsFunc(f.Machines, Machine.NeedsTicket) {
+		p.add(WriteTickets, "", "")
+	}
+	if p.Image != "" && slices.ContainsFunc(f.Machines, Machine.isEmpty) {
+		source := slices.IndexFunc(f.Daemons, func(m Machine) bool { return m.State.Image == p.Image })
+		p.add(FetchImage, f.Daemons[source].Host, "")
+	}
+	p.startDaemons(f.Admissions)
+	// Agents are trusted before they start, so that they never run an untrusted job. This command may be what fixes a fleet
+	// that does not answer, so the fleet is asked again at the end.
+	p.trustAgents(Ignore)
+	for _, r := range setup.Roles() {
+		for _, h := range p.inOrder(r) {
+			p.install(h)
+			if slices.Contains(h.Restart, r.MainUnit()) {
+				p.add(Restart, h.Host, r)
+			} else if r != setup.Daemon && len(h.Start) > 0 {
+				p.add(Await, h.Host, r)
+			}
+		}
+	}
+	if daemons := p.inOrder(setup.Daemon); len(daemons) > 0 {
+		for _, h := range daemons {
+			p.add(CheckReady, h.Host, setup.Daemon)
+		}
+		p.add(CompleteVoters, daemons[0].Host, "")
+	}
+	p.trustAgents(Stop)
+	return p
+}
+
+func (p *Plan) remarkOnMachines() {
+	for _, h := range p.Hosts {
+		for _, note := range h.Notes {
+			p.Remarks = append(p.Remarks, h.Host+": "+note)
+		}
+		for _, c := range h.Changes {
+			if c.Action == Keep {
+				p.Remarks = append(p.Remarks, fmt.Sprintf("%s: keeping %s, which was edited there", h.Host, c.Path))
+			}
+		}
+	}
+}
+
+func (p Plan) has(kind Kind, host string) bool {
+	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == kind && s.Host == host })
+}
+
+// install copies a machine's files once, for all of its roles.
+func (p *Plan) install(h HostPlan) {
+	if h.writes() && !p.has(Install, h.Host) {
+		p.add(Install, h.Host, "")
+	}
+}
+
+// startDaemons starts all daemons before it waits for any, because a single daemon may have no quorum. The exception is the
+// first daemon of a new cluster, which must be ready before the others can join it.
+func (p *Plan) startDaemons(admissions map[string]setup.Admission) {
+	var others []HostPlan
+	for _, h := range p.Hosts {
+		switch {
+		case !slices.Contains(h.Start, setup.DaemonUnit):
+		case h.machine.NeedsTicket() && admissions[h.Host] == setup.Founds:
+			p.install(h)
+			p.add(Await, h.Host, setup.Daemon)
+		default:
+			others = append(others, h)
+		}
+	}
+	for _, h := range others {
+		p.install(h)
+	}
+	for _, h := range others {
+		p.add(Await, h.Host, setup.Daemon)
+	}
+}
+
+func (p *Plan) trustAgents(onFailure OnFailure) {
+	for _, h := range p.inOrder(setup.TrustedAgent) {
+		p.Steps = append(p.Steps, Step{Kind: Trust, Host: h.Host, OnFailure: onFailure})
+	}
+}
+
+// refuseLostMembers refuses a member that has lost its data, because it could vote twice in one term.
+func (f Facts) refuseLostMembers() error {
+	var members int
+	for _, m := range f.Daemons {
+		if f.Admissions[m.Host] == setup.Refused {
+			members++
+		}
+	}
+	var lost []string
+	for _, m := range f.Machines {
+		if m.NeedsTicket() && f.Admissions[m.Host] == setup.Refused && m.State.Files[NodeKeyPath] == "" {
+			lost = append(lost, m.Host)
+		}
+	}
+	if lost == nil {
+		return nil
+	}
+	refusal := ErrBlocked.Because("%s has been a member, and has lost its data; no machine was changed", lost[0])
+	if 2*len(lost) >= members { // no quorum is left that could remove the member
+		return refusal.Hinted(RecoveryAdvice)
+	}
+	return refusal.Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", lost[0])
+}
+
+// freeUID returns the id of a system user that no machine uses. Distributions assign ids downwards from 999 and upwards from
+// 100, so machines that are added later are unlikely to use it either.
+func (f Facts) freeUID() int {
+	uid := 700
+	for uid < 799 && slices.ContainsFunc(f.Machines, func(m Machine) bool { return slices.Contains(m.State.TakenUIDs, uid) }) {
+		uid++
+	}
+	return uid
+}
+
+// UpgradeRequest describes the binary of an upgrade.
+type UpgradeRequest struct {
+	Digest         string
+	RestartKeepers bool // whose flags have changed
+}
+
+// Upgrade skips the processes that already run the binary. Keepers and proxies come last, after their host's link has shown
+// that the binary works.
+func Upgrade(f Facts, request UpgradeRequest) Plan {
+	p := compare(f, true)
+	for _, h := range p.Hosts {
+		if h.New || !h.machine.isOurs() {
+			p.refuse(ErrBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).
+				Hinted("install it first: forgeyard fleet apply"))
+		}
+		if slices.Contains(h.Notes, skippedRenewal) {
+			p.Remarks = append(p.Remarks, h.Host+": "+skippedRenewal)
+		}
+	}
+	p.renewDue()
+	for _, r := range setup.Roles() {
+		for _, h := range p.inOrder(r) {
+			// Only the first role of a machine changes the link to the binary, and may change it back.
+			switch process, runs := h.machine.State.Units[r.MainUnit()]; {
+			case h.Image != request.Digest && !p.has(SwitchImage, h.Host):
+				p.add(SwitchImage, h.Host, r)
+			case h.Image != request.Digest || !runs || process.OtherImage:
+				p.add(Restart, h.Host, r)
+			}
+		}
+	}
+	if len(p.inOrder(setup.Daemon)) > 0 {
+		p.add(KeepImage, "", "")
+	}
+	for _, h := range p.inOrder(setup.DeployHost) {
+		if request.RestartKeepers && h.machine.State.Units[setup.KeeperUnit].Outdated {
+			p.add(RestartKeeper, h.Host, "")
+		} else {
+			p.add(ReplaceKeeper, h.Host, "")
+		}
+	}
+	return p
+}

@@ -1,0 +1,242 @@
+// How each machine differs from the folder.
+
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Action is what happens to a file.
+type Action string
+
+// The actions.
+const (
+	Add      Action = "add"
+	Update   Action = "update"
+	Delete   Action = "delete"
+	Keep     Action = "keep"     // it was edited on the machine, and the folder has no change for it
+	Conflict Action = "conflict" // it was edited on the machine, and in the folder too
+)
+
+// Change is a file that differs.
+type Change struct {
+	Path   string   `json:"path"`
+	Action Action   `json:"action"`
+	Lines  []string `json:"lines,omitempty"` // of a configuration or unit: "- " before those that go, "+ " before those that come
+}
+
+// HostPlan is what apply would do on one host.
+type HostPlan struct {
+	Host    string       `json:"host"`
+	New     bool         `json:"new"`             // nothing is installed
+	Image   string       `json:"image,omitempty"` // SHA-256 of its binary
+	Changes []Change     `json:"changes"`
+	Start   []setup.Unit `json:"start"`
+	Restart []setup.Unit `json:"restart"`
+	Renew   []Renewal    `json:"renew,omitempty"`
+	Notes   []string     `json:"notes"`
+	Problem string       `json:"problem,omitempty"` // why apply would refuse
+
+	machine           Machine
+	renewalUnfinished bool // the folder has a certificate that an interrupted command has not installed
+}
+
+// writes reports whether apply must copy files to the host.
+func (h HostPlan) writes() bool {
+	return len(h.Start) > 0 || slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Action != Keep })
+}
+
+// Current reports whether apply has nothing to do on the host.
+func (h HostPlan) Current() bool {
+	return !h.writes() && len(h.Restart)+len(h.Renew) == 0 && h.Problem == ""
+}
+
+// compare returns a plan without steps. With overwrite, the folder's files replace files that were edited on a machine.
+func compare(f Facts, overwrite bool) Plan {
+	p := Plan{Hosts: []HostPlan{}, Problems: []string{}, Notes: f.Notes, Remarks: slices.Clone(f.Notes), Image: liveImage(f.Daemons)}
+	if f.Admin.Due {
+		p.Renew = []Renewal{{f.Admin.File, f.Admin.Expires, f.Admin}}
+	}
+	for _, host := range f.Dropped {
+		p.Problems = append(p.Problems, fmt.Sprintf("%s has lost a role in fleet.yaml; put it back, or run: forgeyard fleet remove %[1]s", host))
+	}
+	if len(f.Machines) > 0 && !slices.ContainsFunc(f.Machines, Machine.reached) && f.HasBackup {
+		p.Problems = append(p.Problems, RecoveryAdvice)
+	}
+	for _, m := range f.Machines {
+		h := f.compareMachine(m, overwrite)
+		if h.Problem != "" {
+			p.Problems = append(p.Problems, h.Host+": "+h.Problem)
+		}
+		if h.Image != "" && p.Image != "" && h.Image != p.Image {
+			h.Notes = append(h.Notes, "it has another binary than most daemons; see: forgeyard fleet upgrade")
+		}
+		p.Hosts = append(p.Hosts, h)
+	}
+	if len(p.Problems) > 0 {
+		p.Refusal = ErrBlocked.Because("no machine was changed: %s", strings.Join(p.Problems, "; "))
+	}
+	return p
+}
+
+// liveImage returns the image that most of the daemons have; "" if none is installed.
+func liveImage(daemons []Machine) (live string) {
+	count := map[string]int{}
+	for _, m := range daemons {
+		if image := m.State.Image; image != "" {
+			if count[image]++; count[image] > count[live] {
+				live = image
+			}
+		}
+	}
+	return live
+}
+
+// obstacle says why no command can work on the machine, and how apply gets past that. Both are "" if there is none.
+func (m Machine) obstacle() (cause, advice string) {
+	switch {
+	case !m.reached():
+		return "cannot be inspected: " + m.Unreachable + "; it needs ssh, as root or with sudo without a password",
+			"Name the other machines to go on without it"
+	case m.State.Owner != "" && !m.isOurs():
+		return "this machine is installed already, as " + m.State.Owner + "; give a machine one name in one fleet",
+			"This leaves it as it is: forgeyard fleet remove " + m.Host
+	}
+	return "", ""
+}
+
+func (f Facts) foreignKeysProblem() string {
+	return "it has keys for secrets that did not come from this folder, which may be an old copy; copy its " + setup.SecretKeysPath + " to " + f.KeysFile
+}
+
+// keepKeys refuses to destroy keys of stored secrets, also with --overwrite.
+func (f Facts) keepKeys() error {
+	for _, m := range f.Machines {
+		if m.ForeignKeys {
+			return ErrBlocked.Because("no machine was changed: %s: %s", m.Host, f.foreignKeysProblem())
+		}
+	}
+	return nil
+}
+
+func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
+	h := HostPlan{
+		Host: m.Host, New: m.isEmpty(), Image: m.State.Image, machine: m,
+		Changes: []Change{}, Start: []setup.Unit{}, Restart: []setup.Unit{}, Notes: append([]string{}, m.Notes...),
+	}
+	if cause, advice := m.obstacle(); cause != "" {
+		h.Problem = cause + ". " + advice
+		return h
+	}
+	if m.ForeignKeys && !overwrite {
+		h.Problem = f.foreignKeysProblem()
+		return h
+	}
+	changed := h.planFiles(overwrite)
+	for _, r := range m.Roles {
+		h.planUnits(r.Units(), changed)
+	}
+	if f.HasBackup {
+		h.Notes = append(h.Notes, m.backupNotes()...)
+	}
+	h.planRenewals()
+	return h
+}
+
+// planFiles returns the units whose files change.
+func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
+	m, changed := h.machine, map[setup.Unit]bool{}
+	for _, file := range m.Files {
+		change := Change{Path: file.Path, Action: m.actionFor(file.Path, overwrite)}
+		if change.Action == "" {
+			continue
+		}
+		if change.Action == Conflict {
+			h.Problem = file.Path + " was edited on the machine, and the folder has another change for it; " +
+				"put the edit into the folder, or drop it with --overwrite"
+		}
+		if have, shown := m.State.Texts[file.Path]; shown {
+			change.Lines = differingLines(have, string(file.Content))
+		}
+		h.Changes = append(h.Changes, change)
+		changed[file.Unit] = changed[file.Unit] || change.Action != Keep
+	}
+	for _, path := range slices.Sorted(maps.Keys(m.State.Recorded)) {
+		if m.wanted(path) == "" {
+			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
+			// If the settings still need the file, the first restart fails, while the other daemons still have their copies.
+			changed[setup.DaemonUnit] = changed[setup.DaemonUnit] || strings.HasPrefix(path, "/etc/forgeyard/")
+		}
+	}
+	return changed
+}
+
+// backupNotes says what a daemon's machine lacks in order to take the fleet's backup.
+func (m Machine) backupNotes() (notes []string) {
+	const unable = "it cannot take the fleet's backup: "
+	switch {
+	case !m.Has(setup.Daemon):
+		return nil
+	case m.CannotBackUp != "": // the daemon also knows the versions
+		return []string{unable + m.CannotBackUp}
+	}
+	for _, program := range m.State.Lacks {
+		notes = append(notes, unable+"install "+program)
+	}
+	return notes
+}
+
+// actionFor returns "" for a file that is already current on the host. install.sh decides in the same way.
+func (m Machine) actionFor(path string, overwrite bool) Action {
+	want, released := m.wanted(path), m.Released[path]
+	installed, recorded := m.State.Recorded[path]
+	if !recorded {
+		installed = released
+	}
+	switch have := m.State.Files[path]; {
+	case have == want:
+		return ""
+	case have == "":
+		return Add
+	case have == installed || have == released || overwrite:
+		return Update
+	case want == installed:
+		return Keep
+	}
+	return Conflict
+}
+
+func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
+	for _, unit := range units {
+		switch outdated := changed[unit] || h.machine.State.Units[unit].Outdated; {
+		case !h.machine.State.Runs(unit):
+			h.Start = append(h.Start, unit)
+		case outdated && unit == setup.KeeperUnit:
+			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, "+
+				"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers")
+		case outdated:
+			h.Restart = append(h.Restart, unit)
+		}
+	}
+}
+
+// differingLines lists the lines that only one of the two texts has.
+func differingLines(have, want string) (lines []string) {
+	old, next := strings.Split(have, "\n"), strings.Split(want, "\n")
+	for _, side := range []struct {
+		mark       string
+		own, other []string
+	}{{"- ", old, next}, {"+ ", next, old}} {
+		for _, line := range side.own {
+			if !slices.Contains(side.other, line) {
+				lines = append(lines, side.mark+strings.TrimSpace(line))
+			}
+		}
+	}
+	return lines
+}

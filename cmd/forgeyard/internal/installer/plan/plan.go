@@ -1,0 +1,218 @@
+// Package plan decides what a fleet command does. Its functions are pure: they turn the folder's wishes, the observations of the
+// machines and the request into a list of steps, or into a refusal. Every refusal therefore comes before the first change.
+//
+// This file: the facts that go in, and the steps that come out.
+package plan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// ErrBlocked is the refusal of a change.
+var ErrBlocked = &cluster.Error{
+	Kind: cluster.MembershipConflict, Code: "FY-FLEET-002", Message: "the fleet cannot be changed now",
+	Hint: "repeat the command when that is fixed; it goes on where it stopped",
+}
+
+// RecoveryAdvice is for an operator whose fleet may be lost.
+const RecoveryAdvice = "if the fleet is lost, bring it back with: forgeyard fleet restore RECOVERY-FILE; " +
+	"if its database has survived, see: forgeyard cluster recover quorum --help"
+
+// NodeKeyPath is the key of a daemon's identity.
+const NodeKeyPath = "/var/lib/forgeyard/identity/node.key"
+
+// Facts describe the folder and the machines.
+type Facts struct {
+	Machines []Machine // those that the command concerns, in the order of fleet.yaml
+	Daemons  []Machine // all of them, whether or not the command concerns them
+
+	Dropped   []string // see setup.Fleet.Dropped
+	Admin     setup.Certificate
+	KeysFile  string // the folder's keys of stored secrets
+	HasBackup bool
+	Notes     []string
+
+	// Admissions is read from the database only if a daemon has no data. NoAdmissions says why that has failed.
+	Admissions   map[string]setup.Admission
+	NoAdmissions error
+}
+
+// Machine is what the folder wants on one machine, and what was found there.
+type Machine struct {
+	Host         string
+	Roles        []setup.Role // by fleet.yaml
+	Issued       []setup.Role // for which the folder has a certificate
+	Owner        string
+	Files        []File
+	Released     setup.Digests
+	Certificates []setup.Certificate
+	Notes        []string
+
+	State        machine.State
+	Unreachable  string // why there is no State
+	ForeignKeys  bool   // its keys of stored secrets did not come from this folder
+	Standing     Standing
+	CannotBackUp string // as its daemon says
+}
+
+// File is a file that the folder has for a machine.
+type File struct {
+	setup.File
+	Content []byte
+}
+
+// Standing orders the restarts of daemons. Silent ones come first, because the quorum cannot spare another before them. The
+// leader comes last, so that leadership moves once.
+type Standing int
+
+// The standings.
+const (
+	Silent Standing = iota
+	Follower
+	Leader
+)
+
+// Has reports whether fleet.yaml gives the machine a role.
+func (m Machine) Has(r setup.Role) bool { return slices.Contains(m.Roles, r) }
+
+// NeedsTicket reports whether the machine is to run a daemon, and has no member's data.
+func (m Machine) NeedsTicket() bool { return m.Has(setup.Daemon) && m.reached() && !m.State.Member }
+
+func (m Machine) reached() bool { return m.Unreachable == "" }
+
+func (m Machine) isEmpty() bool { return m.reached() && m.State.Image == "" }
+
+// isOurs reports whether this folder has installed the machine under this name.
+func (m Machine) isOurs() bool {
+	if m.State.Owner == "" {
+		return m.reached() && len(m.Released) > 0
+	}
+	return m.State.Owner == m.Owner
+}
+
+// wanted returns the digest of the folder's file for a path on the machine.
+func (m Machine) wanted(path string) string {
+	if i := slices.IndexFunc(m.Files, func(f File) bool { return f.Path == path }); i >= 0 {
+		return setup.Digest(m.Files[i].Content)
+	}
+	return ""
+}
+
+// Kind names a step. Every step can be repeated.
+type Kind string
+
+// The steps that change the folder.
+const (
+	RenewCertificates Kind = "renew-certificates"
+	WriteTickets      Kind = "write-tickets"
+	FetchImage        Kind = "fetch-image" // new machines get the binary that Host runs
+	KeepImage         Kind = "keep-image"  // new machines get the binary of the upgrade
+	AddKey            Kind = "add-key"
+	PreferKey         Kind = "prefer-key"
+	Forget            Kind = "forget"
+)
+
+// The steps on a machine.
+const (
+	Install             Kind = "install"
+	InstallCertificates Kind = "install-certificates"
+	InstallKeys         Kind = "install-keys"
+	Restart             Kind = "restart"      // once the fleet can spare the process
+	SwitchImage         Kind = "switch-image" // and restart, or go back
+	ReplaceKeeper       Kind = "replace-keeper"
+	RestartKeeper       Kind = "restart-keeper"
+	Uninstall           Kind = "uninstall"
+)
+
+// The steps that call the daemons.
+const (
+	Await          Kind = "await"
+	CheckReady     Kind = "check-ready"
+	CompleteVoters Kind = "complete-voters"
+	Trust          Kind = "trust"
+	Distrust       Kind = "distrust"
+	Drain          Kind = "drain"
+	Leave          Kind = "leave"
+	Expel          Kind = "expel" // as Leave, for a daemon that is lost
+	Revoke         Kind = "revoke"
+	Unlist         Kind = "unlist"
+	EncryptSecrets Kind = "encrypt-secrets"
+)
+
+// OnFailure says what follows a step that has failed.
+type OnFailure int
+
+// The values of OnFailure.
+const (
+	Stop     OnFailure = iota
+	Continue           // the later steps run, and then the command fails
+	Warn
+	Ignore // a later step tries again
+)
+
+// Step is one action of a command.
+type Step struct {
+	Kind         Kind
+	Host         string
+	Role         setup.Role
+	OnFailure    OnFailure
+	Certificates []setup.Certificate // of RenewCertificates
+}
+
+func (s Step) String() string { return strings.TrimSpace(fmt.Sprint(s.Kind, " ", s.Host, " ", s.Role)) }
+
+// Plan is what a command would do. Its JSON is the output of forgeyard fleet plan.
+type Plan struct {
+	Hosts    []HostPlan `json:"hosts"`
+	Problems []string   `json:"problems"`        // of the fleet, and of every host
+	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
+	Notes    []string   `json:"notes,omitempty"`
+
+	Steps   []Step   `json:"-"`
+	Refusal error    `json:"-"` // if it is set, no step may run
+	Remarks []string `json:"-"` // for the operator, before the first step
+	Options []string `json:"-"` // of install.sh in the steps Install
+	Image   string   `json:"-"` // the digest of the binary that most daemons have
+}
+
+// Host returns the plan of a machine.
+func (p Plan) Host(host string) HostPlan {
+	if i := slices.IndexFunc(p.Hosts, func(h HostPlan) bool { return h.Host == host }); i >= 0 {
+		return p.Hosts[i]
+	}
+	return HostPlan{Host: host}
+}
+
+func (p *Plan) add(kind Kind, host string, r setup.Role) {
+	p.Steps = append(p.Steps, Step{Kind: kind, Host: host, Role: r})
+}
+
+// refuse records the first reason against the plan. It does nothing for nil.
+func (p *Plan) refuse(err error) {
+	if err == nil || p.Refusal != nil {
+		return
+	}
+	p.Refusal = err
+	problem := err.Error()
+	if refusal, ok := errors.AsType[*cluster.Error](err); ok {
+		problem += "; " + refusal.Hint
+	}
+	p.Problems = append(p.Problems, problem)
+}
+
+// inOrder returns the plans of the machines that have a role, in the order in which they are changed.
+func (p Plan) inOrder(r setup.Role) []HostPlan {
+	hosts := slices.DeleteFunc(slices.Clone(p.Hosts), func(h HostPlan) bool { return !h.machine.Has(r) })
+	if r == setup.Daemon {
+		slices.SortStableFunc(hosts, func(a, b HostPlan) int { return cmp.Compare(a.machine.Standing, b.machine.Standing) })
+	}
+	return hosts
+}

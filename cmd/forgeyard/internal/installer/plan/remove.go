@@ -1,0 +1,76 @@
+// The steps that take machines out of the fleet.
+
+package plan
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Removal describes the machine that is to leave.
+type Removal struct {
+	Machine Machine
+	Lost    bool     // it was not contacted
+	Serves  []string // the environments on it
+}
+
+// Remove takes a machine out of the fleet and uninstalls it. f has the daemons that stay.
+func Remove(f Facts, removal Removal) (p Plan) {
+	m, lost := removal.Machine, removal.Lost
+	switch {
+	case len(m.Issued) == 0:
+		p.refuse(ErrBlocked.Because("the fleet has no machine %q", m.Host).Hinted("see fleet.yaml"))
+	case len(f.Daemons) == 0:
+		p.refuse(ErrBlocked.Because("%s is the last daemon", m.Host).Hinted("%s. To end the fleet: forgeyard fleet remove --all", RecoveryAdvice))
+	case !m.reached():
+		p.refuse(ErrBlocked.Because("%s does not answer: %s", m.Host, m.Unreachable).Hinted("if it is gone for good, add --lost"))
+	case len(removal.Serves) > 0:
+		p.refuse(ErrBlocked.Because("%s still serves %v", m.Host, removal.Serves).
+			Hinted("remove its labels with forgeyard host label, so that it stops its services"))
+	}
+	for _, r := range slices.Backward(m.Issued) {
+		switch {
+		case r == setup.Daemon && lost:
+			p.add(Expel, m.Host, r)
+		case r == setup.Daemon:
+			p.add(Leave, m.Host, r)
+		case r.IsAgent() && !lost:
+			p.add(Drain, m.Host, r)
+		}
+	}
+	unrevoked := Stop // somebody else may have the keys of a lost machine
+	if !lost {
+		p.uninstall(m, Stop)
+		unrevoked = Warn
+	}
+	for _, r := range m.Issued {
+		p.Steps = append(p.Steps, Step{Kind: Revoke, Host: m.Host, Role: r, OnFailure: unrevoked})
+		if r == setup.TrustedAgent {
+			p.Steps = append(p.Steps, Step{Kind: Distrust, Host: m.Host, OnFailure: Warn})
+		}
+		p.Steps = append(p.Steps, Step{Kind: Unlist, Host: m.Host, Role: r, OnFailure: Warn})
+	}
+	p.add(Forget, m.Host, "")
+	return p
+}
+
+// RemoveAll uninstalls every machine that answers, the daemons last, and returns the failures of the others.
+func RemoveAll(f Facts) (p Plan, unreachable []string) {
+	for _, m := range slices.Backward(f.Machines) {
+		if m.reached() {
+			p.uninstall(m, Continue)
+		} else {
+			unreachable = append(unreachable, m.Host+": "+m.Unreachable)
+		}
+	}
+	return p, unreachable
+}
+
+func (p *Plan) uninstall(m Machine, onFailure OnFailure) {
+	if m.isOurs() {
+		p.Steps = append(p.Steps, Step{Kind: Uninstall, Host: m.Host, OnFailure: onFailure})
+	} else {
+		p.Remarks = append(p.Remarks, m.Host+": nothing there was installed from this folder under this name, so the machine stays as it is")
+	}
+}

@@ -1,0 +1,183 @@
+// The decisions and the steps of a restore.
+
+package plan
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// ErrRestore is the refusal or the failure of a restore.
+var ErrRestore = &cluster.Error{
+	Kind: cluster.MembershipConflict, Code: "FY-FLEET-006", Message: "the fleet cannot be restored", Hint: "fix the cause, and repeat the command",
+}
+
+// The steps of a restore.
+const (
+	ReadStore      Kind = "read-store"
+	PlaceFolder    Kind = "place-folder" // the first change
+	RestoreData    Kind = "restore-data"
+	SetAside       Kind = "set-aside" // the state of the lost fleet's daemons
+	InstallDaemons Kind = "install-daemons"
+	RevokeLost     Kind = "revoke-lost"
+	Connect        Kind = "connect"
+	Succeed        Kind = "succeed"
+	ListLosses     Kind = "list-losses"
+	ResumeBackups  Kind = "resume-backups"
+)
+
+// RestoreFacts are what a new restore has found. Facts describes the snapshot's folder after the replacements.
+type RestoreFacts struct {
+	Facts
+	Replaced  map[string]string // see setup.Progress
+	Answering []string          // the daemons that answer under their old names
+	Platform  string            // of the snapshot's binary; "" if the operator has named another binary
+
+	Database   setup.Target
+	NoDatabase error // why the server cannot be asked, or cannot load the dump
+}
+
+// Restoration says what a restore does with each machine.
+type Restoration struct {
+	Machines map[string]string       // in words
+	Retire   map[string][]setup.Role // the certificates that are replaced, because the lost machines may return
+	Empty    []string
+	Notes    []string
+}
+
+// CheckReplacements refuses a --replace that does not fit the machines of the snapshot's folder.
+func CheckReplacements(machines []string, replaced map[string]string) error {
+	for _, host := range slices.Sorted(maps.Keys(replaced)) {
+		if name := replaced[host]; !slices.Contains(machines, host) || slices.Contains(machines, name) {
+			return ErrRestore.Because("--replace %s=%s needs a machine of the fleet and a new name; the fleet has %s", host, name, strings.Join(machines, ", "))
+		}
+	}
+	return nil
+}
+
+// Restore gives every daemon a new identity, and every empty machine new certificates.
+func Restore(f RestoreFacts) (Restoration, error) {
+	r := Restoration{Machines: map[string]string{}, Retire: map[string][]setup.Role{}}
+	if len(f.Answering) > 0 {
+		return r, errLiving(f.Answering[0])
+	}
+	for host, name := range f.Replaced {
+		if r.Machines[host] = "leaves the fleet"; name != "" {
+			r.Machines[host] = "is replaced by " + name
+		}
+	}
+	for _, m := range f.Machines {
+		if err := r.addMachine(f, m); err != nil {
+			return r, err
+		}
+	}
+	if f.Database.Tables > 0 {
+		return r, errNotEmpty(f.Database)
+	}
+	return r, f.NoDatabase
+}
+
+func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
+	isSuccessor := slices.Contains(slices.Collect(maps.Values(f.Replaced)), m.Host)
+	switch cause, _ := m.obstacle(); {
+	case !m.reached() && !m.Has(setup.Daemon) && !isSuccessor:
+		r.Machines[m.Host] = "does not answer, and is left out"
+	case cause != "" && isSuccessor:
+		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause)
+	case cause != "":
+		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause).
+			Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", m.Host)
+	case m.State.Runs(setup.DaemonUnit):
+		return errLiving(m.Host)
+	case m.isEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
+		return ErrRestore.Because("%s cannot run the snapshot's binary for %s", m.Host, f.Platform).Hinted("name one that it can run with --binary")
+	case m.isEmpty():
+		r.Machines[m.Host] = "is empty, and will be installed"
+		r.Retire[m.Host] = m.Issued
+		r.Empty = append(r.Empty, m.Host)
+	case m.Has(setup.Daemon):
+		r.Machines[m.Host] = "has survived; its daemon's state is set aside"
+		r.Retire[m.Host] = []setup.Role{setup.Daemon}
+	default:
+		r.Machines[m.Host] = "has survived, and connects again"
+	}
+	if isSuccessor { // its certificates are new
+		delete(r.Retire, m.Host)
+	}
+	for _, note := range m.backupNotes() {
+		r.Notes = append(r.Notes, m.Host+": "+note)
+	}
+	return nil
+}
+
+// RestoreSteps lists what is left to do in a phase. others are the machines without a daemon, in the order of fleet.yaml.
+func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string) (steps []Step) {
+	if phase < setup.DaemonsRun {
+		steps = append(steps, Step{Kind: ReadStore})
+		if phase == setup.NotBegun {
+			steps = append(steps, Step{Kind: PlaceFolder})
+		}
+		steps = append(steps, Step{Kind: RestoreData}, Step{Kind: SetAside}, Step{Kind: InstallDaemons})
+	}
+	// Each later step runs although an earlier one has failed, because people need the outcome to bring their applications back.
+	add := func(kind Kind, host string) { steps = append(steps, Step{Kind: kind, Host: host, OnFailure: Continue}) }
+	add(RevokeLost, "")
+	for _, host := range slices.Backward(others) { // the hosts of services come first
+		add(Connect, host)
+	}
+	for _, host := range slices.Sorted(maps.Keys(replaced)) {
+		add(Succeed, host)
+	}
+	add(ListLosses, "")
+	add(ResumeBackups, "")
+	return steps
+}
+
+// OldNodes lists the machines that still have a daemon of the lost fleet. It fails if such a daemon runs, there or under one of
+// the answering names, because the old fleet may have come back since the confirmation.
+func OldNodes(f Facts, answering []string) (hosts []string, err error) {
+	if len(answering) > 0 {
+		return nil, errLiving(answering[0])
+	}
+	for _, m := range f.Daemons {
+		cause, _ := m.obstacle()
+		switch have := m.State.Files[NodeKeyPath]; {
+		case cause != "":
+			return nil, ErrBlocked.Because("%s: %s", m.Host, cause)
+		case have == m.wanted(NodeKeyPath), have == "" && !m.State.Member:
+		case m.State.Runs(setup.DaemonUnit):
+			return nil, errLiving(m.Host)
+		default:
+			hosts = append(hosts, m.Host)
+		}
+	}
+	return hosts, nil
+}
+
+// CheckDatabaseAgain lets the operator of a repeated restore correct the database's URL. It accepts tables only where they come
+// from this restore. logins is the folder with the roles' URLs.
+func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error {
+	switch loaded := p.Phase() >= setup.DataLoaded; {
+	case db.String() == p.Database, loaded && db.Unchanged:
+	case loaded:
+		return ErrRestore.Because("the dump is already loaded into %s", p.Database).
+			Hinted("if the daemons need another address for that database, write it into both files in %s", logins)
+	case db.Tables > 0:
+		return errNotEmpty(db)
+	}
+	return nil
+}
+
+func errLiving(host string) error {
+	return ErrRestore.Because("the fleet is alive: its daemon on %s is running", host).
+		Hinted("for a drill add --dry-run, and for a lost folder --folder-only; to replace the fleet, first run on each daemon: systemctl stop forgeyard")
+}
+
+func errNotEmpty(db setup.Target) error {
+	return ErrRestore.Because("the database %s is not empty; nothing was changed", db).
+		Hinted("name a new one with --database; if it has the fleet's newest data, see instead: forgeyard cluster recover quorum --help")
+}

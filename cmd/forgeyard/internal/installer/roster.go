@@ -1,0 +1,130 @@
+// Changing the fleet's lists of members, agents, hosts and revoked certificates.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// forgetWithin is longer than the time after which the fleet counts a silent agent as absent.
+const forgetWithin = 45 * time.Second
+
+type roster struct{ in Installer }
+
+// leave takes a daemon out of the cluster.
+func (ro roster) leave(ctx context.Context, host string, lost bool) error {
+	ro.in.Note("%s: leaving the cluster", host)
+	// Retry, because a daemon that has just died still counts as healthy, and a leader that has just stopped has no successor
+	// yet.
+	err := poll(ctx, spareWithin, func() (bool, error) {
+		row, _, err := ro.in.member(ctx, host, ro.in.Folder.Hosts)
+		if err == nil && !row.Node.IsZero() {
+			id := row.Node.String()
+			_, err = call1(ctx, ro.in, API.RemoveMember, model.MemberRequest{Node: id, Confirm: id, Force: lost, Reason: "forgeyard fleet remove"})
+		}
+		return false, err
+	})
+	if err != nil && lost {
+		ro.in.Note("removing a daemon needs a quorum; %s", plan.RecoveryAdvice)
+	}
+	return err
+}
+
+func (ro roster) revoke(ctx context.Context, host string, r setup.Role) error {
+	request, err := ro.in.Folder.Certificates().Revocation(host, r, "forgeyard fleet remove")
+	if len(request.Certificates) > 0 {
+		_, err = call1(ctx, ro.in, API.Revoke, request)
+	}
+	if err != nil {
+		return plan.ErrBlocked.Because("the %s certificate of %s was not revoked, and still admits whoever has its key: %v", r.Kind(), host, err)
+	}
+	return nil
+}
+
+// unlist takes an agent or a deploy host off the fleet's lists, once the fleet has noticed that it is gone.
+func (ro roster) unlist(ctx context.Context, host string, r setup.Role) error {
+	err := poll(ctx, forgetWithin, func() (_ bool, err error) {
+		switch r {
+		case setup.Agent, setup.TrustedAgent:
+			_, err = call(ctx, ro.in, ro.in.Folder.Hosts, func(c API, ctx context.Context) (runner.AgentDocument, error) {
+				return c.RemoveAgent(ctx, r.ID(host), runner.AgentRequest{})
+			})
+		case setup.DeployHost:
+			_, err = call1(ctx, ro.in, API.RemoveHost, setup.Label(host))
+		}
+		if isMissing(err) {
+			return true, nil
+		}
+		return false, err
+	})
+	if err != nil {
+		return fmt.Errorf("the fleet still lists %s: %w", host, err)
+	}
+	return nil
+}
+
+// completeVoters waits until the fleet has all its voters, and promotes a learner if a voter was removed.
+func (ro roster) completeVoters(ctx context.Context, asked string) error {
+	err := poll(ctx, readyWithin, func() (bool, error) {
+		_, all, err := ro.in.member(ctx, asked, []string{asked})
+		learners := slices.DeleteFunc(slices.Clone(all), func(m health.MemberRow) bool { return m.Role != fsm.Learner })
+		if err != nil || countVoters(all) >= ro.in.Folder.Voters() || len(learners) == 0 {
+			return false, err
+		}
+		// Use the order of fleet.yaml, in which the daemons also ask for their own promotion.
+		for _, host := range ro.in.Folder.Hosts {
+			if row, _, _ := ro.in.member(ctx, host, []string{asked}); row.Role == fsm.Learner {
+				_, err = call1(ctx, ro.in, API.PromoteMember, model.PromoteRequest{Node: row.Node.String()})
+				return false, errors.Join(fmt.Errorf("%d of %d daemons vote", countVoters(all), ro.in.Folder.Voters()), err)
+			}
+		}
+		return false, nil
+	})
+	if err != nil && ctx.Err() == nil {
+		return plan.ErrBlocked.Because("%v", err)
+	}
+	return err
+}
+
+func (ro roster) setTrust(ctx context.Context, host string, trusted bool) error {
+	_, err := call(ctx, ro.in, ro.in.Folder.Hosts, func(c API, ctx context.Context) (secret.Trust, error) {
+		return c.TrustAgent(ctx, setup.TrustedAgent.ID(host), secret.TrustRequest{Trusted: trusted})
+	})
+	return err
+}
+
+// trust marks a machine's second agent as trusted. Unless it is quiet, it says so if the fleet cannot do that yet.
+func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
+	if agent, err := call1(ctx, ro.in, API.Agent, setup.TrustedAgent.ID(host)); err == nil && agent.Trusted {
+		return nil
+	}
+	switch err := ro.in.SecretsActive(ctx); {
+	case err == nil:
+		return ro.setTrust(ctx, host, true)
+	case !errors.Is(err, cluster.ErrFeature):
+		return err
+	case !quiet:
+		ro.in.Note("%s: its second agent is not trusted yet; repeat this command after forgeyard cluster activate", host)
+	}
+	return nil
+}
+
+func (ro roster) distrust(ctx context.Context, host string) error {
+	if err := ro.setTrust(ctx, host, false); err != nil {
+		return fmt.Errorf("%s: its second agent is still trusted: %w", host, err)
+	}
+	return nil
+}

@@ -1,0 +1,189 @@
+// Running a plan.
+
+package installer
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// runSteps returns the first failure that counts.
+func (in Installer) runSteps(ctx context.Context, steps []plan.Step, do func(context.Context, plan.Step) error) (failure error) {
+	for _, step := range steps {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		switch err := do(ctx, step); {
+		case err == nil, step.OnFailure == plan.Ignore:
+		case step.OnFailure == plan.Stop:
+			return err
+		case step.OnFailure == plan.Continue && failure == nil:
+			failure = err
+		default:
+			in.Note("%v", err)
+		}
+	}
+	return failure
+}
+
+// executor runs the steps of one command.
+type executor struct {
+	in       Installer
+	plan     plan.Plan
+	image    []byte // of an upgrade
+	rotation rotation
+}
+
+// carryOut takes the lock first, so that no other command can outdate the facts.
+func (e *executor) carryOut(ctx context.Context, hosts []string, decide func(plan.Facts) plan.Plan) error {
+	unlock, err := e.in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	facts, err := observer{e.in}.facts(ctx, hosts)
+	if err != nil {
+		return err
+	}
+	e.plan = decide(facts)
+	for _, remark := range e.plan.Remarks {
+		e.in.Note("%s", remark)
+	}
+	if e.plan.Refusal != nil {
+		return e.plan.Refusal
+	}
+	return e.in.runSteps(ctx, e.plan.Steps, e.do)
+}
+
+func (e *executor) do(ctx context.Context, s plan.Step) error {
+	in, host := e.in, s.Host
+	switch s.Kind {
+	case plan.RenewCertificates:
+		return e.renew(s)
+	case plan.WriteTickets:
+		return in.Database.WriteTickets(ctx, in.tickets())
+	case plan.FetchImage:
+		return e.fetchImage(ctx, host)
+	case plan.KeepImage:
+		return in.Folder.HostFiles().SetImage(e.image)
+	case plan.Forget:
+		return in.Folder.Forget(host)
+	case plan.AddKey, plan.PreferKey, plan.InstallKeys, plan.EncryptSecrets:
+		return e.rotate(ctx, s)
+	case plan.Install:
+		in.Note("%s: installing", host)
+		return e.push(ctx, host, e.plan.Options...)
+	case plan.InstallCertificates:
+		return e.installCertificates(ctx, host)
+	case plan.Uninstall:
+		return e.uninstall(ctx, host)
+	case plan.Restart:
+		return units{in}.restart(ctx, host, s.Role)
+	case plan.SwitchImage:
+		return units{in}.switchImage(ctx, host, s.Role, e.image)
+	case plan.ReplaceKeeper:
+		return units{in}.upgradeKeeper(ctx, host)
+	case plan.RestartKeeper:
+		return units{in}.restartKeeper(ctx, host)
+	case plan.Await:
+		return units{in}.await(ctx, host, s.Role, process{})
+	case plan.CheckReady:
+		return units{in}.checkReady(ctx, host, s.Role)
+	case plan.Drain:
+		return units{in}.drain(ctx, host, s.Role)
+	case plan.CompleteVoters:
+		return roster{in}.completeVoters(ctx, host)
+	case plan.Trust:
+		return roster{in}.trust(ctx, host, s.OnFailure == plan.Ignore)
+	case plan.Distrust:
+		return roster{in}.distrust(ctx, host)
+	case plan.Leave, plan.Expel:
+		return roster{in}.leave(ctx, host, s.Kind == plan.Expel)
+	case plan.Revoke:
+		return roster{in}.revoke(ctx, host, s.Role)
+	case plan.Unlist:
+		return roster{in}.unlist(ctx, host, s.Role)
+	}
+	return fmt.Errorf("unknown step: %s", s)
+}
+
+func (e *executor) renew(s plan.Step) error {
+	err := e.in.Folder.Certificates().Renew(s.Certificates...)
+	if err == nil && s.Host == "" {
+		e.in.Note("renewed %s", s.Certificates[0].File)
+	}
+	return err
+}
+
+func (e *executor) installCertificates(ctx context.Context, host string) error {
+	err := e.push(ctx, host, "--certificates")
+	if err == nil {
+		e.in.Note("%s: renewed its certificates", host)
+	}
+	return err
+}
+
+// fetchImage makes sure that a new machine gets the same binary as the daemons, in whichever way they were upgraded.
+func (e *executor) fetchImage(ctx context.Context, from string) error {
+	files := e.in.Folder.HostFiles()
+	image, err := os.ReadFile(files.Image())
+	if err != nil || setup.Digest(image) != e.plan.Image {
+		e.in.Note("fetching the binary that the daemons run from %s", from)
+		if image, err = e.in.Machines.Run(ctx, from, machine.Fetch, nil); err != nil || setup.Digest(image) != e.plan.Image {
+			return errHost.Wrap(err, "%s: its binary cannot be fetched", from)
+		}
+	}
+	return files.SetImage(image)
+}
+
+// push runs the host's install.sh. Only a new host is sent the binary.
+func (e *executor) push(ctx context.Context, host string, options ...string) error {
+	var folder bytes.Buffer
+	archive, files := tar.NewWriter(&folder), os.DirFS(e.in.Folder.HostDir(host))
+	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || name == "forgeyard" && !e.plan.Host(host).New {
+			return err
+		}
+		content, err := fs.ReadFile(files, name)
+		if err == nil {
+			err = archive.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(content))})
+		}
+		if err == nil {
+			_, err = archive.Write(content)
+		}
+		return err
+	})
+	if err := errors.Join(err, archive.Close()); err != nil {
+		return err
+	}
+	out, err := e.in.change(ctx, host, machine.Install, &folder, options...)
+	for line := range strings.Lines(out) {
+		if !strings.HasSuffix(line, "needs a restart\n") { // that comes next
+			e.in.Note("%s: %s", host, strings.TrimSpace(line))
+		}
+	}
+	return err
+}
+
+func (e *executor) uninstall(ctx context.Context, host string) error {
+	e.in.Note("%s: uninstalling", host)
+	args := []string{e.in.Folder.Store()}
+	for _, r := range e.in.Folder.Installed(host) {
+		args = append(args, string(r))
+	}
+	out, err := e.in.change(ctx, host, machine.Uninstall, nil, args...)
+	if out != "" {
+		e.in.Note("%s: %s", host, out[:len(out)-1])
+	}
+	return err
+}
