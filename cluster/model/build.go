@@ -2,6 +2,8 @@
 
 package model
 
+import "github.com/forgeyard/forgeyard/fsm"
+
 // Version is what GET /v1/version answers.
 type Version struct {
 	APIVersion string `json:"apiVersion"`
@@ -9,4 +11,6 @@ type Version struct {
 	Version    string `json:"version"`
 	Commit     string `json:"commit"`
 	Go         string `json:"go"`
+	// LatestFeature is set by forgeyard version, from feature version 8 on.
+	LatestFeature fsm.FeatureVersion `json:"latest_feature,omitempty"`
 }

@@ -20,7 +20,10 @@ func (c *Client) RequestFleetBackup(ctx context.Context, in model.FleetBackupReq
 
 // SetUpFleetBackup creates or opens the repository, stores the settings, and asks for a backup.
 func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
-	return post[model.FleetBackup](ctx, c, v1("fleet-backup", "settings"), "", in)
+	var state model.FleetBackup
+	// With a key, the client would cancel a slow creation of the repository, and begin it again at the next daemon.
+	err := c.Post(ctx, v1("fleet-backup", "settings"), "", in, &state)
+	return state, err
 }
 
 // StoreFolder replaces the daemons' copy of the fleet's folder, and asks for a backup.

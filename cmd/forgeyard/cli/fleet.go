@@ -20,14 +20,18 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-const defaultFleetDir = "fleet"
+const (
+	defaultFleetDir   = "fleet"
+	useThisFolderFlag = "use-this-folder"
+)
 
 // fleetApp has the flags that the commands of the group share.
 type fleetApp struct {
 	*app
-	dir       string
-	jobWait   time.Duration
-	overwrite bool
+	dir           string
+	jobWait       time.Duration
+	overwrite     bool
+	useThisFolder bool
 }
 
 type fleetPlanDocument struct {
@@ -52,7 +56,9 @@ func (a *app) fleetCommand() *cobra.Command {
 	})
 	c.PersistentFlags().StringVar(&f.dir, "dir", defaultFleetDir, "the `folder` that forgeyard init wrote")
 	c.PersistentFlags().DurationVar(&f.jobWait, "job-wait", time.Hour, "how long to wait for an agent's jobs before giving up")
-	c.AddCommand(f.applyCommand(), f.addCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
+	c.PersistentFlags().BoolVar(&f.useThisFolder, useThisFolderFlag, false,
+		"go on although another copy of the folder has changed the fleet, and undo its changes")
+	c.AddCommand(f.applyCommand(), f.addCommand(), f.moveCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
 	a.backUpFolderAfter(c, "dir", ".")
 	c.AddCommand(f.planCommand(), f.backupCommand(), f.restoreCommand())
 	return c
@@ -65,6 +71,7 @@ func (f *fleetApp) installer() (in installer.Installer, err error) {
 			fmt.Fprintln(f.IO.Err, "  | "+shell.Clean(strings.TrimRight(line, "\r\n")))
 		}
 	}}
+	in.UseThisFolder = f.useThisFolder
 	in.Folder.Dir, err = filepath.Abs(userinput.Path(f.dir))
 	return in, err
 }
@@ -180,19 +187,21 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run. " +
 			"Certificates that are past half of their life are renewed.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",
-		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named) },
+		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named, setup.Fleet{}) },
 	})
 }
 
-func (f *fleetApp) apply(ctx context.Context, named []string) error {
-	if err := f.offerSecrets(ctx, named); err != nil {
-		return err
-	}
+func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet) error {
 	in, hosts, err := f.open(named)
 	if err != nil {
 		return err
 	}
-	if err := in.Apply(ctx, hosts); err != nil {
+	if len(named) > 0 {
+		err = in.Apply(ctx, hosts)
+	} else {
+		hosts, err = in.ApplyAll(ctx, more)
+	}
+	if err != nil {
 		return err
 	}
 	return f.done(hosts, "up to date: "+strings.Join(hosts, ", "))
@@ -219,7 +228,7 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			more := setup.Fleet{Dir: in.Folder.Dir}
+			var more setup.Fleet
 			*[]*[]string{&more.Hosts, &more.Agents, &more.DeployHosts}[kind] = given[1:]
 			if trusted {
 				more.TrustedAgents = more.Agents
@@ -230,10 +239,7 @@ func (f *fleetApp) addCommand() *cobra.Command {
 					return err
 				}
 			}
-			if err := more.Describe(); err != nil {
-				return err
-			}
-			return f.apply(c.Context(), nil)
+			return f.apply(c.Context(), nil, more)
 		},
 	}
 	c.Flags().BoolVar(&trusted, "trusted", false, "also run a second agent there, under a user of its own, which gets stored secrets")

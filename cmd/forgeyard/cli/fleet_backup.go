@@ -25,34 +25,38 @@ import (
 // backupSetup has the flags of fleet backup --init.
 type backupSetup struct {
 	repository, secrets, recoveryFile string
-	keepAll                           bool
+	keepAll, keepAllGiven             bool
 }
 
 func (f *fleetApp) backupCommand() *cobra.Command {
 	var settings backupSetup
 	var request model.FleetBackupRequest
-	var list bool
+	var list, off bool
 	c := &cobra.Command{
 		Use: "backup", Short: "Back up the fleet itself, or set up its hourly backup", Args: shell.NoArguments,
 		Long: "Back up the database, Raft's state, the artifact store and this folder, and wait for the result. " +
 			"With --init the fleet does so every hour from now on. Each daemon's machine needs restic and pg_dump. " +
-			"Repeat --init to change the repository or its keys. The volumes of services have backups of their own: forgeyard env backup.",
+			"To change only the bucket's keys, give --secrets and --recovery-file without --init. " +
+			"The volumes of services have backups of their own: forgeyard env backup.",
 		Example: "  forgeyard fleet backup --init s3:https://s3.example.org/backups/fleet \\\n      --secrets backup.env --recovery-file shop.recovery",
 		RunE: func(c *cobra.Command, _ []string) error {
-			if settings != (backupSetup{}) && (settings.repository == "" || settings.recoveryFile == "") {
+			settings.keepAllGiven = c.Flags().Changed("keep-all")
+			if settings != (backupSetup{}) && (settings.repository+settings.secrets == "" || settings.recoveryFile == "") {
 				return shell.Usagef("for example --init s3:https://s3.example.org/backups/fleet --secrets backup.env --recovery-file shop.recovery",
-					"setting up a backup needs --init and --recovery-file")
+					"setting up a backup needs --init and --recovery-file, and changing its keys needs --secrets and --recovery-file")
 			}
 			in, _, err := f.open(nil)
 			if err != nil {
 				return err
 			}
 			var state model.FleetBackup
-			backups := installer.Backups{Installer: in, Overwrite: f.overwrite}
+			backups := installer.Backups{Installer: in, Overwrite: f.overwrite || f.useThisFolder}
 			switch {
 			case list:
 				return f.listBackups(c.Context(), backups)
-			case settings.repository != "":
+			case off:
+				return f.switchBackupOff(c.Context(), backups)
+			case settings.recoveryFile != "":
 				state, err = f.setUpBackup(c.Context(), backups, settings)
 			default:
 				state, err = backups.Request(c.Context(), request)
@@ -67,59 +71,111 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	flags.StringVar(&settings.repository, "init", "", "create or open this `repository` of restic, and back up to it every hour")
 	flags.StringVar(&settings.secrets, "secrets", "", ".env `file` with the bucket's keys; a RESTIC_PASSWORD is generated unless it has one")
 	flags.StringVar(&settings.recoveryFile, "recovery-file", "", "write the `file` that forgeyard fleet restore needs")
-	flags.BoolVar(&settings.keepAll, "keep-all", false, "with --init: delete no snapshot, as an append-only repository demands")
+	flags.BoolVar(&settings.keepAll, "keep-all", false,
+		"with --init: delete no snapshot, as an append-only repository demands; it lasts until --keep-all=false")
+	flags.BoolVar(&off, "off", false, "stop backing the fleet up; the snapshots stay")
 	flags.BoolVar(&list, "list", false, "only list the snapshots")
 	flags.BoolVar(&request.Check, "check", false, "also verify all data in the repository")
-	flags.BoolVar(&request.Accept, "accept", false, "accept a state that has raised a doubt, such as a much smaller snapshot")
+	flags.BoolVar(&request.Accept, "accept", false, "accept a state that has raised a doubt, such as a much smaller dump or a second history")
 	flags.BoolVar(&f.overwrite, "overwrite", false, "back up this folder although the backup has that of another copy")
-	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept")
+	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept", "off")
+	c.MarkFlagsMutuallyExclusive("secrets", "list", "check", "accept", "off")
 	return c
 }
 
-// changeRepository gives a recovery file another address or other keys, if they are named. Its password stays unless the keys have one.
-func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) error {
-	const variable = "RESTIC_PASSWORD"
-	password := cmp.Or(r.Secrets[variable], rand.Text())
-	if r.Secrets == nil || secretsFile != "" {
-		r.Secrets = map[string]string{}
-	}
+// changeRepository gives a recovery file another address or other keys, if they are named. Its password and its region stay. It
+// returns the password among the keys, if there is one, which may well be an application's.
+func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) (givenPassword string, err error) {
+	password := cmp.Or(r.Password(), rand.Text())
 	if secretsFile != "" {
 		values, err := secretcmd.ReadVariables(ctx, f.App, secretsFile)
 		if err != nil {
-			return err
+			return "", err
 		}
+		secrets := map[string]string{}
 		for name, value := range values {
-			r.Secrets[services.ResticVariable(name)] = cmp.Or(values["BACKUP_"+name], value)
+			secrets[services.ResticVariable(name)] = cmp.Or(values["BACKUP_"+name], value)
 		}
+		region := func(of map[string]string) string { return cmp.Or(of["AWS_DEFAULT_REGION"], of["AWS_REGION"]) }
+		if address == "" && region(secrets) == "" && region(r.Secrets) != "" {
+			secrets["AWS_REGION"] = region(r.Secrets)
+		}
+		r.Secrets = secrets
+		givenPassword = r.Password()
 	}
-	r.Address, r.Secrets[variable] = cmp.Or(strings.TrimSpace(address), r.Address), cmp.Or(r.Secrets[variable], password)
+	*r = r.WithPassword(password)
+	r.Address = cmp.Or(strings.TrimSpace(address), r.Address)
 	if err := r.Check(); err != nil {
-		return shell.Usagef("correct the repository's address, or the file of --secrets", "%s", err.Error())
+		return "", shell.Usagef("correct the repository's address, or the file of --secrets", "%s", err.Error())
 	}
-	return nil
+	return givenPassword, nil
 }
 
+const sharedPasswordWarning = "warning: the fleet's backup uses the RESTIC_PASSWORD of %s. If an application's backup has the same password, " +
+	"its hosts can read all of the fleet's secrets; then repeat --init with a new repository and a password that nothing else uses"
+
+// setUpBackup sets the backup up, or without a repository only changes its keys.
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
-	r, err := backups.Installer.Folder.Backup().NewRecovery()
+	files, file := backups.Installer.Folder.Backup(), userinput.Path(s.recoveryFile)
+	r, err := files.NewRecovery()
 	if err != nil {
 		return state, err
 	}
-	file := userinput.Path(s.recoveryFile)
-	if err := f.changeRepository(ctx, &r, s.repository, s.secrets); err != nil {
+	if state, err = backups.State(ctx); err != nil {
+		return state, err
+	}
+	if s.repository == "" && (r.Address == "" || r.Address != state.Repository) {
+		return state, shell.Usagef("add --init REPOSITORY, or use the current copy of the folder", "this folder has no backup whose keys could be changed")
+	}
+	savedAddress := r.Address
+	givenPassword, err := f.changeRepository(ctx, &r, s.repository, s.secrets)
+	if err != nil {
 		return state, err
 	}
 	if err := r.CheckTarget(file); err != nil {
 		return state, err
 	}
-	if state, err = backups.SetUp(ctx, r, s.keepAll); err != nil {
+	if err := backups.CheckFolder(ctx); err != nil {
 		return state, err
 	}
+	if !s.keepAllGiven {
+		s.keepAll = state.KeepAll
+	}
+	// Only --init takes a given password. If that does not open the fleet's present repository, the saved one stays.
+	candidates := []setup.Recovery{r}
+	if s.repository != "" && givenPassword != "" && givenPassword != r.Password() {
+		if candidates[0] = r.WithPassword(givenPassword); r.Address == savedAddress {
+			candidates = append(candidates, r)
+		}
+	}
+	for _, r = range candidates {
+		if state, err = backups.SetUp(ctx, r, s.keepAll); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return state, err
+	}
+	if r.Password() == givenPassword {
+		f.Note(sharedPasswordWarning, s.secrets)
+	} else if givenPassword != "" {
+		f.Note("the fleet's backup keeps its own password, and ignores the RESTIC_PASSWORD of %s", s.secrets)
+	}
 	if err := r.Write(file); err != nil {
-		return state, shell.Usagef("copy "+backups.Installer.Folder.Backup().RecoveryFile()+" instead",
-			"the backup is set up, but its recovery file was not written: %s", err.Error())
+		return state, shell.Usagef("copy "+files.RecoveryFile()+" instead", "the backup is set up, but its recovery file was not written: %s", err.Error())
 	}
 	f.Note("wrote %s", file)
 	return state, nil
+}
+
+func (f *fleetApp) switchBackupOff(ctx context.Context, backups installer.Backups) error {
+	state, err := backups.SwitchOff(ctx)
+	if err != nil {
+		return err
+	}
+	return f.Print(shell.Result{Doc: state, Draw: func(p *shell.Painter) {
+		p.Prose("the fleet no longer backs itself up. Its snapshots stay, so keep the recovery file. To begin again: forgeyard fleet backup --init")
+	}})
 }
 
 func (f *fleetApp) awaitBackup(ctx context.Context, backups installer.Backups, requested model.FleetBackup, newRecoveryFile string) error {
@@ -130,11 +186,18 @@ func (f *fleetApp) awaitBackup(ctx context.Context, backups installer.Backups, r
 	s := state.Snapshots[0]
 	return f.Print(shell.Result{Doc: state, Names: []string{"snapshot/" + s.ID}, Draw: func(p *shell.Painter) {
 		p.Prose("%s: snapshot %s, %s, in %s", p.Good("backed up"), s.ID, shell.BytesText(s.Bytes), state.Repository)
+		drawFork(p, state)
 		if newRecoveryFile != "" {
 			p.Prose("The fleet now backs itself up every hour. Put %s into your password manager: nothing else opens the backups.", newRecoveryFile)
 			p.Line("try it: forgeyard fleet restore %s --dry-run", newRecoveryFile)
 		}
 	}})
+}
+
+func drawFork(p *shell.Painter, state model.FleetBackup) {
+	if state.Fork != "" {
+		p.Prose("%s: %s", p.Warn("warning"), state.Fork)
+	}
 }
 
 func (f *fleetApp) listBackups(ctx context.Context, backups installer.Backups) error {
@@ -158,28 +221,39 @@ func (f *fleetApp) listBackups(ctx context.Context, backups installer.Backups) e
 		}
 		p.Line("%s", state.Repository)
 		p.Table([]shell.Column{{Head: "SNAPSHOT"}, {Head: "TAKEN"}, {Head: "SIZE"}, {Head: "BUILD"}}, rows)
+		drawFork(p, state)
 		if state.Problem != "" {
 			p.Prose("%s: %s", p.Bad("problem"), state.Problem)
 		}
 	}})
 }
 
-// backUpFolderAfter makes a command and its subcommands give the fleet's folder to the daemons when they end, also after a
-// failure. The folder is at the relative path from the directory that the flag names.
+// backUpFolderAfter makes a command and its subcommands give the fleet's folder to the daemons when they end, unless they
+// were refused. The folder is at the relative path from the directory that the flag names.
 func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 	for _, sub := range c.Commands() {
 		a.backUpFolderAfter(sub, flag, relative)
 	}
 	if run := c.RunE; !c.HasSubCommands() {
 		c.RunE = func(c *cobra.Command, given []string) error {
+			if ends := c.Flags().Changed("all"); c.Flag(flag) == nil || ends || c.Flags().Changed("dry-run") {
+				return run(c, given)
+			}
+			f := fleetApp{app: a, dir: filepath.Join(c.Flag(flag).Value.String(), relative)}
+			f.useThisFolder, _ = c.Flags().GetBool(useThisFolderFlag) // only the fleet commands have it
+			before, callsFleet := f.folderVersion(), c.Parent().Name() == "fleet"
 			err := run(c, given)
-			if ended := c.Flags().Changed("all"); c.Flag(flag) != nil && !ended && !c.Flags().Changed("dry-run") {
-				f := fleetApp{app: a, dir: filepath.Join(c.Flag(flag).Value.String(), relative)}
-				f.backUpFolder(c.Context(), err == nil, c.Parent().Name() == "fleet")
+			if refused := err != nil && callsFleet && f.folderVersion() == before; !refused {
+				f.backUpFolder(c.Context(), err == nil, callsFleet)
 			}
 			return err
 		}
 	}
+}
+
+func (f *fleetApp) folderVersion() setup.Version {
+	versions, _ := setup.ReadVersions(userinput.Path(f.dir)) // the command itself reports a failure
+	return versions.Current()
 }
 
 // backUpFolder only warns, because the command's own work is done. Without a recovery file in the folder it calls the fleet
@@ -190,7 +264,7 @@ func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool)
 	}
 	in, _, err := f.open(nil)
 	if err == nil {
-		err = installer.Backups{Installer: in}.StoreFolder(ctx)
+		err = installer.Backups{Installer: in, Overwrite: f.useThisFolder}.StoreFolder(ctx)
 	}
 	if err == nil || !succeeded { // the failed command will be repeated
 		return

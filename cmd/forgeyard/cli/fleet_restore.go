@@ -76,7 +76,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
 	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines (default: that of the snapshot)")
 	flags.StringVar(&o.confirm, "confirm", "", "the cluster's `name`, instead of typing it")
-	flags.BoolVar(&o.dryRun, "dry-run", false, "read and verify the whole snapshot, and change nothing")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
 	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
 	return f.overwriteFlag(c)
@@ -98,7 +98,7 @@ func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file strin
 	if err := f.checkDatabaseFlags(&o.Database); err != nil {
 		return err
 	}
-	if err := f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets); err != nil {
+	if o.OtherPassword, err = f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets); err != nil {
 		return err
 	}
 	if o.Database.Admin+o.Database.Owner == "" && !o.dryRun && !o.folderOnly {
@@ -125,7 +125,7 @@ func parseReplacements(pairs []string) (map[string]string, error) {
 
 func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreFlags) error {
 	if o.dryRun || o.folderOnly {
-		read, headline := r.Verify, "the whole snapshot is read and verified; nothing was changed"
+		read, headline := r.Drill, "the whole snapshot is read and verified; nothing was changed"
 		if o.folderOnly {
 			read, headline = r.FolderOnly, "wrote "+f.dir+"; compare it with the machines: forgeyard fleet plan"
 		}

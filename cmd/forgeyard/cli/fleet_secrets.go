@@ -20,15 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// offerSecrets comes before an apply of the whole fleet, since every daemon needs the key.
-func (f *fleetApp) offerSecrets(ctx context.Context, named []string) error {
-	in, _, err := f.open(named)
-	if err == nil && len(named) == 0 {
-		err = in.OfferSecrets(ctx)
-	}
-	return err
-}
-
 func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if len(named) > 0 {
 		return shell.Usagef("leave MACHINE out", "--secrets concerns every daemon")

@@ -24,6 +24,7 @@ func (a *app) versionCommand(version string) *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			v := BuildVersion(version)
 			v.APIVersion, v.Kind = shell.APIVersion, "Version"
+			v.LatestFeature = fsm.LatestFeature()
 			return a.Print(shell.Result{Doc: v, Names: []string{"version/" + v.Version}, Draw: func(p *shell.Painter) {
 				p.Line("%s", versionLine(v))
 			}})

@@ -39,7 +39,6 @@ var onlyRefused = map[string]string{
 	"POST /v1/cluster/recover/database": "a database that was restored from a backup",
 	"POST /v1/fleet-backup":             "restic and a bucket",
 	"POST /v1/fleet-backup/folder":      "restic and a bucket",
-	"POST /v1/fleet-backup/off":         "restic and a bucket",
 	"POST /v1/fleet-backup/settings":    "restic and a bucket",
 	"POST /v1/promotions/{id}/abandon":  "a publisher that hangs",
 	"POST /v1/promotions/{id}/retry":    "a publisher that fails",

@@ -55,6 +55,7 @@ func askRuns(w *world) {
 
 	w.ok(c.FleetBackup(ctx))
 	w.ok(w.admin.LostReleases(ctx))
+	w.ok(w.admin.SwitchFleetBackupOff(ctx))
 	_, notSetUp := w.admin.RequestFleetBackup(ctx, clustermodel.FleetBackupRequest{})
 	require.ErrorContains(w.t, notSetUp, "no backup of itself")
 	_, local := w.admin.SetUpFleetBackup(ctx, clustermodel.FleetBackupSettings{Repository: "/backups"})

@@ -63,7 +63,7 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.refuses(restore+" --snapshot "+good, "is not empty")
 	s.lose()
 	s.refuses("head -n -2 shop.recovery >cut; forgeyard fleet restore cut"+adminURL, "is cut off")
-	s.refuses("echo RESTIC_PASSWORD=other | cat backup.env - >wrong.env; sed -i 1d wrong.env; "+restore+" --secrets wrong.env", "does not open the repository")
+	s.refuses("sed s/KEY=/KEY=wrong/ backup.env >wrong.env; "+restore+" --secrets wrong.env", "refuses the credentials")
 	s.refuses(restore, good)
 	s.refuses("forgeyard fleet restore shop.recovery --snapshot "+good+adminURL, "--confirm shop")
 	s.run("test ! -e fleet -a ! -e fleet.restoring -a ! -e /mnt/shared/forgeyard -a ! -e 10.0.0.11/etc")
@@ -102,7 +102,6 @@ func worthlessBackupsFail(s backupSite) {
 	s.refuses("forgeyard fleet backup", "has lost files")
 	s.t.Log("neither a restore nor a drill takes that snapshot unless it is named")
 	s.refuses(restore, "before the loss with --snapshot "+sound)
-	const drill = "forgeyard fleet restore shop.recovery --dry-run"
 	refusal, err := s.try(drill)
 	require.Error(s.t, err, refusal)
 	advice := regexp.MustCompile(`anyway with( --snapshot \w+)`).FindStringSubmatch(refusal)
@@ -178,7 +177,7 @@ func restoreUnderKills(s backupSite, command string) string {
 func TestFleetInMaintenanceIsRestoredBesideItsBucket(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
-	s.run("mkdir .aws; { echo [default]; sed -n 's/^AWS[^=]*/\\L&/p' backup.env; } >.aws/credentials; sed -i /RESTIC_PASSWORD/d backup.env")
+	s.run("mkdir .aws; { echo [default]; sed -n 's/^AWS[^=]*/\\L&/p' backup.env; } >.aws/credentials")
 	s.init("--daemon 10.0.0.11 --agent 10.0.0.11 --cas '" + s.bucket.URL + "'")
 	s.run(`forgeyard fleet apply; . fleet/env; for n in 1 2; do echo $n >file; forgeyard release create shop $n --file file; done
 		forgeyard cluster maintenance full --reason 'new disks' --yes`)
@@ -201,7 +200,6 @@ func TestFleetInMaintenanceIsRestoredBesideItsBucket(t *testing.T) {
 }
 
 func halvedDumpIsRefusedUntilAccepted(s backupSite) {
-	const drill = "forgeyard fleet restore shop.recovery --dry-run"
 	s.sqlIn("forgeyard", "SET ROLE forgeyard_owner; CREATE TABLE forge.ballast AS SELECT repeat('x', 1 << 20) FROM generate_series(1, 40)")
 	whole := s.backUp("")
 	s.sqlIn("forgeyard", "TRUNCATE forge.ballast")

@@ -25,10 +25,12 @@ func BenchmarkFleetBackup(b *testing.B) {
 	s := newBackupSite(b, debianRestic(b))
 	s.init("--daemon 10.0.0.11")
 	s.run("forgeyard fleet apply")
-	byHand := func(line string) { s.restic("RESTIC_REPOSITORY+=-by-hand; " + line) }
+	byHand := func(line string) {
+		s.run("set -a; . ./backup.env; RESTIC_REPOSITORY=" + s.repository + "-by-hand; " + line)
+	}
 	byHand("restic init")
 	s.bucket.Copy(b, "fleet-by-hand/", "fleet/") // restic chooses the cost of a new key by a measurement, so both sides get the same one
-	s.setUpBackup()
+	s.run("forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
 	s.reportPeakDuring(b, "daemon-empty-MiB", func() { s.backUp("") })
 
 	releases := 0

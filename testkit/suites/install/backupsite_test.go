@@ -91,7 +91,8 @@ func (s backupSite) backUp(flags string) string {
 }
 
 func (s backupSite) restic(line string) string {
-	return s.run("set -a; . ./backup.env; RESTIC_REPOSITORY=" + s.repository + "; " + line)
+	const password = `RESTIC_PASSWORD=$(tr -d ' \r\n' <shop.recovery | sed 's/.*RECOVERY://; s/:END.*//' | base64 -d | jq -r .secrets.RESTIC_PASSWORD)`
+	return s.run("set -a; . ./backup.env; " + password + "; RESTIC_REPOSITORY=" + s.repository + "; " + line)
 }
 
 func (s backupSite) snapshots() []string {

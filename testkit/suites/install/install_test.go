@@ -54,7 +54,8 @@ func TestFleet(t *testing.T) {
 
 	t.Log("a machine under a second name is neither installed nor uninstalled")
 	s.refuses("cp -a fleet twice; ln -s 10.0.0.12 alias; forgeyard fleet add agent alias --dir twice", "installed already")
-	s.run("forgeyard fleet remove alias --yes --dir twice; rm alias; test -e 10.0.0.12/var/lib/forgeyard/identity/node.key -a -e 10.0.0.12/opt/forgeyard/current")
+	s.run("cmp fleet/fleet.yaml twice/fleet.yaml; sed -i 's/^agents: ./&alias, /' fleet/fleet.yaml")
+	s.run("forgeyard fleet remove alias --yes; rm alias; test -e 10.0.0.12/var/lib/forgeyard/identity/node.key -a -e 10.0.0.12/opt/forgeyard/current")
 
 	t.Log("renewal keeps an API certificate that was put on a host")
 	s.run("c=10.0.0.12/etc/forgeyard/api; echo >>$c.crt; sha256sum $c.* >own; forgeyard fleet renew 10.0.0.12; sha256sum -c own")

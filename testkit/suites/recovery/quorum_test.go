@@ -61,13 +61,13 @@ func TestVotersDestroyed(t *testing.T) {
 		destroyed []*fleet.Node
 	}{
 		{"Recover from a survivor", []*fleet.Node{b, c}},
-		{"Recover from a snapshot", s.Nodes()},
+		{"Recover from a Raft export", s.Nodes()},
 		{"Recover from PostgreSQL alone", s.Nodes()},
 	} {
 		version := string(rune('1' + i))
 		s.workOn(a)
 		require.NoError(t, os.RemoveAll(s.vars["SNAPSHOT"]))
-		s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export a snapshot"))
+		s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export Raft's state"))
 		epoch := s.awaitVoters(3).Epoch
 		promotion, deployment := s.killInFlight(version)
 		s.destroy(loss.destroyed...)
@@ -111,7 +111,7 @@ func TestVotersDestroyed(t *testing.T) {
 func TestRefusedRecoveryChangesNothing(t *testing.T) {
 	s := start(t)
 	a, b, c := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
-	s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export a snapshot"))
+	s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export Raft's state"))
 	s.refused("file exists", "cluster snapshot export $SNAPSHOT")
 	const recoverIt = "cluster recover quorum --config $CONFIG --confirm $CLUSTER_ID"
 	s.workOn(c)

@@ -39,12 +39,11 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 
 // archive refuses a folder that may lack changes which the daemons' copy has.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
-	folder, err := b.files().Archive(r)
-	if err == nil && state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
-		err = plan.ErrBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Installer.Folder.Dir).
+	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
+		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Installer.Folder.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
-	return folder, err
+	return b.files().Archive(r)
 }
 
 func (b Backups) errNoKey() error {
@@ -63,7 +62,8 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	}
 	folder, err := b.archive(r, state)
 	// The key and the password must be saved before the daemons use them.
-	if err == nil && (state.Repository == "" || !b.files().HasRecoveryFile()) {
+	neverUsed := state.FolderKey == "" // after a backup was switched off, the saved password still opens its snapshots
+	if err == nil && (neverUsed || !b.files().HasRecoveryFile()) {
 		err = r.Write(b.files().RecoveryFile())
 	}
 	if err != nil {
@@ -78,6 +78,28 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 		return state, err
 	}
 	return state, r.Write(b.files().RecoveryFile())
+}
+
+// CheckFolder refuses an outdated folder, before a command changes the backup's settings from there.
+func (b Backups) CheckFolder(ctx context.Context) error {
+	if b.Overwrite {
+		return nil
+	}
+	facts, err := observer{b.Installer}.facts(ctx, nil)
+	if err != nil {
+		return err
+	}
+	return facts.Outdated()
+}
+
+// SwitchOff ends the fleet's backups. The snapshots and the folder's recovery file stay.
+func (b Backups) SwitchOff(ctx context.Context) (model.FleetBackup, error) {
+	state, err := call(ctx, b.Installer, b.Installer.Folder.Hosts, API.SwitchFleetBackupOff)
+	if isMissing(err) {
+		err = plan.ErrBlocked.Because("the daemons are too old to switch their backup off").
+			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
+	}
+	return state, err
 }
 
 // StoreFolder gives the folder to the daemons if the fleet has a backup and the folder has changed. They then begin a backup.

@@ -74,10 +74,13 @@ func countVoters(members []health.MemberRow) int {
 	return len(slices.DeleteFunc(slices.Clone(members), func(m health.MemberRow) bool { return m.Role != fsm.Voter }))
 }
 
+// label returns the name of a deploy host in the fleet.
+func (in Installer) label(host string) string { return setup.Label(in.Folder.NameOf(host)) }
+
 // link returns a deploy host as the fleet knows it; the zero Host if it has never connected.
-func (in Installer) link(ctx context.Context, host string) (service.Host, error) {
+func (in Installer) link(ctx context.Context, label string) (service.Host, error) {
 	list, err := call(ctx, in, in.Folder.Hosts, API.Hosts)
-	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == setup.Label(host) }); i >= 0 {
+	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == label }); i >= 0 {
 		return list.Hosts[i], nil
 	}
 	return service.Host{}, err

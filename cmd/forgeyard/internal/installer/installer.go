@@ -11,6 +11,7 @@ package installer
 import (
 	"context"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -34,8 +35,9 @@ type Installer struct {
 	Note func(format string, args ...any) // reports progress
 	Show func(text string)                // shows lines that a machine has written
 
-	JobWait   time.Duration // how long an agent's jobs may run before it is restarted
-	Overwrite bool          // the folder's files replace files that were edited on a machine
+	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
+	Overwrite     bool          // the folder's files replace files that were edited on a machine
+	UseThisFolder bool          // although it lacks the changes of another copy
 	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
 	RestartKeepers bool
 
@@ -55,22 +57,91 @@ func (in Installer) Select(hosts []string) ([]string, error) {
 
 // Plan returns what Apply would do.
 func (in Installer) Plan(ctx context.Context, hosts []string) (plan.Plan, error) {
-	facts, err := observer{in}.facts(ctx, hosts)
-	if err != nil {
-		return plan.Plan{}, err
-	}
-	return in.planApply(ctx, facts), nil
+	return in.decide(ctx, hosts, in.applying(ctx, nil))
 }
 
-func (in Installer) planApply(ctx context.Context, facts plan.Facts) plan.Plan {
-	facts.Admissions, facts.NoAdmissions = observer{in}.admissions(ctx, facts)
-	return plan.Apply(facts, in.Overwrite)
+// applying returns the decision of an apply. moved has the new addresses of a move.
+func (in Installer) applying(ctx context.Context, moved []string) decision {
+	return func(f plan.Facts) plan.Plan {
+		f.Admissions, f.NoAdmissions = observer{in}.admissions(ctx, f)
+		if moved != nil {
+			return plan.Move(f, moved, in.Overwrite)
+		}
+		return plan.Apply(f, in.Overwrite)
+	}
 }
 
 // Apply brings machines up to date, and stops at the first one that fails.
 func (in Installer) Apply(ctx context.Context, hosts []string) error {
 	e := executor{in: in}
-	return e.carryOut(ctx, hosts, func(f plan.Facts) plan.Plan { return in.planApply(ctx, f) })
+	return e.carryOut(ctx, hosts, in.applying(ctx, nil))
+}
+
+// ApplyAll adds the machines of more, if any, to the folder, and applies the folder to all machines, which it returns. The folder
+// of an earlier release also gets a key for stored secrets, which every daemon needs.
+func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, error) {
+	needsKey := in.needsFirstKey(ctx)
+	if !needsKey && len(more.Machines()) == 0 {
+		return in.Folder.Machines(), in.Apply(ctx, in.Folder.Machines())
+	}
+	return in.applyChange(ctx, nil, func(f setup.Fleet) error {
+		more.Dir = f.Dir
+		if err := more.Describe(); err != nil || !needsKey {
+			return err
+		}
+		if f.Dir == in.Folder.Dir {
+			in.Note("writing %s, the key of stored secrets; keep a backup of it", f.SecretKeys().File())
+		}
+		return f.SecretKeys().Enable()
+	})
+}
+
+// Move gives machines the new addresses that the map has for their old ones, and tells all others.
+func (in Installer) Move(ctx context.Context, addresses map[string]string) error {
+	_, err := in.applyChange(ctx, slices.Sorted(maps.Values(addresses)), func(f setup.Fleet) error {
+		for from, to := range addresses {
+			if err := setup.Move(f, from, to); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return err
+}
+
+// applyChange changes the folder and applies it. It tries the change on a draft first, so that a refusal leaves the folder as it is.
+func (in Installer) applyChange(ctx context.Context, moved []string, change func(setup.Fleet) error) (machines []string, err error) {
+	draft, discard, err := setup.Draft(in.Folder, change)
+	defer discard()
+	if err != nil {
+		return nil, err
+	}
+	trial := in
+	trial.Folder = draft
+	p, err := trial.decide(ctx, draft.Machines(), func(f plan.Facts) plan.Plan {
+		f.KeysFile = in.Folder.SecretKeys().File()
+		return trial.applying(ctx, moved)(f)
+	})
+	discard()
+	if err != nil {
+		return nil, err
+	}
+	if p.Refusal != nil {
+		return nil, p.Refusal
+	}
+	unlock, err := trial.lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if err := change(in.Folder); err != nil {
+		return nil, err
+	}
+	if in.Folder, err = setup.Open(in.Folder.Dir); err != nil {
+		return nil, err
+	}
+	e := executor{in: in}
+	return in.Folder.Machines(), e.runLocked(ctx, in.Folder.Machines(), in.applying(ctx, moved))
 }
 
 // Upgrade gives machines a new binary. One that does not become ready returns to its previous binary, and the upgrade stops.
@@ -78,6 +149,7 @@ func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) e
 	e := executor{in: in, image: image}
 	return e.carryOut(ctx, hosts, func(f plan.Facts) plan.Plan {
 		request := plan.UpgradeRequest{Digest: setup.Digest(image), RestartKeepers: in.RestartKeepers}
+		request.Supports, request.Active = observer{in}.features(ctx, f, image)
 		return plan.Upgrade(f, request)
 	})
 }

@@ -59,7 +59,7 @@ func (u units) restartKeeper(ctx context.Context, host string) error {
 	if _, err := u.in.change(ctx, host, machine.Restart, nil, string(setup.KeeperUnit)); err != nil {
 		return err
 	}
-	link, err := u.in.link(ctx, host)
+	link, err := u.in.link(ctx, u.in.label(host))
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (u units) healthyOn(ctx context.Context, host string) (map[string]bool, err
 	healthy := map[string]bool{}
 	for _, e := range list.Environments {
 		for _, h := range e.Hosts {
-			if h.Name == setup.Label(host) && h.Present && h.Healthy {
+			if h.Name == u.in.label(host) && h.Present && h.Healthy {
 				healthy[e.Name] = true
 			}
 		}

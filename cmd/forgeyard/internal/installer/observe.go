@@ -3,8 +3,10 @@
 package installer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,8 +16,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -31,6 +36,11 @@ func (o observer) facts(ctx context.Context, hosts []string) (plan.Facts, error)
 	f := plan.Facts{
 		Dropped: folder.Dropped(), KeysFile: folder.SecretKeys().File(), HasBackup: folder.Backup().HasRecoveryFile(),
 		Notes: append(folder.Certificates().AuthorityNotes(), folder.AddressNotes()...),
+	}
+	f.UseThisFolder = o.in.UseThisFolder
+	var err error
+	if f.Versions, err = setup.ReadVersions(folder.Dir); err != nil {
+		return f, err
 	}
 	f.Admin, _ = folder.Certificates().Admin() // the first call of the fleet reports an unreadable file
 	all := slices.DeleteFunc(folder.Machines(), func(host string) bool { return !slices.Contains(hosts, host) && !folder.Has(host, setup.Daemon) })
@@ -116,6 +126,7 @@ func (o observer) askDaemon(ctx context.Context, m *plan.Machine) {
 	if o.in.Folder.Backup().HasRecoveryFile() {
 		state, _ := call(ctx, o.in, []string{m.Host}, API.FleetBackup) // a plan must also work without PostgreSQL
 		m.CannotBackUp = state.Unable
+		m.OtherBackup = state.Repository != "" && !o.in.Folder.Backup().Descends(state.FolderDigest)
 	}
 }
 
@@ -140,7 +151,7 @@ func (o observer) removal(ctx context.Context, host string, lost bool) (plan.Rem
 	if o.inspect(ctx, &r.Machine); !slices.Contains(r.Machine.Issued, setup.DeployHost) {
 		return r, nil
 	}
-	link, err := o.in.link(ctx, host)
+	link, err := o.in.link(ctx, o.in.label(host))
 	r.Serves = link.Environments
 	return r, err
 }
@@ -159,4 +170,44 @@ func (o observer) answering(ctx context.Context, hosts []string) []string {
 	}
 	asking.Wait()
 	return slices.DeleteFunc(answers, func(host string) bool { return host == "" })
+}
+
+// volumes returns the value of setup.Progress.Volumes.
+func (o observer) volumes(ctx context.Context, hosts []string) map[string][]string {
+	found := map[string][]string{}
+	for _, host := range hosts {
+		out, err := o.in.Machines.Run(ctx, host, machine.Volumes, nil)
+		if err != nil {
+			continue
+		}
+		environments := []string{}
+		for line := range strings.Lines(string(out)) {
+			if name, ok := strings.CutPrefix(strings.TrimSpace(line), "files "); ok {
+				environments = append(environments, name)
+			}
+		}
+		found[o.in.label(host)] = environments
+	}
+	return found
+}
+
+// features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's machine,
+// because the operator's may have another platform. If it learns nothing, the upgrade's way back is the safeguard.
+func (o observer) features(ctx context.Context, f plan.Facts, image []byte) (supported, active fsm.FeatureVersion) {
+	digest := setup.Digest(image)
+	i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.Standing != plan.Silent && m.State.Image != digest })
+	if i < 0 {
+		return 0, 0
+	}
+	host := f.Machines[i].Host
+	versions, err := call(ctx, o.in, []string{host}, API.Versions)
+	if err != nil {
+		return 0, 0
+	}
+	out, err := o.in.Machines.Run(ctx, host, machine.Probe, bytes.NewReader(image))
+	var build model.Version
+	if err != nil || json.Unmarshal(out[max(0, bytes.IndexByte(out, '{')):], &build) != nil { // a login may print more
+		return 0, versions.Active
+	}
+	return plan.FeatureOf(build), versions.Active
 }

@@ -76,6 +76,7 @@ type backupAPI interface {
 	FleetBackup(context.Context) (model.FleetBackup, error)
 	RequestFleetBackup(context.Context, model.FleetBackupRequest) (model.FleetBackup, error)
 	SetUpFleetBackup(context.Context, model.FleetBackupSettings) (model.FleetBackup, error)
+	SwitchFleetBackupOff(context.Context) (model.FleetBackup, error)
 	StoreFolder(context.Context, model.FolderArchive) (model.FleetBackup, error)
 	LostReleases(context.Context) (model.LostReleases, error)
 }
@@ -107,6 +108,7 @@ type Database interface {
 	WriteTickets(context.Context, setup.Tickets) error
 	Redirect(ctx context.Context, d setup.Database, dir string, accept func(setup.Target) error) error
 	Load(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error
+	Rehearse(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error
 }
 
 type postgres struct{}
@@ -126,6 +128,10 @@ func (postgres) Redirect(ctx context.Context, d setup.Database, dir string, acce
 
 func (postgres) Load(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error {
 	return d.Load(ctx, dir, s)
+}
+
+func (postgres) Rehearse(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error {
+	return d.Rehearse(ctx, dir, s)
 }
 
 // Snapshots has the methods of package fleetbackup that need restic or pg_restore.

@@ -61,7 +61,7 @@ func (u units) restartNow(ctx context.Context, host string, r setup.Role, before
 		return errors.Join(err, u.watch(ctx, host, unit))
 	}
 	if r == setup.DeployHost { // any later report comes from the new process
-		if link, err := u.in.link(ctx, host); err == nil && link.LastSeen != nil {
+		if link, err := u.in.link(ctx, u.in.label(host)); err == nil && link.LastSeen != nil {
 			before.stopped = *link.LastSeen
 		}
 	}
@@ -74,6 +74,9 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := u.in.member(ctx, host, u.in.Folder.Hosts)
 		before.id = row.Incarnation.String()
+		if len(u.in.Folder.Hosts) == 1 && err != nil { // the restart may be what makes it answer, as at a new address
+			return true, ctx.Err()
+		}
 		if err != nil || row.Node.IsZero() || countVoters(all) == 1 {
 			return false, err
 		}
@@ -94,7 +97,7 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 
 // spareAgent drains an agent and waits for its jobs. undrain ends the drain, unless somebody else had asked for it.
 func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
-	id, why := r.ID(host), runner.AgentRequest{Reason: "forgeyard fleet"}
+	id, why := r.ID(u.in.Folder.NameOf(host)), runner.AgentRequest{Reason: "forgeyard fleet"}
 	send := func(ctx context.Context, method func(API, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) error {
 		_, err := call(ctx, u.in, u.in.Folder.Hosts, func(c API, ctx context.Context) (runner.AgentDocument, error) {
 			return method(c, ctx, id, why)
@@ -193,13 +196,13 @@ func (u units) await(ctx context.Context, host string, r setup.Role, before proc
 func (u units) ready(ctx context.Context, host string, r setup.Role, before process) error {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
-		agent, err := call1(ctx, u.in, API.Agent, r.ID(host))
+		agent, err := call1(ctx, u.in, API.Agent, r.ID(u.in.Folder.NameOf(host)))
 		if isMissing(err) || err == nil && (agent.Session == before.id || agent.Node == "" || agent.State == runner.AgentAway) {
 			return errors.New("the agent has not connected; it needs UDP 7444 to the daemons")
 		}
 		return err
 	case setup.DeployHost:
-		link, err := u.in.link(ctx, host)
+		link, err := u.in.link(ctx, u.in.label(host))
 		if err == nil && (!link.Present || link.LastSeen == nil || !link.LastSeen.After(before.stopped)) {
 			return errors.New(cmp.Or(link.KeeperError, "the host has not connected; it needs UDP 7444 to the daemons"))
 		}

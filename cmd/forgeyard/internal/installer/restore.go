@@ -99,6 +99,10 @@ func (r *Restore) resume(ctx context.Context) error {
 	if err := r.reopen(r.dir); err != nil {
 		return err
 	}
+	// The first command has found out which password opens the repository.
+	if saved, err := setup.ReadRecovery(r.in.Folder.Backup().RecoveryFile()); err == nil && saved.Password() == r.opts.OtherPassword {
+		r.opts.Recovery = r.opts.Recovery.WithPassword(saved.Password())
+	}
 	if r.began == setup.DaemonsRun {
 		if _, err := call(ctx, r.in, r.in.Folder.Hosts, API.Versions); err != nil {
 			return plan.ErrRestore.Wrap(err, "the daemons of that restore do not answer").Hinted("start them; " + beginAgain)
@@ -266,18 +270,21 @@ func (r *Restore) connect(ctx context.Context, host string) error {
 
 // succeed gives the labels of a replaced host to its successor, and takes the replaced machine off the fleet's lists.
 func (r *Restore) succeed(ctx context.Context, host string) error {
-	name := r.progress.Replaced[host]
-	old, err := r.in.link(ctx, host)
+	former, name := r.formerName(host), r.progress.Replaced[host]
+	if former == r.in.Folder.NameOf(name) { // the machine had moved, and is back at its first address
+		return nil
+	}
+	old, err := r.in.link(ctx, setup.Label(former))
 	if name != "" && len(old.Labels) > 0 {
 		_, err = call(ctx, r.in, r.in.Folder.Hosts, func(c API, ctx context.Context) (service.Host, error) {
-			return c.LabelHost(ctx, setup.Label(name), service.LabelRequest{Add: old.Labels})
+			return c.LabelHost(ctx, r.in.label(name), service.LabelRequest{Add: old.Labels})
 		})
 	}
 	if err != nil {
 		return plan.ErrRestore.Wrap(err, "%s has not got the labels of %s", name, host)
 	}
 	for _, role := range setup.Roles() {
-		if err := (roster{r.in}).unlist(ctx, host, role); err != nil {
+		if err := (roster{r.in}).unlist(ctx, former, role); err != nil {
 			r.outcome.Notes = append(r.outcome.Notes, err.Error())
 		}
 	}

@@ -24,13 +24,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 )
 
+// firstIncompatibleDump is the first version of pg_dump whose dumps older servers refuse.
+const firstIncompatibleDump = 17
+
 // RestoreOptions are the operator's choices.
 type RestoreOptions struct {
-	Recovery setup.Recovery
-	Snapshot string // "": the newest
-	Database setup.Database
-	Replace  map[string]string // see setup.Progress
-	Binary   string            // "": that of the snapshot
+	Recovery      setup.Recovery
+	OtherPassword string // is tried if the recovery file's does not open the repository
+	Snapshot      string // "": the newest
+	Database      setup.Database
+	Replace       map[string]string // see setup.Progress
+	Binary        string            // "": that of the snapshot
 }
 
 // RestorePlan describes a snapshot, and what its restore would do.
@@ -59,6 +63,7 @@ type Restore struct {
 
 // NewRestore makes a scratch folder beside the installer's folder, which need not exist.
 func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
+	in.UseThisFolder = true // the machines that have survived may have changes from after the snapshot
 	r = &Restore{opts: opts, dir: in.Folder.Dir, in: in}
 	scratch := in.Folder.Dir + ".restoring"
 	if err = os.MkdirAll(scratch, 0o700); err == nil {
@@ -88,6 +93,10 @@ func (r *Restore) Continues() bool { return r.began != setup.NotBegun }
 func (r *Restore) fetch(ctx context.Context, id string) (err error) {
 	r.in.Note("reading the snapshot from %s", r.opts.Recovery.Address)
 	r.snapshot, err = r.in.Snapshots.Fetch(ctx, r.opts.Recovery, id, r.scratch.Name())
+	if errors.Is(err, fleetbackup.ErrPassword) && r.opts.OtherPassword != "" {
+		r.opts.Recovery = r.opts.Recovery.WithPassword(r.opts.OtherPassword)
+		r.snapshot, err = r.in.Snapshots.Fetch(ctx, r.opts.Recovery, id, r.scratch.Name())
+	}
 	return r.explain(ctx, err)
 }
 
@@ -104,6 +113,9 @@ func (r *Restore) explain(ctx context.Context, err error) error {
 	switch {
 	case err == nil, ctx.Err() != nil:
 		return ctx.Err()
+	case errors.Is(err, fleetbackup.ErrForked):
+		return plan.ErrRestore.Because("%v", err).
+			Hinted("choose one with --snapshot ID; if the real fleet still runs, end the fork: forgeyard fleet backup --accept")
 	case r.snapshot.Others != "":
 		return plan.ErrRestore.Because("%v", err).Hinted("fix the cause, or name one of these with --snapshot: %s", r.snapshot.Others)
 	}
@@ -131,6 +143,10 @@ func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 	if r.in.Folder.Store() == "" {
 		p.Notes = append(p.Notes, "the artifact store is not a directory, so it is not in the snapshot")
 	}
+	if s.PostgreSQL >= firstIncompatibleDump {
+		p.Notes = append(p.Notes,
+			fmt.Sprintf("pg_dump %d has written the dump, so it does not load into PostgreSQL %d or older", s.PostgreSQL, firstIncompatibleDump-1))
+	}
 	if m := state.View().Maintenance; m != fsm.Normal {
 		p.Notes = append(p.Notes, fmt.Sprintf("the fleet was in maintenance (%s), and stays so after a restore", m))
 	}
@@ -152,13 +168,23 @@ func (r *Restore) unpackUnlessInDoubt(ctx context.Context) (RestorePlan, error) 
 	return p, nil
 }
 
-// Verify reads and verifies the whole snapshot.
-func (r *Restore) Verify(ctx context.Context) (RestorePlan, error) {
-	p, err := r.unpackUnlessInDoubt(ctx)
-	if err == nil {
-		_, err = r.fetchStore(ctx, true)
+// Drill makes the plan of a restore, and verifies the whole snapshot. With an administrator of PostgreSQL, it also loads the dump
+// into a scratch database.
+func (r *Restore) Drill(ctx context.Context) (RestorePlan, error) {
+	p, err := r.decide(ctx, true)
+	if err != nil {
+		return p, err
 	}
-	return p, err
+	if _, err := r.fetchStore(ctx, true); err != nil {
+		return p, err
+	}
+	if r.opts.Database.Admin == "" {
+		p.Notes = append(p.Notes, "the dump was not loaded; add --postgres to try it in a scratch database")
+		return p, nil
+	}
+	r.in.Note("loading the dump into a scratch database")
+	p.Notes = append(p.Notes, "the dump was loaded into a scratch database, and the daemons' role could use it")
+	return p, r.in.Database.Rehearse(ctx, r.opts.Database, r.in.Folder.Dir, r.snapshot)
 }
 
 // FolderOnly brings back the folder of a fleet that still runs.
@@ -178,17 +204,22 @@ func (r *Restore) Plan(ctx context.Context) (p RestorePlan, err error) {
 	if entries, _ := os.ReadDir(r.dir); len(entries) > 0 && !r.opts.Recovery.Holds(r.dir) {
 		return p, plan.ErrRestore.Because("%s exists, and is not this fleet's folder", r.dir).Hinted("name a new folder with --dir")
 	}
+	return r.decide(ctx, false)
+}
+
+func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err error) {
 	if p, err = r.unpackUnlessInDoubt(ctx); err != nil {
 		return p, err
 	}
 	s := r.snapshot
-	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Ticket: &firststart.Restoring{
+	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Names: map[string]string{}, Ticket: &firststart.Restoring{
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
 	facts, err := r.observe(ctx, &p)
 	if err != nil {
 		return p, err
 	}
+	facts.Drill = drill
 	decided, err := plan.Restore(facts)
 	if err != nil {
 		return p, err
@@ -200,7 +231,7 @@ func (r *Restore) Plan(ctx context.Context) (p RestorePlan, err error) {
 			p.Notes = append(p.Notes, host+": "+note)
 		}
 	}
-	return p, r.prepareFolder(decided)
+	return p, r.prepareFolder(decided, facts.NextRound())
 }
 
 // observe makes the scratch folder name the new machines and the new database, and looks at them.
@@ -215,6 +246,16 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 	}
 	if f.Facts, err = (observer{r.in}).facts(ctx, r.in.Folder.Machines()); err != nil {
 		return f, err
+	}
+	var hosts []string
+	for _, m := range f.Machines {
+		if m.Has(setup.DeployHost) && m.Unreachable == "" {
+			hosts = append(hosts, m.Host)
+		}
+	}
+	r.progress.Volumes = observer{r.in}.volumes(ctx, hosts)
+	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // only a drill may name none
+		return f, nil
 	}
 	f.NoDatabase = r.in.Database.Redirect(ctx, r.opts.Database, r.in.Folder.Dir, func(db setup.Target) error {
 		f.Database = db
@@ -251,6 +292,7 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 		for _, file := range folder.HostFiles().Overrides(host) {
 			p.Notes = append(p.Notes, fmt.Sprintf("the edits of %s for %s are dropped; --folder-only still gives you that file", filepath.Base(file), host))
 		}
+		r.progress.Names[host] = folder.NameOf(host)
 		if err := folder.Certificates().Retire(&r.progress, host, folder.Installed(host)...); err != nil {
 			return err
 		}
@@ -264,14 +306,17 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 	return r.reopen(folder.Dir)
 }
 
-// prepareFolder gives the scratch folder its new identities.
-func (r *Restore) prepareFolder(decided plan.Restoration) error {
+// prepareFolder gives the scratch folder its new identities, and a version that replaces those of all other copies.
+func (r *Restore) prepareFolder(decided plan.Restoration, round int) error {
 	folder := r.in.Folder
 	r.progress.Empty = decided.Empty
 	for _, host := range folder.Machines() {
 		if err := folder.Certificates().Retire(&r.progress, host, decided.Retire[host]...); err != nil {
 			return err
 		}
+	}
+	if err := setup.AddVersion(folder.Dir, round); err != nil {
+		return err
 	}
 	if err := folder.Tickets().Refound(); err != nil {
 		return err

@@ -55,15 +55,15 @@ func (ro roster) revoke(ctx context.Context, host string, r setup.Role) error {
 }
 
 // unlist takes an agent or a deploy host off the fleet's lists, once the fleet has noticed that it is gone.
-func (ro roster) unlist(ctx context.Context, host string, r setup.Role) error {
+func (ro roster) unlist(ctx context.Context, name string, r setup.Role) error {
 	err := poll(ctx, forgetWithin, func() (_ bool, err error) {
 		switch r {
 		case setup.Agent, setup.TrustedAgent:
 			_, err = call(ctx, ro.in, ro.in.Folder.Hosts, func(c API, ctx context.Context) (runner.AgentDocument, error) {
-				return c.RemoveAgent(ctx, r.ID(host), runner.AgentRequest{})
+				return c.RemoveAgent(ctx, r.ID(name), runner.AgentRequest{})
 			})
 		case setup.DeployHost:
-			_, err = call1(ctx, ro.in, API.RemoveHost, setup.Label(host))
+			_, err = call1(ctx, ro.in, API.RemoveHost, setup.Label(name))
 		}
 		if isMissing(err) {
 			return true, nil
@@ -71,7 +71,7 @@ func (ro roster) unlist(ctx context.Context, host string, r setup.Role) error {
 		return false, err
 	})
 	if err != nil {
-		return fmt.Errorf("the fleet still lists %s: %w", host, err)
+		return fmt.Errorf("the fleet still lists %s: %w", name, err)
 	}
 	return nil
 }
@@ -101,14 +101,14 @@ func (ro roster) completeVoters(ctx context.Context, asked string) error {
 
 func (ro roster) setTrust(ctx context.Context, host string, trusted bool) error {
 	_, err := call(ctx, ro.in, ro.in.Folder.Hosts, func(c API, ctx context.Context) (secret.Trust, error) {
-		return c.TrustAgent(ctx, setup.TrustedAgent.ID(host), secret.TrustRequest{Trusted: trusted})
+		return c.TrustAgent(ctx, setup.TrustedAgent.ID(ro.in.Folder.NameOf(host)), secret.TrustRequest{Trusted: trusted})
 	})
 	return err
 }
 
 // trust marks a machine's second agent as trusted. Unless it is quiet, it says so if the fleet cannot do that yet.
 func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
-	if agent, err := call1(ctx, ro.in, API.Agent, setup.TrustedAgent.ID(host)); err == nil && agent.Trusted {
+	if agent, err := call1(ctx, ro.in, API.Agent, setup.TrustedAgent.ID(ro.in.Folder.NameOf(host))); err == nil && agent.Trusted {
 		return nil
 	}
 	switch err := ro.in.SecretsActive(ctx); {

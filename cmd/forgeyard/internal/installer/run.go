@@ -44,18 +44,36 @@ type executor struct {
 	rotation rotation
 }
 
-// carryOut takes the lock first, so that no other command can outdate the facts.
-func (e *executor) carryOut(ctx context.Context, hosts []string, decide func(plan.Facts) plan.Plan) error {
-	unlock, err := e.in.lock(ctx)
+// decision is one of the functions of package plan, with the request of a command.
+type decision func(plan.Facts) plan.Plan
+
+// decide observes machines, and returns a command's plan for them.
+func (in Installer) decide(ctx context.Context, hosts []string, decide decision) (plan.Plan, error) {
+	facts, err := observer{in}.facts(ctx, hosts)
 	if err != nil {
-		return err
+		return plan.Plan{}, err
+	}
+	return plan.Versioned(facts, decide(facts)), nil
+}
+
+// carryOut takes the lock first, so that no other command can outdate the facts.
+func (e *executor) carryOut(ctx context.Context, hosts []string, decide decision) error {
+	unlock, busy := e.in.lock(ctx)
+	if busy != nil {
+		// A daemon's machine that is listed under two names blocks its own lock, and only a comparison can say so.
+		if p, _ := e.in.Plan(ctx, hosts); p.Refusal != nil {
+			e.in.Note("%v", p.Refusal)
+		}
+		return busy
 	}
 	defer unlock()
-	facts, err := observer{e.in}.facts(ctx, hosts)
-	if err != nil {
+	return e.runLocked(ctx, hosts, decide)
+}
+
+func (e *executor) runLocked(ctx context.Context, hosts []string, decide decision) (err error) {
+	if e.plan, err = e.in.decide(ctx, hosts, decide); err != nil {
 		return err
 	}
-	e.plan = decide(facts)
 	for _, remark := range e.plan.Remarks {
 		e.in.Note("%s", remark)
 	}
@@ -68,6 +86,10 @@ func (e *executor) carryOut(ctx context.Context, hosts []string, decide func(pla
 func (e *executor) do(ctx context.Context, s plan.Step) error {
 	in, host := e.in, s.Host
 	switch s.Kind {
+	case plan.NewVersion:
+		return setup.AddVersion(in.Folder.Dir, s.Round)
+	case plan.RecordVersion:
+		return e.recordVersion(ctx, host)
 	case plan.RenewCertificates:
 		return e.renew(s)
 	case plan.WriteTickets:
@@ -112,9 +134,18 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 	case plan.Revoke:
 		return roster{in}.revoke(ctx, host, s.Role)
 	case plan.Unlist:
-		return roster{in}.unlist(ctx, host, s.Role)
+		return roster{in}.unlist(ctx, in.Folder.NameOf(host), s.Role)
 	}
 	return fmt.Errorf("unknown step: %s", s)
+}
+
+func (e *executor) recordVersion(ctx context.Context, host string) error {
+	versions, err := setup.ReadVersions(e.in.Folder.Dir)
+	if err != nil {
+		return err
+	}
+	_, err = e.in.change(ctx, host, machine.Record, nil, versions.Current().String())
+	return err
 }
 
 func (e *executor) renew(s plan.Step) error {

@@ -25,20 +25,16 @@ func (in Installer) SecretsActive(ctx context.Context) error {
 	return err
 }
 
-// OfferSecrets adds a key and a trusted agent to the folder of an earlier release, once the fleet supports stored secrets. It
-// adds no second key to a fleet that already has one or whose secrets need one. If the fleet does not answer, the next command
-// asks again.
-func (in Installer) OfferSecrets(ctx context.Context) error {
+// needsFirstKey reports whether the folder is that of an earlier release, and the fleet now supports stored secrets. A fleet that
+// has a key, or whose secrets need one, gets no second key. If the fleet does not answer, the next command asks again.
+func (in Installer) needsFirstKey(ctx context.Context) bool {
 	if in.Folder.SecretKeys().Exist() || in.SecretsActive(ctx) != nil {
-		return nil
+		return false
 	}
-	for _, host := range in.Folder.Hosts {
-		if doc, err := call(ctx, in, []string{host}, API.SecretKeys); err != nil || len(doc.Keys) > 0 || doc.Problem != "" {
-			return nil
-		}
-	}
-	in.Note("writing %s, the key of stored secrets; keep a backup of it", in.Folder.SecretKeys().File())
-	return in.Folder.SecretKeys().Enable()
+	return !slices.ContainsFunc(in.Folder.Hosts, func(host string) bool {
+		doc, err := call(ctx, in, []string{host}, API.SecretKeys)
+		return err != nil || len(doc.Keys) > 0 || doc.Problem != ""
+	})
 }
 
 // RotateSecretKey gives every daemon a new key, makes it the first, and encrypts all secrets again. The old keys stay,

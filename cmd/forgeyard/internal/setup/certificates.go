@@ -76,10 +76,7 @@ func (certs Certificates) Of(host string) (all []Certificate, err error) {
 			continue
 		}
 		if name == "api.crt" {
-			// The user's own file may have a form that only the daemon can read, so an error also means that it is not the fleet's.
-			cert, unreadable := pki.ReadCertificate(path)
-			ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(certs.fleet.Dir), pki.APICAFile))
-			if unreadable == nil && missing == nil && cert.CheckSignatureFrom(ca) == nil {
+			if cert, ca, ours := certs.readAPICertificate(path); ours {
 				all = append(all, Certificate{path, file.Path, cert.NotAfter, isDue(cert, ca.NotAfter, time.Now()), certs.validity(host, apiDays)})
 			}
 			continue
@@ -92,6 +89,14 @@ func (certs Certificates) Of(host string) (all []Certificate, err error) {
 		all = append(all, c)
 	}
 	return all, nil
+}
+
+// readAPICertificate reports whether the folder's authority has issued a certificate. The user's own file may have a form that
+// only the daemon can read, so an error also means that it is not the fleet's.
+func (certs Certificates) readAPICertificate(file string) (cert, ca *x509.Certificate, ours bool) {
+	cert, unreadable := pki.ReadCertificate(file)
+	ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(certs.fleet.Dir), pki.APICAFile))
+	return cert, ca, unreadable == nil && missing == nil && cert.CheckSignatureFrom(ca) == nil
 }
 
 // Admin returns the certificate with which the folder's commands call the fleet.

@@ -31,6 +31,32 @@ type Database struct {
 	Admin      string // URL of a user who may create roles and databases; it is never stored
 	Name       string
 	Owner, App string // connection strings of roles that exist
+
+	tenant string // what a pooler needs after the name of each role, such as .PROJECT
+}
+
+// withTenant finds out whether the administrator's user is ROLE.PROJECT, as for Supabase's pooler, or a role with a dot in its name.
+func (d Database) withTenant(ctx context.Context) Database {
+	cfg, err := pgconn.ParseConfig(d.Admin)
+	if d.Admin == "" || err != nil || !strings.Contains(cfg.User, ".") {
+		return d
+	}
+	var role string
+	if conn, err := connect(ctx, d.Admin); err == nil { // a later step reports a failure
+		defer conn.Close(context.WithoutCancel(ctx))
+		_ = conn.QueryRow(ctx, "SELECT session_user").Scan(&role)
+	}
+	d.tenant = tenantOf(cfg, role)
+	return d
+}
+
+// tenantOf goes by the server's name if the role is unknown.
+func tenantOf(login *pgconn.Config, role string) string {
+	dot := strings.LastIndex(login.User, ".")
+	if dot > 0 && (login.User[:dot] == role || role == "" && strings.HasSuffix(login.Host, ".pooler.supabase.com")) {
+		return login.User[dot:]
+	}
+	return ""
 }
 
 // ErrNoDatabase says that neither the flags nor an earlier run name a database.
@@ -63,12 +89,12 @@ func (d Database) logins(dir string) (db *database, err error) {
 		case exists(role.file):
 			*role.dsn, err = readDSN(role.file)
 			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) { // an earlier try may have named the wrong server
-				*role.dsn, err = d.roleURL(role.name, passwordOf(*role.dsn))
+				*role.dsn, err = d.roleURL(role.name+d.tenant, passwordOf(*role.dsn))
 			}
 		case d.Admin == "":
 			return nil, ErrNoDatabase
 		default:
-			*role.dsn, err = d.roleURL(role.name, rand.Text())
+			*role.dsn, err = d.roleURL(role.name+d.tenant, rand.Text())
 		}
 		if err == nil {
 			if *role.dsn, err = keepFiles(dir, strings.TrimSuffix(filepath.Base(role.file), ".url"), *role.dsn); err != nil {
@@ -163,6 +189,9 @@ func scramVerifier(password string) string {
 
 // SQL saves the roles' passwords in dir and returns the statements that a DBA must run. It connects to nothing.
 func (d Database) SQL(dir string) (string, error) {
+	if admin, err := pgconn.ParseConfig(d.Admin); err == nil {
+		d.tenant = tenantOf(admin, "")
+	}
 	db, err := d.logins(dir)
 	if err != nil {
 		return "", err
@@ -197,7 +226,7 @@ func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
 
 // prepare creates what is missing. It needs the administrator only while the roles cannot log in.
 func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
-	db, err := d.logins(dir)
+	db, err := d.withTenant(ctx).logins(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -249,7 +249,7 @@ func (f Fleet) Forget(host string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Tickets().forgetFounder(host), os.RemoveAll(f.HostDir(host)))
+	return errors.Join(f.Tickets().renameFounder(host, ""), os.RemoveAll(f.HostDir(host)))
 }
 
 // Installed lists the roles for which a host has a certificate. They can be more than fleet.yaml says.
@@ -278,6 +278,13 @@ func (f Fleet) Rename(host, name string) error {
 	if name == "" {
 		return f.Forget(host)
 	}
+	if err := f.renameInDescription(host, name); err != nil {
+		return err
+	}
+	return os.RemoveAll(f.HostDir(host))
+}
+
+func (f Fleet) renameInDescription(host, name string) error {
 	names := map[string]string{host: name, host + trustedSuffix: name + trustedSuffix}
 	err := editDescription(f.Dir, func(top *yaml.Node) {
 		for field := range slices.Chunk(top.Content, 2) {
@@ -290,9 +297,6 @@ func (f Fleet) Rename(host, name string) error {
 	})
 	hadAddress := f.privateAddress(host) != ""
 	if err != nil {
-		return err
-	}
-	if err := os.RemoveAll(f.HostDir(host)); err != nil {
 		return err
 	}
 	if err := f.readDescription(); err != nil || !hadAddress {

@@ -56,7 +56,7 @@ type page struct {
 
 func (h HostFiles) page(host string) page {
 	p := page{
-		Fleet: h.fleet, Host: host, Label: Label(host), Listen: "0.0.0.0",
+		Fleet: h.fleet, Host: host, Label: Label(h.fleet.NameOf(host)), Listen: "0.0.0.0",
 		Daemon: slices.Contains(h.fleet.Hosts, host), Agent: slices.Contains(h.fleet.Agents, host), DeployHost: slices.Contains(h.fleet.DeployHosts, host),
 	}
 	p.Trusted = h.fleet.Has(host, TrustedAgent)
@@ -172,6 +172,9 @@ func (h HostFiles) writeHosts() error {
 }
 
 func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
+	if err := h.nameNewMachine(host); err != nil {
+		return err
+	}
 	dir, p := h.fleet.HostDir(host), h.page(host)
 	manifest, generated := h.standardFiles(host), map[string][]byte{}
 	for _, r := range Roles() {
@@ -213,7 +216,7 @@ func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
 	}
 	return errors.Join(
 		writeGenerated(dir, generated), writeManifest(dir, manifest), h.linkBinary(dir),
-		replace(filepath.Join(dir, markFile), fmt.Appendf(nil, "%s of cluster %s\n", host, ca.Cluster()), 0o600),
+		replace(filepath.Join(dir, markFile), fmt.Appendf(nil, "%s of cluster %s\n", h.fleet.NameOf(host), ca.Cluster()), 0o600),
 		replace(filepath.Join(dir, "install.sh"), render("install.sh", p), 0o700),
 	)
 }
@@ -238,7 +241,8 @@ func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) 
 
 // writeKeys issues the certificates that a role lacks, and updates the authorities that it trusts.
 func (h HostFiles) writeKeys(ca *pki.Authority, host string, r Role) error {
-	dir, subject := filepath.Dir(h.fleet.Certificates().File(host, r)), pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(host)}
+	dir := filepath.Dir(h.fleet.Certificates().File(host, r))
+	subject := pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(h.fleet.NameOf(host))}
 	if r == Daemon {
 		subject = pki.Node(ca.Cluster(), cluster.NewNodeID())
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -38,6 +39,21 @@ type Recovery struct {
 	fleetbackup.Repository
 	// Key is the identity of age that encrypts the folder. Its recipient is as secret, so that a daemon cannot forge a folder either.
 	Key string `json:"folder_key"`
+}
+
+// PasswordVariable names the repository's password among its secrets.
+const PasswordVariable = "RESTIC_PASSWORD"
+
+// Password returns the repository's password.
+func (r Recovery) Password() string { return r.Secrets[PasswordVariable] }
+
+// WithPassword returns a copy with another password.
+func (r Recovery) WithPassword(password string) Recovery {
+	secrets := map[string]string{}
+	maps.Copy(secrets, r.Secrets)
+	secrets[PasswordVariable] = password
+	r.Secrets = secrets
+	return r
 }
 
 func (r Recovery) keyID() string { return Digest([]byte("folder key " + r.Key))[:16] }

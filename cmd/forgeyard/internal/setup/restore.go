@@ -27,6 +27,10 @@ type Progress struct {
 	Ticket      *firststart.Restoring `json:"ticket,omitempty"`   // until the daemons run
 	Database    string                `json:"database"`           // that was found empty
 	Loaded      bool                  `json:"loaded"`             // the database has the dump
+
+	Names map[string]string `json:"names,omitempty"` // of the replaced machines; see Fleet.NameOf
+	// Volumes lists, by the name of each host that has answered, the environments of which it had files before the restore.
+	Volumes map[string][]string `json:"volumes,omitempty"`
 }
 
 // Phase is how far a restore has come.

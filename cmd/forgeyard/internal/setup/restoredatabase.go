@@ -5,8 +5,11 @@ package setup
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -18,8 +21,9 @@ import (
 // Target describes the database of a restore.
 type Target struct {
 	Name, Server string
-	Version      int // the server's major version
-	Tables       int
+	Version      int  // the server's major version
+	Tables       int  // those of a fleet or of its owner role; a provider's own tables do not count
+	Foreign      bool // the database exists, and the owner role may not create schemas in it
 	Local        bool // other machines cannot use its address
 	Unchanged    bool // the folder names it already
 }
@@ -35,7 +39,7 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	}
 	login := db.owner
 	if d.Owner == "" {
-		if login, err = d.moveLogins(db); err != nil {
+		if login, err = d.withTenant(ctx).moveLogins(db); err != nil {
 			return store.ErrDSN.Wrap(err, "")
 		}
 	}
@@ -49,10 +53,10 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	if sqlState(err) == "3D000" && d.Owner == "" { // the database does not exist
 		conn, err = connect(ctx, d.Admin)
 	}
+	var ownerExists bool
 	if err == nil {
 		defer conn.Close(context.WithoutCancel(ctx))
-		err = conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int / 10000, count(*) FROM pg_tables
-			WHERE current_database() = $1 AND schemaname NOT IN ('pg_catalog', 'information_schema')`, t.Name).Scan(&t.Version, &t.Tables)
+		err = conn.QueryRow(ctx, targetSQL, t.Name, d.Owner != "", migrations.OwnerRole).Scan(&t.Version, &t.Tables, &t.Foreign, &ownerExists)
 	}
 	if err != nil {
 		return errDatabase.Wrap(err, "PostgreSQL cannot be asked").Hinted("correct the URL; the user of --postgres needs CREATEROLE and CREATEDB")
@@ -60,7 +64,33 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	if err := accept(t); err != nil {
 		return err
 	}
+	if ownerExists {
+		if err := db.checkPasswords(ctx); err != nil {
+			return err
+		}
+	}
 	return db.save(dir)
+}
+
+// targetSQL takes the database's name, whether the session is the owner's, and otherwise the owner's name.
+const targetSQL = `
+WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = CASE WHEN $2 THEN current_user ELSE $3 END)
+SELECT current_setting('server_version_num')::int / 10000,
+       (SELECT count(*) FROM pg_tables WHERE current_database() = $1 AND schemaname NOT IN ('pg_catalog', 'information_schema')
+           AND (schemaname IN ('forge', 'coordination') OR tableowner IN (SELECT rolname FROM owner))),
+       current_database() = $1 AND NOT EXISTS (SELECT FROM owner WHERE has_database_privilege(oid, current_database(), 'CREATE')),
+       EXISTS (SELECT FROM owner)`
+
+// checkPasswords fails if the server refuses the password of a role. The database need not exist.
+func (db *database) checkPasswords(ctx context.Context) error {
+	for _, dsn := range []string{db.owner, db.app} {
+		if conn, err := connect(ctx, dsn); err == nil {
+			_ = conn.Close(ctx) // nothing is open on it
+		} else if sqlState(err) == "28P01" {
+			return errRoleExists.Wrap(err, "")
+		}
+	}
+	return nil
 }
 
 // moveLogins points both roles at the administrator's server, and returns the administrator's URL of their database.
@@ -71,8 +101,8 @@ func (d Database) moveLogins(db *database) (adminURL string, err error) {
 		return "", err
 	}
 	d.Name = cmp.Or(d.Name, old.Database)
-	db.owner, _ = d.roleURL(migrations.OwnerRole, old.Password) // the last call returns the same error
-	db.app, _ = d.roleURL(migrations.AppRole, passwordOf(db.app))
+	db.owner, _ = d.roleURL(migrations.OwnerRole+d.tenant, old.Password) // the last call returns the same error
+	db.app, _ = d.roleURL(migrations.AppRole+d.tenant, passwordOf(db.app))
 	return d.roleURL(admin.User, admin.Password)
 }
 
@@ -84,7 +114,57 @@ func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) 
 	}
 	defer db.close(ctx)
 	if err := s.Load(ctx, db.owner); err != nil {
-		return errDatabase.Wrap(err, "the dump was not loaded").Hinted("fix the cause, such as a missing role or extension, and repeat the command")
+		return errDatabase.Wrap(err, "the dump was not loaded").Hinted("fix the cause, such as a missing extension, and repeat the command")
+	}
+	app, err := connect(ctx, db.app)
+	if err == nil {
+		defer app.Close(context.WithoutCancel(ctx))
+		_, err = app.Exec(ctx, "SELECT FROM coordination.cluster; SELECT FROM forge.releases LIMIT 1; UPDATE forge.fleet_backup SET node = node")
+	}
+	if err != nil {
+		return errDatabase.Wrap(err, "the daemons' role cannot use the restored database").Hinted("it must be %s, or a member of that role", migrations.AppRole)
 	}
 	return nil
+}
+
+// Rehearse does what Redirect and Load do, but in a scratch database. It then drops that database, and the roles that it has
+// created. dir must be a scratch folder.
+func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapshot) (err error) {
+	d = Database{Admin: d.Admin, Name: "forgeyard_drill_" + strings.ToLower(rand.Text()[:8])}
+	admin, err := connect(ctx, d.Admin)
+	if err != nil {
+		return errDatabase.Wrap(err, "")
+	}
+	var newRoles []string
+	err = admin.QueryRow(ctx, "SELECT ARRAY(SELECT r FROM unnest($1::text[]) r WHERE to_regrole(r) IS NULL)",
+		[]string{migrations.OwnerRole, migrations.AppRole}).Scan(&newRoles)
+	if err := errors.Join(err, admin.Close(ctx)); err != nil {
+		return errDatabase.Wrap(err, "")
+	}
+	if err := d.Redirect(ctx, dir, func(Target) error { return nil }); err != nil {
+		return err
+	}
+	err = d.Load(ctx, dir, s)
+	if left := d.drop(ctx, newRoles); left != nil {
+		return errors.Join(err, errDatabase.Wrap(left, "the drill has not cleaned up").Hinted("drop the database %s yourself", d.Name))
+	}
+	return err
+}
+
+// drop also runs after Ctrl-C.
+func (d Database) drop(ctx context.Context, roles []string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	admin, err := connect(ctx, d.Admin)
+	if err != nil {
+		return err
+	}
+	defer admin.Close(ctx)
+	if _, err = admin.Exec(ctx, "DROP DATABASE IF EXISTS "+d.Name); sqlState(err) == "55006" { // a pooler keeps its sessions
+		_, err = admin.Exec(ctx, "DROP DATABASE "+d.Name+" WITH (FORCE)")
+	}
+	if err == nil && len(roles) > 0 {
+		_, err = admin.Exec(ctx, "DROP ROLE IF EXISTS "+strings.Join(roles, ", "))
+	}
+	return err
 }

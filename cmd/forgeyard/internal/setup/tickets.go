@@ -77,15 +77,15 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 	return first, create(file, append(text, '\n'))
 }
 
-// forgetFounder clears the name in founder.json if it is host. A new machine with that name then joins the cluster instead of creating one.
-func (t Tickets) forgetFounder(host string) error {
+// renameFounder changes the name in founder.json if it is host. A new machine with the old name then joins the cluster instead of creating one.
+func (t Tickets) renameFounder(host, name string) error {
 	var first founder
 	file := filepath.Join(t.fleet.Dir, "founder.json")
 	text, err := os.ReadFile(file)
 	if err != nil || json.Unmarshal(text, &first) != nil || first.Host != host {
 		return err
 	}
-	first.Host = ""
+	first.Host = name
 	if text, err = json.Marshal(first); err != nil {
 		return err
 	}

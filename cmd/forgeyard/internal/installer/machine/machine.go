@@ -3,13 +3,16 @@ package machine
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/base64"
+	"encoding/pem"
 	"errors"
 	"io"
 	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // Script is a file in the folder scripts, whose first line explains its arguments.
@@ -21,12 +24,15 @@ const (
 	Install   Script = "install"
 	Journal   Script = "journal"
 	Keeper    Script = "keeper"
+	Probe     Script = "probe"
+	Record    Script = "record"
 	Restart   Script = "restart"
 	SetAside  Script = "setaside"
 	Stage     Script = "stage"
 	Store     Script = "store"
 	Switch    Script = "switch"
 	Uninstall Script = "uninstall"
+	Volumes   Script = "volumes"
 	Watch     Script = "watch"
 
 	inspect Script = "inspect"
@@ -48,10 +54,12 @@ type Machines interface {
 
 // State is what a machine has.
 type State struct {
-	Image    string // the SHA-256 of its binary; "" if nothing is installed
-	Owner    string // see setup.HostFiles.Owner; the first releases recorded none
-	Platform string // such as linux/amd64
-	Member   bool   // its daemon has joined, and has its data
+	Image    string        // the SHA-256 of its binary; "" if nothing is installed
+	Owner    string        // see setup.HostFiles.Owner; the first releases recorded none
+	Platform string        // such as linux/amd64
+	Member   bool          // its daemon has joined, and has its data
+	Node     string        // the id in its daemon's certificate
+	Version  setup.Version // of the folder that was last applied
 
 	Files    setup.Digests          // as they are now
 	Recorded setup.Digests          // as they were installed
@@ -74,6 +82,20 @@ func (s State) Runs(unit setup.Unit) bool {
 	return runs
 }
 
+// NodeOf returns the id in a daemon's certificate; "" if the text is no such certificate.
+func NodeOf(certificate []byte) string {
+	block, _ := pem.Decode(certificate)
+	if block == nil {
+		return ""
+	}
+	cert, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return ""
+	}
+	subject, _ := pki.SubjectOf(cert) // it has no id after an error
+	return subject.ID
+}
+
 // parseState reads the output of inspect.sh, and skips whatever else a login prints.
 func parseState(out []byte) State {
 	s := State{Files: setup.Digests{}, Recorded: setup.Digests{}, Texts: map[string]string{}, Units: map[setup.Unit]Process{}}
@@ -87,6 +109,11 @@ func parseState(out []byte) State {
 			s.Owner = rest
 		case "platform":
 			s.Platform = value
+		case "folder":
+			s.Version = setup.ParseVersion(rest)
+		case "node":
+			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf refuses the rest
+			s.Node = NodeOf(certificate)
 		case "member":
 			s.Member = true
 		case "file":

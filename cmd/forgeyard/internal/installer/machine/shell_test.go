@@ -3,6 +3,8 @@
 package machine
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,4 +24,25 @@ func TestNameThatSSHRedirectsIsNotThisMachine(t *testing.T) {
 	}
 	require.True(t, setup.IsThisMachine(t.Context(), "127.0.1.1"))
 	require.False(t, setup.IsThisMachine(t.Context(), "203.0.113.77"))
+}
+
+func TestScriptsReportTheVersionAndTheVolumes(t *testing.T) {
+	site := t.TempDir()
+	for name, script := range map[string]string{"ssh": `shift 4; echo Welcome; DESTDIR=` + site + ` exec sh -c "$2"`, "sudo": `shift; exec "$@"`} {
+		require.NoError(t, os.WriteFile(filepath.Join(site, name), []byte("#!/bin/sh\n"+script), 0o700))
+	}
+	t.Setenv("PATH", site+":"+os.Getenv("PATH"))
+	version := setup.Version{Round: 2, ID: "ID", Made: "by o'brien on $(laptop)"}
+	_, err := Shell{}.Run(t.Context(), "a", Record, nil, version.String())
+	require.NoError(t, err)
+	state, err := Shell{}.Inspect(t.Context(), "a", nil)
+	require.NoError(t, err)
+	require.Equal(t, version, state.Version)
+
+	for _, dir := range []string{"db/filled/volumes/rows/base", "db/formatted/volumes/rows/lost+found", "db/empty/data", "web/files/data/uploads"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(site, "var/lib/forgeyard-host/environments", dir), 0o700))
+	}
+	out, err := Shell{}.Run(t.Context(), "a", Volumes, nil)
+	require.NoError(t, err)
+	require.Equal(t, "Welcome\nfiles db/filled\nfiles web/files\n", string(out))
 }

@@ -1,4 +1,4 @@
-// The steps of apply and upgrade.
+// The steps of apply, move and upgrade.
 
 package plan
 
@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Apply renews the certificates that are due, starts the daemons that do not run, and then changes one machine at a time:
@@ -140,16 +144,53 @@ func (f Facts) freeUID() int {
 	return uid
 }
 
+// Move is Apply for a folder in which some machines have new addresses. Their keepers restart if their private addresses change.
+func Move(f Facts, moved []string, overwrite bool) Plan {
+	p := Apply(f, overwrite)
+	for _, host := range moved {
+		h := p.Host(host)
+		if h.machine.reached() && !h.machine.isOurs() {
+			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
+				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
+		}
+		if slices.Contains(h.Notes, keeperWaits) {
+			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+keeperWaits })
+			p.add(RestartKeeper, host, "")
+		}
+	}
+	return p
+}
+
 // UpgradeRequest describes the binary of an upgrade.
 type UpgradeRequest struct {
 	Digest         string
 	RestartKeepers bool // whose flags have changed
+	// Supports is the binary's latest feature version, and Active the fleet's. Each is 0 if it is unknown.
+	Supports, Active fsm.FeatureVersion
+}
+
+// FeatureOf returns the latest feature version that a build may support. Builds have stated theirs since feature version 8.
+func FeatureOf(build model.Version) fsm.FeatureVersion {
+	if build.LatestFeature > 0 {
+		return build.LatestFeature
+	}
+	for feature := fsm.Feature2; feature < fsm.Feature7; feature++ {
+		if strings.HasPrefix(strings.TrimPrefix(build.Version, "v"), features.Release(feature)) {
+			return feature
+		}
+	}
+	return fsm.Feature7
 }
 
 // Upgrade skips the processes that already run the binary. Keepers and proxies come last, after their host's link has shown
 // that the binary works.
 func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p := compare(f, true)
+	if tooOld := request.Supports > 0 && request.Supports < request.Active; tooOld && len(p.inOrder(setup.Daemon)) > 0 {
+		p.refuse(ErrBlocked.Because("feature version %d is active, and this binary supports at most %d; no machine was changed",
+			request.Active, request.Supports).
+			Hinted("an activation cannot be undone; use Forgeyard %s or later", features.Release(request.Active)))
+	}
 	for _, h := range p.Hosts {
 		if h.New || !h.machine.isOurs() {
 			p.refuse(ErrBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).

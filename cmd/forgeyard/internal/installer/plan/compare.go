@@ -102,10 +102,10 @@ func (m Machine) obstacle() (cause, advice string) {
 	switch {
 	case !m.reached():
 		return "cannot be inspected: " + m.Unreachable + "; it needs ssh, as root or with sudo without a password",
-			"Name the other machines to go on without it"
+			"Name the other machines to go on without it; if it has a new address, see: forgeyard fleet move --help"
 	case m.State.Owner != "" && !m.isOurs():
 		return "this machine is installed already, as " + m.State.Owner + "; give a machine one name in one fleet",
-			"This leaves it as it is: forgeyard fleet remove " + m.Host
+			fmt.Sprintf("If it has a new address, run: forgeyard fleet move OLD=%s. This leaves it as it is: forgeyard fleet remove %[1]s", m.Host)
 	}
 	return "", ""
 }
@@ -211,14 +211,16 @@ func (m Machine) actionFor(path string, overwrite bool) Action {
 	return Conflict
 }
 
+const keeperWaits = "the keeper gets its change at its next start; that restarts the services, " +
+	"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers"
+
 func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 	for _, unit := range units {
 		switch outdated := changed[unit] || h.machine.State.Units[unit].Outdated; {
 		case !h.machine.State.Runs(unit):
 			h.Start = append(h.Start, unit)
 		case outdated && unit == setup.KeeperUnit:
-			h.Notes = append(h.Notes, "the keeper gets its change at its next start; that restarts the services, "+
-				"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers")
+			h.Notes = append(h.Notes, keeperWaits)
 		case outdated:
 			h.Restart = append(h.Restart, unit)
 		}

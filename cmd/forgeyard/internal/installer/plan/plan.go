@@ -40,6 +40,9 @@ type Facts struct {
 	HasBackup bool
 	Notes     []string
 
+	Versions      setup.Versions
+	UseThisFolder bool // the operator gives up the changes of other copies
+
 	// Admissions is read from the database only if a daemon has no data. NoAdmissions says why that has failed.
 	Admissions   map[string]setup.Admission
 	NoAdmissions error
@@ -61,6 +64,7 @@ type Machine struct {
 	ForeignKeys  bool   // its keys of stored secrets did not come from this folder
 	Standing     Standing
 	CannotBackUp string // as its daemon says
+	OtherBackup  bool   // its daemon backs up a folder from which this one does not descend
 }
 
 // File is a file that the folder has for a machine.
@@ -111,6 +115,7 @@ type Kind string
 
 // The steps that change the folder.
 const (
+	NewVersion        Kind = "new-version"
 	RenewCertificates Kind = "renew-certificates"
 	WriteTickets      Kind = "write-tickets"
 	FetchImage        Kind = "fetch-image" // new machines get the binary that Host runs
@@ -122,6 +127,7 @@ const (
 
 // The steps on a machine.
 const (
+	RecordVersion       Kind = "record-version"
 	Install             Kind = "install"
 	InstallCertificates Kind = "install-certificates"
 	InstallKeys         Kind = "install-keys"
@@ -165,9 +171,13 @@ type Step struct {
 	Role         setup.Role
 	OnFailure    OnFailure
 	Certificates []setup.Certificate // of RenewCertificates
+	Round        int                 // of NewVersion
 }
 
 func (s Step) String() string { return strings.TrimSpace(fmt.Sprint(s.Kind, " ", s.Host, " ", s.Role)) }
+
+// MarshalText returns the step in words.
+func (s Step) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // Plan is what a command would do. Its JSON is the output of forgeyard fleet plan.
 type Plan struct {
@@ -176,7 +186,7 @@ type Plan struct {
 	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
 	Notes    []string   `json:"notes,omitempty"`
 
-	Steps   []Step   `json:"-"`
+	Steps   []Step   `json:"steps,omitempty"`
 	Refusal error    `json:"-"` // if it is set, no step may run
 	Remarks []string `json:"-"` // for the operator, before the first step
 	Options []string `json:"-"` // of install.sh in the steps Install
@@ -203,7 +213,7 @@ func (p *Plan) refuse(err error) {
 	p.Refusal = err
 	problem := err.Error()
 	if refusal, ok := errors.AsType[*cluster.Error](err); ok {
-		problem += "; " + refusal.Hint
+		problem = strings.TrimPrefix(problem, refusal.Code+": ") + "; " + refusal.Hint
 	}
 	p.Problems = append(p.Problems, problem)
 }

@@ -29,7 +29,10 @@ func Remove(f Facts, removal Removal) (p Plan) {
 		p.refuse(ErrBlocked.Because("%s still serves %v", m.Host, removal.Serves).
 			Hinted("remove its labels with forgeyard host label, so that it stops its services"))
 	}
-	for _, r := range slices.Backward(m.Issued) {
+	if p.Refusal != nil {
+		return p
+	}
+	for _, r := range m.Issued { // the daemon comes first, so that no agent stays drained if the cluster refuses to let it go
 		switch {
 		case r == setup.Daemon && lost:
 			p.add(Expel, m.Host, r)

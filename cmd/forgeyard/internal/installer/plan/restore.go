@@ -36,6 +36,7 @@ type RestoreFacts struct {
 	Replaced  map[string]string // see setup.Progress
 	Answering []string          // the daemons that answer under their old names
 	Platform  string            // of the snapshot's binary; "" if the operator has named another binary
+	Drill     bool
 
 	Database   setup.Target
 	NoDatabase error // why the server cannot be asked, or cannot load the dump
@@ -59,11 +60,18 @@ func CheckReplacements(machines []string, replaced map[string]string) error {
 	return nil
 }
 
-// Restore gives every daemon a new identity, and every empty machine new certificates.
+// Restore gives every daemon a new identity, and every empty machine new certificates. A drill gets the same refusals, except
+// those that only show that the fleet is not lost, or that its machines have not been replaced yet.
 func Restore(f RestoreFacts) (Restoration, error) {
 	r := Restoration{Machines: map[string]string{}, Retire: map[string][]setup.Role{}}
-	if len(f.Answering) > 0 {
-		return r, errLiving(f.Answering[0])
+	living := slices.Clone(f.Answering)
+	for _, m := range f.Machines {
+		if m.isOurs() && m.State.Runs(setup.DaemonUnit) {
+			living = append(living, m.Host)
+		}
+	}
+	if len(living) > 0 && !f.Drill {
+		return r, errLiving(living[0])
 	}
 	for host, name := range f.Replaced {
 		if r.Machines[host] = "leaves the fleet"; name != "" {
@@ -75,8 +83,10 @@ func Restore(f RestoreFacts) (Restoration, error) {
 			return r, err
 		}
 	}
-	if f.Database.Tables > 0 {
-		return r, errNotEmpty(f.Database)
+	if err := checkEmpty(f.Database); err != nil && len(living) == 0 {
+		return r, err
+	} else if err != nil {
+		r.Notes = append(r.Notes, "the database is in use, so a restore would need another --database")
 	}
 	return r, f.NoDatabase
 }
@@ -88,6 +98,10 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 		r.Machines[m.Host] = "does not answer, and is left out"
 	case cause != "" && isSuccessor:
 		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause)
+	case cause != "" && f.Drill:
+		r.Machines[m.Host] = "cannot be used from here, so a restore would need --replace: " + cause
+	case m.State.Runs(setup.DaemonUnit) && f.Drill:
+		r.Machines[m.Host] = "runs a daemon, which must be stopped before a restore"
 	case cause != "":
 		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause).
 			Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", m.Host)
@@ -166,8 +180,8 @@ func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error 
 	case loaded:
 		return ErrRestore.Because("the dump is already loaded into %s", p.Database).
 			Hinted("if the daemons need another address for that database, write it into both files in %s", logins)
-	case db.Tables > 0:
-		return errNotEmpty(db)
+	default:
+		return checkEmpty(db)
 	}
 	return nil
 }
@@ -177,7 +191,14 @@ func errLiving(host string) error {
 		Hinted("for a drill add --dry-run, and for a lost folder --folder-only; to replace the fleet, first run on each daemon: systemctl stop forgeyard")
 }
 
-func errNotEmpty(db setup.Target) error {
-	return ErrRestore.Because("the database %s is not empty; nothing was changed", db).
-		Hinted("name a new one with --database; if it has the fleet's newest data, see instead: forgeyard cluster recover quorum --help")
+func checkEmpty(db setup.Target) error {
+	switch {
+	case db.Tables > 0:
+		return ErrRestore.Because("the database %s is not empty; nothing was changed", db).
+			Hinted("name a new one with --database; if it has the fleet's newest data, see instead: forgeyard cluster recover quorum --help")
+	case db.Foreign:
+		return ErrRestore.Because("the database %s belongs to another role; nothing was changed", db).
+			Hinted("name a new one with --database, or give its roles with --postgres-owner and --postgres-app")
+	}
+	return nil
 }

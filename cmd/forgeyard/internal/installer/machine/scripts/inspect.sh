@@ -15,6 +15,8 @@ for path; do
 	echo "file $(sha256sum <"$root$path" | cut -d ' ' -f 1) $path"
 	case $path in *.ron | *.service) echo "text $(base64 -w 0 <"$root$path")- $path" ;; esac
 done
+[ ! -e "$home/folder-version" ] || echo "folder $(cat "$home/folder-version")"
+[ ! -f "$root/var/lib/forgeyard/identity/node.crt" ] || echo "node $(base64 -w 0 <"$root/var/lib/forgeyard/identity/node.crt")"
 echo "platform linux/$(uname -m | sed "s/x86_64/amd64/; s/aarch64/arm64/")"
 command -v restic >/dev/null || echo "lacks restic"
 command -v pg_dump >/dev/null || ls /usr/pgsql-*/bin/pg_dump >/dev/null 2>&1 || echo "lacks pg_dump"

@@ -41,7 +41,7 @@ for user in $users; do
 done
 # This comes last, because a repeated removal looks for the owner there. A unit that was set up by hand keeps its binary.
 if grep -qs /opt/forgeyard/ "$root"/etc/systemd/system/forgeyard*.service; then
-	rm -f "$home/owner" "$home/installed" "$home/installed-keys"
+	rm -f "$home/owner" "$home/installed" "$home/installed-keys" "$home/folder-version"
 else
 	[ "$(readlink "$root/usr/local/bin/forgeyard")" != "$home/current" ] || rm "$root/usr/local/bin/forgeyard"
 	empty "$home"

@@ -1,0 +1,278 @@
+// Whole commands on a fleet in memory: interrupted, refused, and from two copies of the folder.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// withFleet installs a fleet in virtual time.
+func withFleet(t *testing.T, test func(t *testing.T, w *memory, dir string)) {
+	if _, err := os.Stat("/dev/shm"); err == nil { // a folder has a hundred files, and each is synced
+		t.Setenv("TMPDIR", "/dev/shm")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		w, dir := newMemory(t)
+		require.NoError(t, w.apply(t.Context(), dir))
+		test(t, w, dir)
+	})
+}
+
+func (w *memory) apply(ctx context.Context, dir string) error {
+	_, err := w.open(dir).ApplyAll(ctx, setup.Fleet{})
+	return err
+}
+
+func (w *memory) backUp(dir string) {
+	in := w.open(dir)
+	r, err := in.Folder.Backup().NewRecovery()
+	require.NoError(w.t, err)
+	r.Address = "s3:https://s3.example.org/fleet"
+	w.recovery = r.WithPassword("the fleet's")
+	_, err = Backups{Installer: in}.SetUp(w.t.Context(), w.recovery, false)
+	require.NoError(w.t, err)
+}
+
+// lose empties the database and the daemons a and b, and stops the daemon c.
+func (w *memory) lose() {
+	w.wipe("a", "b")
+	clear(w.machines["c"].Units)
+	clear(w.members)
+	w.hasData = false
+}
+
+func (w *memory) newRestore(dir string, replace map[string]string) *Restore {
+	r, err := NewRestore(w.installer(dir), RestoreOptions{
+		Recovery: w.recovery, OtherPassword: "an application's", Replace: replace, Database: setup.Database{Admin: "postgres://db"},
+	})
+	require.NoError(w.t, err)
+	return r
+}
+
+func (w *memory) restore(ctx context.Context, dir string, replace map[string]string) (outcome Restored, err error) {
+	r := w.newRestore(dir, replace)
+	defer r.Close()
+	if !r.Continues() {
+		if _, err := r.Plan(ctx); err != nil {
+			return outcome, err
+		}
+	}
+	err = r.Run(ctx, func(done Restored) error { outcome = done; return nil })
+	return outcome, err
+}
+
+func (w *memory) requireCurrent(dir string) {
+	in := w.open(dir)
+	p, err := in.Plan(w.t.Context(), in.Folder.Machines())
+	require.NoError(w.t, err)
+	require.Empty(w.t, p.Problems)
+	for _, h := range p.Hosts {
+		require.True(w.t, h.Current(), "%s: %v %v %v after %v", h.Host, h.Changes, h.Start, h.Restart, w.changes)
+	}
+}
+
+// interruptEverywhere runs a command after prepare, interrupts it after its first change, repeats it and checks the result. It does
+// so again for each later change, and returns the changes of a command that was not interrupted.
+func (w *memory) interruptEverywhere(prepare func(), command func(context.Context) error, check func()) []string {
+	for n := 1; ; n++ {
+		prepare()
+		ctx, cancel := context.WithCancel(w.t.Context())
+		w.changes, w.interruptAt, w.interrupt = nil, n, cancel
+		err := command(ctx)
+		interrupted := ctx.Err() != nil
+		cancel()
+		if w.interruptAt = 0; interrupted {
+			require.Error(w.t, err)
+			err = command(w.t.Context())
+		}
+		require.NoError(w.t, err, "interrupted after change %d of %v", n, w.changes)
+		if check(); !interrupted {
+			return w.changes
+		}
+	}
+}
+
+// refuses requires that a command fails, and changes neither the fleet nor anything beside the folder.
+func (w *memory) refuses(dir, want string, command func() error) {
+	w.t.Helper()
+	files := func() setup.Digests {
+		digests := setup.Digests{}
+		require.NoError(w.t, filepath.WalkDir(filepath.Dir(dir), func(path string, _ fs.DirEntry, err error) error {
+			content, _ := os.ReadFile(path) // a directory has none
+			digests[path] = setup.Digest(content)
+			return err
+		}))
+		return digests
+	}
+	w.open(dir)
+	before := files()
+	w.changes = nil
+	require.ErrorContains(w.t, command(), want)
+	require.Empty(w.t, w.changes)
+	require.Equal(w.t, before, files())
+}
+
+func edit(t *testing.T, dir, file, old, replacement string) {
+	text, err := os.ReadFile(filepath.Join(dir, file))
+	require.NoError(t, err)
+	require.Contains(t, string(text), old)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(strings.Replace(string(text), old, replacement, 1)), 0o600))
+}
+
+func copyOf(t *testing.T, dir string) string {
+	copied := filepath.Join(t.TempDir(), "fleet")
+	out, err := exec.Command("cp", "-a", dir, copied).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return copied
+}
+
+func TestInterruptedApplyFinishesWhenItIsRepeated(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		apply, check := func(ctx context.Context) error { return w.apply(ctx, dir) }, func() { w.requireCurrent(dir) }
+		changes := w.interruptEverywhere(func() { w.wipe("a", "b", "c", "h"); clear(w.members) }, apply, check)
+		require.Equal(t, []string{"tickets", "install a", "install b", "install c", "install h"}, changes[4:])
+
+		changes = w.interruptEverywhere(func() { edit(t, dir, "settings.ron", "//", "// changed") }, apply, check)
+		require.Equal(t, []string{"install b", "restart b", "install c", "restart c", "install a", "restart a"}, changes[4:], "the leader is last")
+	})
+}
+
+func TestInterruptedRestoreFinishesWhenItIsRepeated(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.backUp(dir)
+		delete(w.machines, "h")
+		var outcome Restored
+		changes := w.interruptEverywhere(func() {
+			w.lose()
+			w.wipe("spare")
+			w.labels = map[string][]string{"h": {"env=production"}}
+			clear(w.revoked)
+			require.NoError(t, os.RemoveAll(dir))
+		}, func(ctx context.Context) (err error) {
+			outcome, err = w.restore(ctx, dir, map[string]string{"h": "spare"})
+			return err
+		}, func() {
+			w.requireCurrent(dir)
+			require.True(t, outcome.Finished)
+			require.Equal(t, []string{"forgeyard env restore shop/production --to spare"}, outcome.Commands)
+			require.Equal(t, map[string][]string{"spare": {"env=production"}}, w.labels)
+			require.Equal(t, []string{"agent a", "host h", "node a", "node b", "node c"}, slices.Sorted(maps.Keys(w.revoked)))
+			require.NoFileExists(t, filepath.Join(dir, "restore.json"))
+		})
+		require.Subset(t, changes, []string{"load", "store a", "setaside c", "install a", "install spare", "label spare", "back up"})
+	})
+}
+
+func TestRefusedCommandsChangeNothing(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.backUp(dir)
+		ctx, in := t.Context(), w.open(dir)
+		restore := func() error { _, err := w.restore(ctx, dir, nil); return err }
+		w.refuses(dir, "no route", func() error { _, err := in.ApplyAll(ctx, setup.Fleet{Agents: []string{"typo"}}); return err })
+		w.refuses(dir, "is not h of cluster", func() error { return in.Move(ctx, map[string]string{"h": "spare"}) })
+		w.refuses(dir, "has both", func() error { return in.Move(ctx, map[string]string{"h": "b"}) })
+		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
+		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
+		w.refuses(dir, "the fleet is alive", restore)
+		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // the drill passes, and changes nothing either
+			r := w.newRestore(dir, nil)
+			defer r.Close()
+			p, err := r.Drill(ctx)
+			require.NoError(t, err)
+			return errors.New(fmt.Sprint(p.Notes))
+		})
+
+		time.Sleep(3 * 365 * 24 * time.Hour) // so certificates are due
+		w.wipe("b")
+		w.refuses(dir, "has lost its data", func() error { return w.apply(ctx, dir) })
+		w.lose()
+		w.hasData = true
+		w.refuses(dir, "is not empty", restore)
+		delete(w.machines, "a")
+		w.refuses(dir, "no route", restore)
+	})
+}
+
+func TestOutdatedCopyOfTheFolderIsRefused(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		ctx, other := t.Context(), copyOf(t, dir)
+		require.NoError(t, w.apply(ctx, other))
+		edit(t, dir, "settings.ron", "720h", "8760h")
+		require.NoError(t, w.apply(ctx, dir), "an apply without a change outdates no copy")
+
+		stale := w.open(other)
+		for _, host := range stale.Folder.Hosts[1:] { // there is neither a quorum nor a backup
+			clear(w.machines[host].Units)
+		}
+		for _, command := range []func() error{
+			func() error { return w.apply(ctx, other) },
+			func() error { return stale.Apply(ctx, []string{"h"}) },
+			func() error { _, err := stale.ApplyAll(ctx, setup.Fleet{Agents: []string{"spare"}}); return err },
+			func() error { return stale.Upgrade(ctx, stale.Folder.Hosts, []byte("new")) },
+			func() error { return stale.Renew(ctx, []string{"h"}, true) },
+			func() error { _, err := stale.RotateSecretKey(ctx); return err },
+			func() error { return stale.Remove(ctx, "h", true) },
+			func() error { return stale.RemoveAll(ctx) },
+			func() error { return Backups{Installer: stale}.CheckFolder(ctx) },
+		} {
+			w.refuses(other, "got from another copy", command)
+		}
+
+		stale.UseThisFolder = true
+		require.NoError(t, stale.Apply(ctx, stale.Folder.Hosts))
+		w.requireCurrent(other) // although h still has the version that was overridden
+		w.refuses(dir, "got from another copy", func() error { return w.apply(ctx, dir) })
+	})
+}
+
+func TestFolderFromBeforeARestoreIsRefused(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.backUp(dir)
+		w.lose()
+		w.wipe("h")
+		w.machines["h"].volumes = "files shop/production\n"
+		outcome, err := w.restore(t.Context(), filepath.Join(t.TempDir(), "new"), nil)
+		require.NoError(t, err)
+		require.Empty(t, outcome.Commands, "the home's disk has survived")
+		stale := w.open(dir)
+		stale.UseThisFolder = true
+		w.refuses(dir, "was restored or replaced", func() error { return stale.Apply(t.Context(), []string{"h"}) })
+	})
+}
+
+func TestMovedMachineKeepsItsIdentity(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		node, key, moves := w.machines["a"].Node, w.machines["h"].Files["/etc/forgeyard-host/host.key"], map[string]string{"a": "10.0.0.14", "h": "10.0.0.34"}
+		for from, to := range moves {
+			w.machines[to] = w.machines[from]
+			delete(w.machines, from)
+		}
+		for range 2 {
+			require.NoError(t, w.open(dir).Move(t.Context(), moves))
+			w.requireCurrent(dir)
+		}
+		require.Equal(t, node, w.machines["10.0.0.14"].Node)
+		require.Equal(t, key, w.machines["10.0.0.34"].Files["/etc/forgeyard-host/host.key"])
+
+		w.wipe("h")
+		_, err := w.open(dir).ApplyAll(t.Context(), setup.Fleet{DeployHosts: []string{"h"}})
+		require.NoError(t, err)
+		require.Equal(t, "h-2", w.machines["h"].name(), "a new machine at the old address must not become the home")
+	})
+}

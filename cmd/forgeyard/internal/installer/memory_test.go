@@ -1,0 +1,312 @@
+// A fleet in memory: machines, daemons, a database and a repository. Only the folder is real. testkit/suites/install runs the real ones.
+
+package installer
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+type memoryMachine struct {
+	machine.State
+	starts  int
+	volumes string // the output of volumes.sh
+}
+
+func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
+
+// memory implements all of Outside.
+type memory struct {
+	API // the calls that no test makes
+	t   *testing.T
+
+	mu       sync.Mutex
+	machines map[string]*memoryMachine
+	members  map[string]bool // the hosts that have joined, as the database knows
+	hasData  bool
+	labels   map[string][]string
+	revoked  map[string]bool
+	backup   model.FleetBackup
+	snapshot []byte // the folder's archive
+	recovery setup.Recovery
+
+	changes     []string
+	interruptAt int // the number of the change after which the command is interrupted
+	interrupt   context.CancelFunc
+}
+
+// newMemory returns empty machines, and a folder for the daemon a with an agent, the daemons b and c, and the host h.
+func newMemory(t *testing.T) (w *memory, dir string) {
+	w = &memory{t: t, machines: map[string]*memoryMachine{}, members: map[string]bool{}, labels: map[string][]string{}, revoked: map[string]bool{}}
+	w.wipe("a", "b", "c", "h", "spare")
+	dir = filepath.Join(t.TempDir(), "fleet")
+	ca, err := pki.NewAuthority(filepath.Join(dir, "pki"), pki.AuthorityOptions{})
+	require.NoError(t, err)
+	_, err = setup.Database{Admin: "postgres://db", Name: "shop"}.SQL(dir)
+	require.NoError(t, err)
+	fleet := setup.Fleet{Dir: dir, Hosts: []string{"a", "b", "c"}, Agents: []string{"a"}, DeployHosts: []string{"h"}}
+	fleet, err = setup.Init{Fleet: fleet, Name: "shop", Binary: os.DevNull, CAS: "file:///store"}.WriteFiles(ca, true)
+	require.NoError(t, err)
+	require.NoError(t, fleet.Tickets().Refound())
+	return w, dir
+}
+
+func (w *memory) wipe(hosts ...string) {
+	for _, host := range hosts {
+		w.machines[host] = &memoryMachine{State: machine.State{Files: setup.Digests{}, Units: map[setup.Unit]machine.Process{}}}
+	}
+}
+
+func (w *memory) installer(dir string) Installer {
+	outside := Outside{Machines: w, Dial: w.dial, Database: w, Snapshots: w}
+	return Installer{Folder: setup.Fleet{Dir: dir}, Outside: outside, Note: func(string, ...any) {}, Show: func(string) {}}
+}
+
+func (w *memory) open(dir string) (in Installer) {
+	in = w.installer(dir)
+	folder, err := setup.Open(dir)
+	require.NoError(w.t, err)
+	in.Folder = folder
+	return in
+}
+
+// change makes a change, unless the command has been interrupted. An interruption loses the change's answer.
+func (w *memory) change(ctx context.Context, what string, do func()) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if ctx.Err() == nil {
+		do()
+		if w.changes = append(w.changes, what); len(w.changes) == w.interruptAt {
+			w.interrupt()
+		}
+	}
+	return ctx.Err()
+}
+
+var errNoRoute = errors.New("no route to host")
+
+func (w *memory) Lock(context.Context, string) (func(), error) { return func() {}, nil }
+
+func (w *memory) Inspect(_ context.Context, host string, _ []string) (machine.State, error) {
+	if w.machines[host] == nil {
+		return machine.State{}, errNoRoute
+	}
+	s := w.machines[host].State
+	s.Files, s.Recorded, s.Units = maps.Clone(s.Files), maps.Clone(s.Files), maps.Clone(s.Units)
+	return s, nil
+}
+
+func (w *memory) Run(ctx context.Context, host string, script machine.Script, input io.Reader, args ...string) ([]byte, error) {
+	m := w.machines[host]
+	switch {
+	case m == nil:
+		return nil, errNoRoute
+	case script == machine.Watch:
+		return nil, nil
+	case script == machine.Volumes:
+		return []byte(m.volumes), nil
+	case script == machine.Probe: // a test's binary is its own description
+		return io.ReadAll(input)
+	}
+	return nil, w.change(ctx, fmt.Sprint(script, " ", host), func() {
+		switch script {
+		case machine.Install:
+			w.install(host, input)
+		case machine.Record:
+			m.Version = setup.ParseVersion(args[0])
+		case machine.Restart:
+			m.Units[setup.Unit(args[0])] = machine.Process{}
+			m.starts++
+		case machine.SetAside:
+			m.Member = false
+			delete(m.Files, plan.NodeKeyPath)
+		}
+	})
+}
+
+// install follows the manifest, as install.sh does.
+func (w *memory) install(host string, folder io.Reader) {
+	m, files, archive := w.machines[host], map[string][]byte{}, tar.NewReader(folder)
+	for header, err := archive.Next(); err == nil; header, err = archive.Next() {
+		files[header.Name], _ = io.ReadAll(archive)
+	}
+	m.Owner = strings.TrimSpace(string(files["owner"]))
+	m.Image = setup.Digest(nil)
+	running := maps.Clone(m.Units)
+	for line := range strings.Lines(string(files["manifest"])) {
+		words := strings.Fields(line)
+		unit, digest, path := setup.Unit(words[2]), setup.Digest(files[words[3]]), words[4]
+		if _, runs := running[unit]; unit != setup.NoUnit && (!runs || m.Files[path] != digest) {
+			m.Units[unit] = machine.Process{Outdated: runs}
+		}
+		m.Files[path] = digest
+	}
+	if node := machine.NodeOf(files["daemon/node.crt"]); node != "" {
+		require.True(w.t, !m.Member || m.Node == node, "%s has the state of another node", host)
+		require.True(w.t, w.hasData, "%s has started on an empty database", host)
+		m.Node, m.Member = node, true
+		w.members[host] = true
+	}
+}
+
+func (w *memory) dial(_ setup.Fleet, hosts []string) (API, error) {
+	if !slices.ContainsFunc(hosts, func(host string) bool { return w.machines[host] != nil && w.machines[host].Runs(setup.DaemonUnit) }) {
+		return nil, errNoRoute
+	}
+	return w, nil
+}
+
+func (*memory) Close() {}
+
+func (*memory) Ready(context.Context) (text client.Text, _ error) { return text, nil }
+
+func (*memory) Versions(context.Context) (model.Versions, error) {
+	return model.Versions{Active: fsm.Feature8}, nil
+}
+
+func (*memory) WhatIf(context.Context, []string) (answer diagnosis.WhatIf, _ error) {
+	answer.Allowed = true
+	return answer, nil
+}
+
+func (w *memory) Members(context.Context) (list health.MemberList, err error) {
+	for host, m := range w.machines {
+		if m.Member {
+			var row health.MemberRow
+			row.Role, row.Health, row.Leader = fsm.Voter, health.MemberHealthy, host == "a"
+			row.Incarnation[0] = byte(m.starts + 1)
+			row.Node, err = fsm.ParseNodeID(m.Node)
+			list.Members = append(list.Members, row)
+		}
+	}
+	return list, err
+}
+
+func (w *memory) Agent(_ context.Context, id string) (agent runner.AgentDocument, _ error) {
+	for _, m := range w.machines {
+		if m.name() == strings.TrimSuffix(id, "-trusted") {
+			agent.Node, agent.Session, agent.Trusted = "node", fmt.Sprint(m.starts), true
+		}
+	}
+	return agent, nil
+}
+
+func (w *memory) DrainAgent(ctx context.Context, id string, _ runner.AgentRequest) (runner.AgentDocument, error) {
+	return runner.AgentDocument{}, w.change(ctx, "drain "+id, func() {})
+}
+
+func (*memory) UndrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
+	return runner.AgentDocument{}, nil
+}
+
+func (*memory) RemoveAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
+	return runner.AgentDocument{}, nil
+}
+
+func (w *memory) Hosts(context.Context) (list service.HostList, _ error) {
+	for _, m := range w.machines {
+		list.Hosts = append(list.Hosts, service.Host{Name: m.name(), Present: m.Runs(setup.LinkUnit), LastSeen: new(time.Now())})
+	}
+	for name, labels := range w.labels {
+		list.Hosts = append(list.Hosts, service.Host{Name: name, Labels: labels})
+	}
+	return list, nil
+}
+
+func (w *memory) LabelHost(ctx context.Context, name string, in service.LabelRequest) (service.Host, error) {
+	return service.Host{}, w.change(ctx, "label "+name, func() { w.labels[name] = in.Add })
+}
+
+func (w *memory) RemoveHost(ctx context.Context, name string) (service.Host, error) {
+	return service.Host{}, w.change(ctx, "unlist "+name, func() { delete(w.labels, name) })
+}
+
+func (w *memory) Revoke(ctx context.Context, in model.RevokeRequest) (model.Revoked, error) {
+	return model.Revoked{}, w.change(ctx, "revoke "+in.Holder, func() { w.revoked[in.Holder] = true })
+}
+
+func (*memory) Environments(context.Context) (service.EnvironmentList, error) {
+	e := service.Environment{Name: "shop/production", Data: &service.Data{Home: "h"}, Settings: service.Settings{Backup: &service.Backup{}}}
+	return service.EnvironmentList{Environments: []service.Environment{e}}, nil
+}
+
+func (*memory) LostReleases(context.Context) (model.LostReleases, error) {
+	return model.LostReleases{}, nil
+}
+
+func (w *memory) FleetBackup(context.Context) (model.FleetBackup, error) { return w.backup, nil }
+
+func (w *memory) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
+	return w.backup, w.change(ctx, "back up", func() {
+		w.backup = model.FleetBackup{Repository: in.Repository, FolderDigest: in.Folder.Digest}
+		if w.snapshot == nil {
+			w.snapshot = in.Folder.Content
+		}
+	})
+}
+
+func (w *memory) Admissions(context.Context, setup.Tickets) (map[string]setup.Admission, error) {
+	admissions := map[string]setup.Admission{"a": setup.Founds, "b": setup.Joins, "c": setup.Joins}
+	maps.DeleteFunc(admissions, func(host string, _ setup.Admission) bool { return w.members[host] })
+	return admissions, nil
+}
+
+func (w *memory) WriteTickets(ctx context.Context, t setup.Tickets) error {
+	return w.change(ctx, "tickets", func() { w.hasData = w.hasData || t.Restoring == nil })
+}
+
+func (w *memory) Redirect(_ context.Context, _ setup.Database, _ string, accept func(setup.Target) error) error {
+	if w.hasData {
+		return accept(setup.Target{Name: "shop", Tables: 1})
+	}
+	return accept(setup.Target{Name: "shop"})
+}
+
+func (w *memory) Load(ctx context.Context, _ setup.Database, _ string, _ fleetbackup.Snapshot) error {
+	return w.change(ctx, "load", func() { w.hasData = true })
+}
+
+func (*memory) Rehearse(context.Context, setup.Database, string, fleetbackup.Snapshot) error {
+	return nil
+}
+
+func (w *memory) Fetch(_ context.Context, r setup.Recovery, _, _ string) (s fleetbackup.Snapshot, err error) {
+	if r.Password() != w.recovery.Password() {
+		return s, fleetbackup.ErrPassword
+	}
+	s = fleetbackup.Snapshot{FleetSnapshot: model.FleetSnapshot{ID: "0123abcd"}, PostgreSQL: 17, Folder: w.snapshot, Binary: os.DevNull}
+	s.Raft, err = fsm.NewState().EncodeSnapshot()
+	return s, err
+}
+
+func (*memory) FetchStore(context.Context, fleetbackup.Snapshot, bool) (string, error) {
+	return "store", nil
+}
+
+func (*memory) CheckServer(fleetbackup.Snapshot, int) error { return nil }

@@ -1,0 +1,211 @@
+// The steps and the refusals of each command.
+
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const settings = "/etc/forgeyard/forgeyard.ron"
+
+// installed returns a machine that is up to date.
+func installed(host string, standing Standing, roles ...setup.Role) Machine {
+	m := Machine{Host: host, Owner: host, Roles: roles, Issued: roles, Standing: standing, State: machine.State{
+		Image: "old", Owner: host, Member: true, Files: setup.Digests{}, Texts: map[string]string{settings: "a"}, Units: map[setup.Unit]machine.Process{},
+	}}
+	for _, file := range []setup.File{{Path: settings, Unit: roles[0].Units()[0]}, {Path: NodeKeyPath}, {Path: "/x/x.crt"}, {Path: "/x/ca.crt"}} {
+		m.Files = append(m.Files, File{file, []byte("a")})
+		m.State.Files[file.Path] = setup.Digest([]byte("a"))
+	}
+	m.State.Recorded = maps.Clone(m.State.Files)
+	m.Certificates = []setup.Certificate{{Path: "/x/x.crt"}}
+	for _, r := range roles {
+		for _, unit := range r.Units() {
+			m.State.Units[unit] = machine.Process{}
+		}
+	}
+	return m
+}
+
+// fleet has the leader a with an agent, the daemon b and the host h.
+type fleet struct {
+	Facts
+	a, b, h *Machine
+}
+
+func newFleet() *fleet {
+	all := []Machine{installed("a", Leader, setup.Daemon, setup.TrustedAgent), installed("b", Follower, setup.Daemon), installed("h", Silent, setup.DeployHost)}
+	return &fleet{Facts{Machines: all, Daemons: all[:2], HasBackup: true}, &all[0], &all[1], &all[2]}
+}
+
+func (m *Machine) wipe()           { m.State = machine.State{} }
+func (m *Machine) changeInFolder() { m.Files[0].Content = []byte("b") }
+func (m *Machine) cutOff()         { m.wipe(); m.Unreachable = "no route" }
+
+func TestPlans(t *testing.T) {
+	apply := func(f Facts) Plan { return Apply(f, false) }
+	overwrite := func(f Facts) Plan { return Apply(f, true) }
+	move := func(f Facts) Plan { return Move(f, []string{"h"}, false) }
+	upgrade := func(r UpgradeRequest) func(Facts) Plan { return func(f Facts) Plan { return Upgrade(f, r) } }
+	remove := func(r Removal) func(Facts) Plan {
+		return func(f Facts) Plan {
+			r.Machine, f.Daemons, f.Machines = f.Machines[0], f.Daemons[1:], nil
+			return Remove(f, r)
+		}
+	}
+	unchanged := func(*fleet) {}
+	for name, c := range map[string]struct {
+		command func(Facts) Plan
+		change  func(*fleet)
+		want    string // matches the problems, the steps and the remarks
+	}{
+		"nothing to do": {apply, unchanged, "^trust a, check-ready b daemons, check-ready a daemons, complete-voters b, trust a$"},
+		"new settings": {apply, func(f *fleet) { f.a.changeInFolder(); f.b.changeInFolder() },
+			"^new-version, record-version a, record-version b, record-version h, trust a, install b, restart b daemons, install a, restart a daemons"},
+		"a deleted file": {apply, func(f *fleet) { f.b.State.Recorded["/etc/forgeyard/chat.url"] = "x" }, "install b, restart b"},
+		"a new cluster": {apply, func(f *fleet) {
+			f.a.wipe()
+			f.b.wipe()
+			f.Admissions = map[string]setup.Admission{"a": setup.Joins, "b": setup.Founds}
+		},
+			"write-tickets, install b, await b daemons, install a, await a daemons"},
+		"a new host":          {apply, func(f *fleet) { f.h.wipe() }, "fetch-image a, .*install h, await h"},
+		"a wiped member":      {apply, func(f *fleet) { f.b.wipe() }, "^b has been a member.*fleet restore"},
+		"no database":         {apply, func(f *fleet) { f.b.wipe(); f.NoAdmissions = errors.New("refused") }, "^refused$"},
+		"an edit":             {apply, func(f *fleet) { f.b.State.Files[settings] = "x" }, "^trust a.*b: keeping"},
+		"a conflict":          {apply, func(f *fleet) { f.b.State.Files[settings] = "x"; f.b.changeInFolder() }, "--overwrite$"},
+		"an overwritten edit": {overwrite, func(f *fleet) { f.b.State.Files[settings] = "x" }, "install b"},
+		"unknown keys":        {overwrite, func(f *fleet) { f.b.ForeignKeys = true }, "^no machine was changed: b: it has keys"},
+		"another name":        {apply, func(f *fleet) { f.h.State.Owner = "old"; f.Dropped = []string{"old"} }, "lost a role.*fleet move OLD=h"},
+		"nothing answers":     {apply, func(f *fleet) { f.a.cutOff(); f.b.cutOff(); f.h.cutOff() }, "^if the fleet is lost"},
+		"no restic":           {apply, func(f *fleet) { f.b.State.Lacks = []string{"restic"} }, "install restic$"},
+		"a keeper's change":   {apply, func(f *fleet) { f.h.changeInFolder() }, "install h, check-ready.*--restart-keepers$"},
+		"due certificates": {apply, func(f *fleet) { f.Admin.Due = true; f.h.Certificates[0].Due = true },
+			"renew-certificates, renew-certificates h, install-certificates h, trust a"},
+		"a colleague's change":         {apply, func(f *fleet) { f.h.State.Version.ID = "x" }, "^this folder lacks a change that h.*--use-this-folder$"},
+		"a change by the last release": {apply, func(f *fleet) { f.b.OtherBackup = true }, "^the fleet's backup has the folder of another copy"},
+		"an override":                  {apply, func(f *fleet) { f.h.State.Version.ID = "x"; f.UseThisFolder = true }, "^new-version, record-version a"},
+		"a move":                       {move, func(f *fleet) { f.h.changeInFolder() }, "restart-keeper h$"},
+		"an upgrade": {upgrade(UpgradeRequest{Digest: "new"}), unchanged,
+			"^switch-image b daemons, switch-image a daemons, restart a trusted_agents, switch-image h deploy_hosts, keep-image, replace-keeper h$"},
+		"a repeated upgrade": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.b.State.Units[setup.DaemonUnit] = machine.Process{OtherImage: true} },
+			"^restart b daemons, keep-image"},
+		"a retired authority": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.Certificates[0].Due = true; f.h.State.Files["/x/ca.crt"] = "x" },
+			"^keep-image.*are not renewed"},
+		"a downgrade":                       {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "78c83016"}), Active: 8}), unchanged, "^feature version 8.*at most 7"},
+		"a downgrade by two":                {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "0.6.0+x"}), Active: 7}), unchanged, "at most 6"},
+		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 7, Active: 7}), unchanged, "^switch-image b"},
+		"an upgrade of an empty machine":    {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "installed nothing on h"},
+		"a renewal":                         {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
+		"a rotation": {RotateKey, func(f *fleet) { f.Machines = f.Daemons },
+			"add-key, install-keys a, install-keys b, prefer-key, install-keys a, install-keys b, encrypt-secrets$"},
+		"a removal":             {remove(Removal{}), unchanged, "^new-version, record-version .*, leave a daemons, drain a trusted_agents, uninstall a, revoke.*forget a$"},
+		"a lost machine":        {remove(Removal{Lost: true}), unchanged, "expel a daemons, revoke a daemons"},
+		"a machine that serves": {remove(Removal{Serves: []string{"shop"}}), unchanged, "^a still serves"},
+		"a silent machine":      {remove(Removal{}), func(f *fleet) { f.a.cutOff() }, "--lost$"},
+		"the last daemon":       {remove(Removal{}), func(f *fleet) { f.Daemons = f.Daemons[:1] }, "^a is the last daemon"},
+		"the whole fleet":       {func(f Facts) Plan { p, _ := RemoveAll(f); return p }, func(f *fleet) { f.b.State.Owner = "x" }, "^uninstall h, uninstall a, b: nothing"},
+	} {
+		f := newFleet()
+		c.change(f)
+		p := Versioned(f.Facts, c.command(f.Facts))
+		said := p.Problems
+		for _, step := range p.Steps {
+			said = append(said, step.String())
+		}
+		require.Regexp(t, c.want, strings.Join(append(said, p.Remarks...), ", "), name)
+		require.Equal(t, p.Refusal != nil, len(p.Steps) == 0, name)
+	}
+}
+
+func TestRestoreAndDrill(t *testing.T) {
+	for name, c := range map[string]struct {
+		change         func(*fleet, *RestoreFacts)
+		restore, drill string // the refusal
+	}{
+		"a lost fleet":            {func(*fleet, *RestoreFacts) {}, "<nil>", "<nil>"},
+		"a daemon answers":        {func(_ *fleet, r *RestoreFacts) { r.Answering, r.Database.Tables = []string{"old"}, 1 }, "is alive", "<nil>"},
+		"a daemon runs":           {func(f *fleet, _ *RestoreFacts) { f.b.State.Units[setup.DaemonUnit] = machine.Process{} }, "is alive", "<nil>"},
+		"a silent daemon":         {func(f *fleet, _ *RestoreFacts) { f.b.cutOff() }, "no route", "<nil>"},
+		"a silent host":           {func(f *fleet, _ *RestoreFacts) { f.h.cutOff() }, "<nil>", "<nil>"},
+		"a silent successor":      {func(f *fleet, r *RestoreFacts) { f.h.cutOff(); r.Replaced = map[string]string{"old": "h"} }, "no route", "no route"},
+		"another platform":        {func(_ *fleet, r *RestoreFacts) { r.Platform = "linux/arm64" }, "cannot run", "cannot run"},
+		"a database with data":    {func(_ *fleet, r *RestoreFacts) { r.Database.Tables = 1 }, "not empty", "not empty"},
+		"another role's database": {func(_ *fleet, r *RestoreFacts) { r.Database.Foreign = true }, "another role", "another role"},
+		"an old server":           {func(_ *fleet, r *RestoreFacts) { r.NoDatabase = errors.New("too old") }, "too old", "too old"},
+	} {
+		f := newFleet()
+		f.a.wipe()
+		clear(f.b.State.Units)
+		facts := RestoreFacts{Facts: f.Facts}
+		c.change(f, &facts)
+		decided, err := Restore(facts)
+		require.Contains(t, fmt.Sprint(err), c.restore, name)
+		if err == nil {
+			require.Equal(t, map[string][]setup.Role{"a": f.a.Roles, "b": {setup.Daemon}}, decided.Retire, name)
+		}
+		facts.Drill = true
+		_, err = Restore(facts)
+		require.Contains(t, fmt.Sprint(err), c.drill, name)
+	}
+	require.ErrorContains(t, CheckReplacements([]string{"a", "b"}, map[string]string{"a": "b"}), "a new name")
+}
+
+func TestRepeatedRestore(t *testing.T) {
+	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil)[:3]))
+	require.Equal(t, "[revoke-lost connect h connect agent succeed old list-losses resume-backups]",
+		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"})))
+
+	f := newFleet()
+	f.b.State.Files[NodeKeyPath] = "of the lost fleet"
+	_, err := OldNodes(f.Facts, nil)
+	require.ErrorContains(t, err, "on b is running")
+	clear(f.b.State.Units)
+	old, err := OldNodes(f.Facts, nil)
+	require.NoError(t, err)
+	require.Equal(t, []string{"b"}, old)
+
+	first := setup.Target{Name: "first", Tables: 1}
+	p := setup.Progress{Snapshot: model.FleetSnapshot{ID: "x"}, Ticket: &firststart.Restoring{}, Database: first.String()}
+	require.NoError(t, CheckDatabaseAgain(p, first, ""))
+	require.NoError(t, CheckDatabaseAgain(p, setup.Target{}, ""))
+	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{Tables: 1}, ""), "not empty")
+	p.Loaded = true
+	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{}, ""), "already loaded")
+}
+
+func TestLostHomesAreListedWithDatabasesFirst(t *testing.T) {
+	at := func(name, home, uses string) service.Environment {
+		return service.Environment{
+			Name: name, Data: &service.Data{Home: home, Volumes: []string{"files"}},
+			Hosts:    []service.HostStatus{{Name: "survivor", Present: true}, {Name: "empty", Present: true}},
+			Settings: service.Settings{Backup: &service.Backup{}, Uses: map[string]string{"db": uses}},
+		}
+	}
+	unprotected := at("cache", "empty", "")
+	unprotected.Settings.Backup = nil
+	commands, notes := Losses([]service.Environment{
+		at("app", "empty", "db"), at("db", "old", "app"), at("fine", "survivor", ""), at("silent", "away", ""), unprotected, {Name: "stateless"},
+		at("kept-disk", "empty", ""), at("lost-disk", "survivor", ""), at("moved-disk", "old", ""), at("blog", "", ""),
+	}, Hosts{
+		Volumes:    map[string][]string{"empty": {"kept-disk"}, "survivor": {"fine"}, "new": {"moved-disk"}},
+		Successors: map[string]string{"old": "new"}, Empty: []string{"empty", "new"},
+	})
+	require.Equal(t, []string{"forgeyard env restore db --to new", "forgeyard env restore app", "forgeyard env restore lost-disk"}, commands)
+	require.Len(t, notes, 4)
+	for i, want := range []string{"blog had no backup", "cache had no backup", "env home moved-disk new", "env restore silent --to HOST"} {
+		require.Contains(t, notes[i], want)
+	}
+}

@@ -1,0 +1,112 @@
+// Keeping an outdated copy of the folder from undoing the changes of another copy.
+
+package plan
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// ErrOutdated is the refusal of a folder that lacks changes.
+var ErrOutdated = &cluster.Error{
+	Kind: cluster.MembershipConflict, Code: "FY-FLEET-007", Message: "this copy of the folder is outdated",
+	Hint: getCurrentCopy + "; to undo the other copy's changes on purpose, add --use-this-folder",
+}
+
+const (
+	getCurrentCopy      = "get the current copy from your colleague, or with: forgeyard fleet restore RECOVERY-FILE --folder-only --dir NEW"
+	nodeCertificatePath = "/var/lib/forgeyard/identity/node.crt"
+)
+
+// observed returns each machine once, the daemons first. Every command looks at the daemons, so they witness all changes.
+func (f Facts) observed() []Machine {
+	return slices.Concat(f.Daemons, slices.DeleteFunc(slices.Clone(f.Machines), func(m Machine) bool { return m.Has(setup.Daemon) }))
+}
+
+// Outdated returns a refusal if the fleet has seen a change that the folder lacks.
+func (f Facts) Outdated() error {
+	for _, m := range f.observed() {
+		if m.isOurs() && !f.Versions.Include(m.State.Version) {
+			return ErrOutdated.Because("this folder lacks a change that %s got from another copy (%s); nothing was changed", m.Host, m.State.Version.Made)
+		}
+	}
+	// Earlier releases and the commands of forgeyard pki record no version, but they do give their folder to the backup.
+	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
+		return ErrOutdated.Because("the fleet's backup has the folder of another copy, whose changes this one lacks; nothing was changed")
+	}
+	return nil
+}
+
+// NextRound returns a round that replaces every version in sight.
+func (f Facts) NextRound() int {
+	round := f.Versions.Current().Round
+	for _, m := range f.observed() {
+		round = max(round, m.State.Version.Round)
+	}
+	return round + 1
+}
+
+// keepIdentities refuses a folder from before a restore or a replacement. A daemon cannot start under another node's identity,
+// so nothing overrides this.
+func (f Facts) keepIdentities() error {
+	for _, m := range f.Daemons {
+		i := slices.IndexFunc(m.Files, func(file File) bool { return file.Path == nodeCertificatePath })
+		fromAFolder := m.isOurs() && m.State.Member && m.actionFor(nodeCertificatePath, false) == Update
+		if fromAFolder && i >= 0 && m.State.Node != machine.NodeOf(m.Files[i].Content) {
+			return ErrOutdated.Because("the daemon on %s was restored or replaced since this copy of the folder was made; nothing was changed", m.Host).
+				Hinted(getCurrentCopy)
+		}
+	}
+	return nil
+}
+
+// Versioned completes the plan of any command. It refuses an outdated folder, and otherwise records the folder's version before
+// the first change, so that an interrupted command also protects what it has done. A refused plan has no steps.
+func Versioned(f Facts, p Plan) Plan {
+	outdated, refusal := f.Outdated(), f.keepIdentities()
+	if refusal == nil && !f.UseThisFolder {
+		refusal = outdated
+	}
+	if refusal != nil { // it explains the other problems
+		p.Refusal = nil
+		p.refuse(refusal)
+	}
+	if p.Refusal != nil {
+		p.Steps = nil
+		return p
+	}
+	var first []Step
+	if outdated != nil {
+		first = []Step{{Kind: NewVersion, Round: f.NextRound()}}
+	} else if slices.ContainsFunc(p.Steps, p.outdatesCopies) {
+		first = []Step{{Kind: NewVersion, Round: f.Versions.Current().Round}}
+	}
+	isNew := first != nil
+	for _, m := range f.observed() {
+		behind := isNew || m.State.Version.ID != f.Versions.Current().ID
+		if behind && (m.isOurs() || p.has(Install, m.Host)) {
+			first = append(first, Step{Kind: RecordVersion, Host: m.Host, OnFailure: p.onUnrecorded(m)})
+		}
+	}
+	p.Steps = append(first, p.Steps...)
+	return p
+}
+
+// onUnrecorded lets a command go on although a machine that it does not change, such as one with a full disk, cannot record the version.
+func (p Plan) onUnrecorded(m Machine) OnFailure {
+	if p.has(Install, m.Host) || p.has(InstallCertificates, m.Host) || p.has(InstallKeys, m.Host) {
+		return Stop
+	}
+	return Warn
+}
+
+// outdatesCopies reports whether another copy of the folder would undo a step.
+func (p Plan) outdatesCopies(s Step) bool {
+	if s.Kind == Install {
+		return slices.ContainsFunc(p.Host(s.Host).Changes, func(c Change) bool { return c.Action != Keep })
+	}
+	return s.Kind == RenewCertificates || s.Kind == AddKey || s.Kind == Forget
+}

@@ -1,0 +1,28 @@
+// The users of a pooler that serves several projects, and the daemon's unit.
+
+package setup
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+)
+
+func TestRolesKeepTheSuffixThatAPoolerNeeds(t *testing.T) {
+	for role, want := range map[string]string{"postgres": ".project", "postgres.project": "", "": ""} {
+		require.Equal(t, want, tenantOf(&pgconn.Config{Host: "db", User: "postgres.project"}, role))
+	}
+	dir := t.TempDir()
+	statements, err := Database{Admin: "postgres://postgres.project@eu.pooler.supabase.com/postgres", Name: "shop"}.SQL(dir) // it connects to nothing
+	require.NoError(t, err)
+	require.Contains(t, statements, "CREATE ROLE forgeyard_app LOGIN")
+	login, err := readDSN(appFile(dir))
+	require.NoError(t, err)
+	require.Contains(t, login, "//forgeyard_app.project:")
+}
+
+func TestSystemdLeavesTheDaemonsChildrenToIt(t *testing.T) {
+	require.Subset(t, strings.Split(string(render(string(DaemonUnit), page{})), "\n"), []string{"KillMode=mixed", "OOMPolicy=continue"})
+}

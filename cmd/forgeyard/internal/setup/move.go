@@ -1,0 +1,132 @@
+// Giving a machine another address. Its name in the fleet stays, and with it its certificates, its labels and its homes.
+
+package setup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// nameFile is in the folder of a machine whose name is not its address.
+const nameFile = "name"
+
+// NameOf returns the name under which the fleet knows a machine: usually the address with which it was installed.
+func (f Fleet) NameOf(host string) string {
+	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile)) // with a wrong name, the machine refuses the folder
+	return cmp.Or(strings.TrimSpace(string(name)), host)
+}
+
+// nameNewMachine gives a new machine a name of its own, if a machine that has moved away still has the name of this address.
+func (h HostFiles) nameNewMachine(host string) error {
+	if exists(h.fleet.HostDir(host)) {
+		return nil
+	}
+	name := host
+	taken := func(other string) bool { return other != host && h.fleet.NameOf(other) == name }
+	for n := 2; slices.ContainsFunc(h.fleet.Machines(), taken); n++ {
+		name = fmt.Sprintf("%.50s-%d", host, n)
+	}
+	if name == host {
+		return nil
+	}
+	return create(filepath.Join(h.fleet.HostDir(host), nameFile), []byte(name+"\n"))
+}
+
+// Move changes a machine's address in a folder, whose fleet.yaml may have the new address already. It can be repeated. The
+// caller must have checked on a Draft that the machine at the new address is this one.
+func Move(f Fleet, from, to string) error {
+	old, listed := f.HostDir(from), f.Machines()
+	switch known := len(f.Installed(from)) > 0; {
+	case !known && exists(filepath.Join(f.HostDir(to), nameFile)):
+		return nil
+	case !known:
+		return errFolder.Because("the fleet has no machine %q; it has %s", from, strings.Join(listed, ", ")).Hinted("write OLD=NEW")
+	case slices.Contains(listed, from) && slices.Contains(listed, to):
+		return errFolder.Because("fleet.yaml has both %s and %s", from, to).Hinted("give each machine one address there")
+	}
+	if err := create(filepath.Join(old, nameFile), []byte(from+"\n")); err != nil {
+		return err
+	}
+	if err := f.Certificates().dropAPICertificate(from); err != nil {
+		return err
+	}
+	if err := f.Tickets().renameFounder(from, to); err != nil {
+		return err
+	}
+	if err := f.renameInDescription(from, to); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(f.HostDir(to)); err != nil { // Open has generated it if fleet.yaml was edited first
+		return err
+	}
+	return os.Rename(old, f.HostDir(to))
+}
+
+// FilesThatName lists the operator's files that have an address, which Move leaves as they are.
+func FilesThatName(f Fleet, address string) []string {
+	word := regexp.MustCompile(`[^\w.-]` + regexp.QuoteMeta(address) + `[^\w.-]`)
+	files := append(f.HostFiles().Overrides(address), settingsFile(f.Dir), ownerFile(f.Dir), appFile(f.Dir))
+	return slices.DeleteFunc(files, func(file string) bool {
+		text, _ := os.ReadFile(file) // Open has read it
+		return !word.Match(text)
+	})
+}
+
+// dropAPICertificate makes the next Open issue one for the new address, unless it is from the user's own authority.
+func (certs Certificates) dropAPICertificate(host string) error {
+	file := filepath.Join(certs.fleet.HostDir(host), Daemon.folder(), "api.crt")
+	if _, _, ours := certs.readAPICertificate(file); !ours {
+		return nil
+	}
+	if err := os.RemoveAll(pki.KeyFileOf(file)); err != nil {
+		return err
+	}
+	return os.Remove(file)
+}
+
+// Draft returns a temporary copy of a folder with a change, on which a command can be planned before the folder itself is changed.
+// The caller must call discard even after an error.
+func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err error) {
+	draft = f
+	draft.Dir, err = os.MkdirTemp(f.Dir, ".draft-") // the keys stay within the folder
+	dir := draft.Dir
+	discard = func() { _ = os.RemoveAll(dir) } // a leftover is neither installed nor archived
+	if err != nil {
+		return draft, discard, errFolder.Wrap(err, "")
+	}
+	if err := copyFolder(f, draft); err != nil {
+		return draft, discard, errFolder.Wrap(err, "")
+	}
+	if err := change(draft); err != nil {
+		return draft, discard, err
+	}
+	draft, err = Open(dir)
+	return draft, discard, err
+}
+
+// copyFolder leaves the binary empty, because no plan reads it.
+func copyFolder(from, to Fleet) error {
+	names, err := archivedFiles(os.DirFS(from.Dir), ".")
+	if err != nil {
+		return err
+	}
+	for _, name := range append(names, recoveryName, historyName) {
+		content, err := os.ReadFile(filepath.Join(from.Dir, name))
+		if err == nil {
+			err = replace(filepath.Join(to.Dir, name), content, 0o600)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return create(to.HostFiles().Image(), nil)
+}

@@ -1,0 +1,97 @@
+// The versions of a folder. Machines record the version that was last applied, so that a command can tell whether its copy of
+// the folder has all changes of the other copies.
+
+package setup
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// versionsName has a line for each version from which the folder descends, the newest last. That line is a stored format.
+const versionsName = "versions"
+
+// Version identifies one change of the fleet. The zero value is that of a machine which has recorded none.
+type Version struct {
+	// Round rises with a restore and with an override. A version replaces all versions of earlier rounds, also on the machines
+	// that could not be reached at the time.
+	Round int
+	ID    string
+	Made  string // when and by whom, for people
+}
+
+func (v Version) String() string { return fmt.Sprintf("%d %s %s", v.Round, v.ID, v.Made) }
+
+// ParseVersion returns the zero Version for a line that is none.
+func ParseVersion(line string) Version {
+	words := strings.Fields(line)
+	if len(words) < 2 {
+		return Version{}
+	}
+	round, err := strconv.Atoi(words[0])
+	if err != nil {
+		return Version{}
+	}
+	return Version{Round: round, ID: words[1], Made: strings.Join(words[2:], " ")}
+}
+
+// Versions lists a folder's versions, the newest last.
+type Versions []Version
+
+// Current returns the newest version, or the zero Version.
+func (vs Versions) Current() Version {
+	if len(vs) == 0 {
+		return Version{}
+	}
+	return vs[len(vs)-1]
+}
+
+// Include reports whether the folder descends from a version, or has replaced that version on purpose.
+func (vs Versions) Include(v Version) bool {
+	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
+}
+
+// ReadVersions returns none for a folder of an earlier release.
+func ReadVersions(dir string) (versions Versions, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, versionsName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, errFolder.Wrap(err, "")
+	}
+	for line := range strings.Lines(string(userinput.Text(text))) {
+		if v := ParseVersion(line); v.ID != "" {
+			versions = append(versions, v)
+		}
+	}
+	return versions, nil
+}
+
+// maxVersions keeps the file small enough for the folder's archive.
+const maxVersions = 5000
+
+// AddVersion gives the folder a new version in a round.
+func AddVersion(dir string, round int) error {
+	versions, err := ReadVersions(dir)
+	if err != nil {
+		return err
+	}
+	computer, _ := os.Hostname() // the name is only a hint for a colleague
+	made := fmt.Sprintf("%s UTC by %.32s on %.64s",
+		time.Now().UTC().Format(time.DateTime), cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "a user"), computer)
+	versions = append(versions, Version{Round: round, ID: rand.Text()[:16], Made: made})
+	var text []byte
+	for _, v := range versions[max(0, len(versions)-maxVersions):] {
+		text = fmt.Appendln(text, v)
+	}
+	return replace(filepath.Join(dir, versionsName), text, 0o600)
+}

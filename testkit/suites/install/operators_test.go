@@ -1,0 +1,142 @@
+//go:build e2e
+
+// Ordinary life around a fleet's folder and its backup: colleagues, new keys, new addresses, providers, and the last release.
+
+package install
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+const drill = "forgeyard fleet restore shop.recovery --dry-run"
+
+func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t, debianRestic(t))
+	s.init("--daemon 10.0.0.11")
+	s.run("forgeyard fleet apply")
+	setUp := "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository
+	s.hook("restic", "[ $1 != init ] || sleep 11") // longer than a stream may be silent
+	require.Contains(t, s.run(setUp+" --keep-all"), "its hosts can read all of the fleet's secrets")
+	s.hook("restic", "")
+	s.run("mkdir colleague; cp -a fleet shop.recovery colleague")
+
+	catchUp := manual(t, "Several operators")
+	s.run("sed -i s/720h/8760h/ fleet/settings.ron; forgeyard fleet apply; forgeyard fleet backup")
+	const second = "sed -i 's/level: Info/level: Warn/' fleet/settings.ron; forgeyard fleet apply"
+	s.refuses("cd colleague; "+second, "FY-FLEET-007")
+	s.run("cd colleague; " + catchUp + second + "; forgeyard fleet backup")
+	s.refuses("forgeyard fleet renew", "FY-FLEET-007")
+	s.run(catchUp + "forgeyard fleet apply")
+	require.Regexp(t, "(?s)8760h.*Warn", s.run("cat 10.0.0.11/etc/forgeyard/forgeyard.ron"))
+
+	t.Log("new keys change neither the password nor --keep-all, and the backup can be switched off and on")
+	s.run("cp shop.recovery before; sed -i s/only-for-restic/of-an-application/ backup.env")
+	require.Contains(t, s.run(s.guide("reference/recovery", "Change the backup")+"cmp before shop.recovery"), "keeps its own password")
+	s.run("forgeyard fleet backup --off")
+	s.refuses("forgeyard fleet backup", "has no backup")
+	require.Contains(t, s.run(setUp+" -o json; cmp before shop.recovery"), `"keep_all": true`)
+}
+
+// addForeignObjects does what providers and monitoring tools do to a database.
+func (s backupSite) addForeignObjects(database string) {
+	s.sqlIn(database, `CREATE EXTENSION pg_stat_statements; CREATE SCHEMA watch; CREATE VIEW watch.slow AS SELECT query FROM pg_stat_statements;
+		CREATE FUNCTION public.slow() RETURNS SETOF pg_stat_statements LANGUAGE sql AS 'TABLE pg_stat_statements';
+		CREATE ROLE monitor; GRANT USAGE ON SCHEMA forge TO monitor; GRANT SELECT ON forge.releases TO monitor`)
+}
+
+func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
+	t.Parallel()
+	s, previous := newBackupSite(t, debianRestic(t)), released.Binary(t)
+	asPrevious := "forgeyard() { " + previous + ` "$@"; }; `
+	s.run(asPrevious + "forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + adminURL + `; forgeyard fleet apply; . fleet/env
+		seq 1000 >file; forgeyard release create shop 1 --file file; echo hidden | forgeyard secret set WORD --env shop/production`)
+	s.addForeignObjects("forgeyard")
+	s.run(asPrevious + "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
+	s.lose(11)
+	s.sql(postgres.Superuser, "DROP ROLE monitor")
+	s.run("rm -r 10.0.0.11")
+
+	require.Contains(t, s.run(drill+adminURL), "the dump was loaded")
+	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // so the drill has left no role, and no database of that role
+	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + previous)
+	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
+
+	t.Log("that release records no branch point, so a person confirms the restored history once")
+	s.run(asAdmin + "forgeyard fleet backup; forgeyard fleet upgrade bin/forgeyard; forgeyard cluster activate --yes")
+	s.refuses("forgeyard fleet upgrade "+previous, "an activation cannot be undone")
+	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")
+	require.Contains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013")
+	s.refuses(drill, "more than one history")
+	accepted := s.backUp("--accept")
+	require.Contains(t, s.run(drill), accepted)
+}
+
+func TestFleetInAProvidersDatabaseIsRestored(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t, debianRestic(t))
+	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_app LOGIN PASSWORD 'app'")
+	provide := func(name string) (flags string) {
+		s.sql(postgres.Superuser, "CREATE ROLE "+name+" LOGIN PASSWORD 'owner' IN ROLE forgeyard_app")
+		s.sql(postgres.Superuser, "CREATE DATABASE "+name+" OWNER "+name)
+		s.sqlIn(name, `CREATE SCHEMA "Provider"; CREATE TABLE "Provider".health (); CREATE TABLE public."Heart.beat" (n serial); SELECT lo_create(0)`)
+		return fmt.Sprintf(" --postgres-owner postgres://%s:owner@db.example.org/%[1]s --postgres-app postgres://forgeyard_app:app@db.example.org/%[1]s", name)
+	}
+	s.run("forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + provide("first") + `; forgeyard fleet apply; . fleet/env
+		echo 1 >file; forgeyard release create shop 1 --file file`)
+	s.addForeignObjects("first")
+	s.setUpBackup()
+	s.kill(11)
+	s.sql(postgres.Superuser, "DROP DATABASE first WITH (FORCE)")
+	s.sql(postgres.Superuser, "DROP ROLE first, monitor")
+	s.run("rm -r fleet 10.0.0.11; forgeyard fleet restore shop.recovery --confirm shop" + provide("second"))
+	require.NotContains(t, s.run(asAdmin+"forgeyard release show shop 1; forgeyard fleet backup"), "another copy")
+}
+
+// readdress stops a machine, which then answers only at another address.
+func (s *site) readdress(from, to int) {
+	units, err := filepath.Glob(filepath.Join(s.root(from), "*.running"))
+	require.NoError(s.t, err)
+	for _, file := range units {
+		s.stopUnit(s.root(from), strings.TrimSuffix(filepath.Base(file), ".running"))
+		require.NoError(s.t, os.Remove(file))
+	}
+	require.NoError(s.t, os.Rename(s.root(from), s.root(to)))
+	s.run(fmt.Sprintf("rm 10.0.0.%d/usr/local/bin/forgeyard", to)) // it has the old path
+}
+
+func TestOnlyDaemonAndHomeGetAnotherAddress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run("forgeyard init --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11 --agent 10.0.0.11 --deploy-host 10.0.0.11" + adminURL + `
+		sed -i 's/--users --link-user forgeyard-host//' fleet/hosts/10.0.0.11/forgeyard-keeper.service; forgeyard fleet apply; . fleet/env
+		forgeyard host label 10.0.0.11 db
+		echo '{name: db/production, hosts: [db], listen: "10.0.0.99:8080", rollout: {watch: 0s}}' >production.yaml
+		echo '{run: "exec busybox httpd -f -p 127.0.0.1:$PORT -h rows", protocol: tcp, volumes: {rows: rows}, drain: 1s, health: {steady: 0s}}' >service.yaml
+		forgeyard env set production.yaml; forgeyard release create db 1 --file service.yaml; forgeyard env deploy db/production 1 --wait
+		forgeyard env exec db/production -- sh -c 'echo friday >rows/index.html'`)
+	s.readdress(11, 14)
+	s.run("ln -s 10.0.0.14 10.0.0.11") // a real machine keeps its paths
+	s.refuses("sed -i s/10.0.0.11/10.0.0.14/ fleet/fleet.yaml; forgeyard fleet apply", "forgeyard fleet move")
+	t.Log(s.run(manual(t, "A new address")))
+	s.await("curl -sSf 10.0.0.99:8080 | grep friday")
+	s.run(asAdmin + `forgeyard run exec -- true; forgeyard env status db/production -o json | grep '"home": "10.0.0.11"'`)
+}
+
+func TestOneOfThreeDaemonsGetsAnotherAddress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.run("forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13" + adminURL + "; forgeyard fleet apply")
+	s.readdress(11, 14)
+	s.run(manual(t, "A new address"))
+	s.await(asAdmin + `forgeyard cluster status -o json | grep '"voters_healthy": 3'`)
+}
