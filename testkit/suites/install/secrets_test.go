@@ -50,7 +50,7 @@ func storeAndRotate(s *site) {
 	s.t.Log("an old copy of the folder destroys no key")
 	// The install.sh of a release without stored secrets deletes every file of this record that its folder lacks.
 	require.NotContains(s.t, s.run("cat 10.0.0.1?/opt/forgeyard/installed"), "secret.keys")
-	s.refuses("forgeyard fleet apply --dir stale --overwrite", "did not come from this folder")
+	s.refuses("forgeyard fleet apply --dir stale --overwrite --use-this-folder", "did not come from this folder")
 	s.run("test ! -e stale/secret.keys; rm -r stale; cp changed.ron fleet/settings.ron")
 
 	require.Empty(s.t, s.run("grep -rlaF canary 10.0.0.*/var shared || true"))
