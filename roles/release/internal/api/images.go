@@ -14,7 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
