@@ -32,7 +32,8 @@ type depot struct {
 	server *runner.Transfers
 	http   *httptest.Server
 	topics chan string
-	small  atomic.Bool // a completion may bring its log
+	small  atomic.Bool  // a completion may bring its log
+	wakes  atomic.Int64 // of the readers of logs
 }
 
 // outage is a store that answers ErrUnavailable while it is away, and to
@@ -72,7 +73,11 @@ func newDepot(t *testing.T) *depot {
 		Store: p.store, Blobs: d.blobs, Sources: artifact.Sources{Store: d.blobs}, Logs: d.logs, Audit: p.store.Audit(),
 		Notify: func(topic string) { d.topics <- topic }, Subscribe: func(_ string, f func()) { wake = f }, Limits: runner.QueueLimits{Queue: 5},
 	})
-	d.server = runner.NewTransfers(runner.TransfersConfig{Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: wake, SmallLogs: d.small.Load})
+	logged := func() {
+		d.wakes.Add(1)
+		wake()
+	}
+	d.server = runner.NewTransfers(runner.TransfersConfig{Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: logged, SmallLogs: d.small.Load})
 	sessions := runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: "d1", Timing: quick, Transfers: d.server})
 	p.net.Start("d1", sessions)
 	mux := http.NewServeMux()

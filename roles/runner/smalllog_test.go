@@ -53,6 +53,15 @@ func TestCompletionCarriesASmallLog(t *testing.T) {
 	require.False(t, complete(begun, true), "a log that has a chunk goes on in chunks")
 }
 
+func TestCompletionWithoutOutputWakesTheReadersOfItsLog(t *testing.T) {
+	t.Parallel()
+	d := newDepot(t)
+	s := d.speak("a", "d1")
+	s.say(runner.Message{Complete: &runner.Complete{Lease: d.lease("a", nil), Outcome: runner.Succeeded}})
+	await(s, func(m runner.Message) *runner.Completed { return m.Completed })
+	require.Positive(t, d.wakes.Load())
+}
+
 func TestAgentLeavesNoLogBehind(t *testing.T) {
 	t.Parallel()
 	d := newDepot(t)

@@ -44,7 +44,11 @@ func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold
 	}
-	return max(p.interval(), 5*took)
+	rest := 5 * took // spares a busy daemon
+	if !p.began.IsZero() {
+		rest = min(rest, time.Since(p.began)/2) // but one slow read must not double a short wait
+	}
+	return max(p.interval(), rest)
 }
 
 func (p *Pace) interval() time.Duration {

@@ -1,0 +1,22 @@
+// The pauses between two looks, in virtual time.
+
+package shell
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestSlowReadLengthensOnlyThePausesOfALongWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const read = 100 * time.Millisecond
+		p := NewQuickPace()
+		<-time.After(read)
+		require.Equal(t, read/2, p.pauseAfter(read))
+		<-time.After(time.Second)
+		require.Equal(t, 5*read, p.pauseAfter(read))
+	})
+}
