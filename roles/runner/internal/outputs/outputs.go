@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // JobError says that a declared output is missing or cannot be kept, which is the job's fault.
@@ -38,8 +39,19 @@ func Pack(ctx context.Context, dir string, out model.Output, file string, log io
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	hash := sha256.New()
-	count := &counter{w: io.MultiWriter(f, hash)}
-	tree, err := artifact.PackTree(ctx, dir, artifact.PackOptions{Paths: paths, Modes: true, Git: true}, count)
+	// Hashing and writing take about as long as compressing, so they run beside it.
+	packed, packer := io.Pipe()
+	var size int64
+	written := tasks.Async(func() (err error) {
+		defer func() { packed.CloseWithError(err) }()
+		size, err = io.CopyBuffer(io.MultiWriter(f, hash), packed, make([]byte, wire.MaxData))
+		return err
+	})
+	tree, err := artifact.PackTree(ctx, dir, artifact.PackOptions{Paths: paths, Modes: true, Git: true}, packer)
+	packer.CloseWithError(err)
+	if writeErr := <-written; err == nil {
+		err = writeErr
+	}
 	if err != nil {
 		if ctx.Err() != nil {
 			return p, context.Cause(ctx)
@@ -54,7 +66,7 @@ func Pack(ctx context.Context, dir string, out model.Output, file string, log io
 	}
 	warn(log, out, "leaves out special files, and links that are absolute or leave the working directory", tree.Skipped)
 	warn(log, out, "has links whose targets are not part of it", tree.Dangling)
-	return wire.Store{Name: out.Name, Path: out.Path, Size: count.n, Digest: artifact.Digest(hash.Sum(nil)).String()}, nil
+	return wire.Store{Name: out.Name, Path: out.Path, Size: size, Digest: artifact.Digest(hash.Sum(nil)).String()}, nil
 }
 
 // warn writes a warning about some paths of an output to the job's log.
@@ -119,15 +131,4 @@ func matches(ctx context.Context, dir, pattern string) (found []string, err erro
 		return nil
 	})
 	return found, err
-}
-
-type counter struct {
-	w io.Writer
-	n int64
-}
-
-func (c *counter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	c.n += int64(n)
-	return n, err
 }
