@@ -101,6 +101,8 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"receivers":   func(w *world) { w.Settings.Installed = true },
 		"versions":    func(w *world) { w.health.View.Members[1].Build = "v2" },
 		"modules":     func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
+
+		"single-points": func(w *world) { w.Settings.Installed, w.Locations.Store = true, "a" },
 	}
 	sound := Examine(healthy().input())
 	require.Empty(t, sound.Findings())
