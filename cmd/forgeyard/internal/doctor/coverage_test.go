@@ -88,7 +88,7 @@ var coverage = map[string]struct {
 	"FY-FLEET-010":   {failure, model.FleetFailing, "FleetBackupFailing", ""},
 	"FY-FLEET-011":   {warning, "", "", "the backup's own finding follows if no daemon takes it"},
 	"FY-FLEET-012":   {note, "", "", advice},
-	"FY-FLEET-013":   {warning, "", "", "backups go on, and a restore asks which history is meant"},
+	"FY-FLEET-013":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-MIGRATE-002": {warning, model.FleetWarning, otherFinding, ""},
 	"FY-NOTIFY-010":  {warning, model.FleetWarning, otherFinding, ""},
 	"FY-REC-001":     {failure, model.FleetFailing, otherFinding, ""},

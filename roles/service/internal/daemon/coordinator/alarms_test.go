@@ -114,3 +114,17 @@ func TestHostOnAnotherVersionIsNews(t *testing.T) {
 	w.Strays = []record.Report{{Host: "web1", Report: wire.Report{Environment: "blog/live", Serving: "i", Version: "7"}}}
 	require.Contains(t, w.hears(20), "web1 runs 7, and the database does not have the environment")
 }
+
+func TestBackupProblemsWithoutAFailedTaskAreNews(t *testing.T) {
+	w := newWatched()
+	e := w.Environments[0]
+	e.SetAt, e.Home.Host = w.Now, "web1"
+	delete(e.Reports, "web2")
+	e.Settings.Backup = &model.Backup{Repository: "/backups"}
+	e.LastBackup.Repository = "/backups"
+	require.Empty(t, w.hears(20))
+	e.LastBackup.Fork.Description = "another fleet also stores snapshots"
+	require.Contains(t, w.hears(20), "task.failed down=false another fleet")
+	w.Now = w.Now.AddDate(0, 0, 2)
+	require.Contains(t, w.hears(20), "task.failed down=false the backup is overdue")
+}

@@ -126,19 +126,21 @@ func (p Place) judgeData(j *Judgement) {
 	}
 }
 
-// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, and a doubt about one that has succeeded.
+// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, a second history, and a doubt.
 func (p Place) judgeBackups(j *Judgement) {
 	if p.Settings.Backup == nil {
 		return
 	}
 	failed := slices.IndexFunc(p.Schedules, func(t record.Schedule) bool { return t.Task == model.BackupTask && hasFailed(t) })
-	doubt := p.LastBackup.In(p.Settings.Backup.Repository).Problem(p.Name)
+	last := p.LastBackup.In(p.Settings.Backup.Repository)
 	for _, detail := range p.LiveBackupProblems() {
 		problem := Problem{Code: CodeNoBackup, Detail: detail}
 		switch {
 		case detail == p.overdueNote():
 			problem.Topic, problem.About = TopicBackup, "overdue"
-		case detail == doubt && failed < 0:
+		case detail == wire.ForkAdvice(last.Fork, p.Name):
+			problem.Topic, problem.About = TopicBackup, "fork"
+		case detail == last.Problem(p.Name) && failed < 0:
 			problem.Topic, problem.About = TopicBackup, "doubt"
 		}
 		j.add(problem)
