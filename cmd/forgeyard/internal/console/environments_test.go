@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -67,4 +68,13 @@ func TestPagesOpenWithAnOutage(t *testing.T) {
 		require.Regexp(t, `(?is)banner bad.*down.*web1 is absent.*DEGRADED.*<details>.*context deadline exceeded`, first, page)
 		require.NotContains(t, first, ">live<", page)
 	}
+}
+
+func TestMemberWithAFindingIsNotShownAsHealthy(t *testing.T) {
+	m := health.MemberRow{Name: "a", Health: health.MemberHealthy, State: fsm.Active}
+	s := health.ClusterStatus{Findings: []health.Finding{{Subject: "a", Severity: health.SeverityWarning, Summary: "a is slow", Evidence: "600 ms"}}}
+	var html strings.Builder
+	require.NoError(t, templates()["members"].ExecuteTemplate(&html, "content", view{Status: s, Data: []memberCard{{MemberRow: m}}}))
+	require.Contains(t, html.String(), "a is slow: 600 ms")
+	require.NotContains(t, html.String(), "healthy")
 }

@@ -35,10 +35,11 @@ func drawTopology(s health.ClusterStatus, report diagnosis.Report) topology {
 	t := topology{Width: max(1, len(s.Members))*(width+gap) - gap + 4}
 	centre := func(i int) int { return 2 + i*(width+gap) + width/2 }
 	for i, m := range s.Members {
-		b := box{X: centre(i) - width/2, Y: top, Width: width, Class: tone(string(m.Health)), Title: clip(m.Name, 20), Note: "its view is not known"}
-		b.Line = strings.ToLower(m.Role.String()) + ", " + string(m.Health)
+		state := memberState(s, m)
+		b := box{X: centre(i) - width/2, Y: top, Width: width, Class: tone(state), Title: clip(m.Name, 20), Note: "its view is not known"}
+		b.Line = strings.ToLower(m.Role.String()) + ", " + state
 		if leads(s, m) {
-			b.Line, b.Class = "leader, healthy", b.Class+" leader"
+			b.Line, b.Class = "leader, "+state, b.Class+" leader"
 		}
 		if m.State != fsm.Active {
 			b.Line, b.Class = strings.ToLower(m.State.String())+", "+string(m.Health), "warn"

@@ -20,7 +20,7 @@ import (
 
 func functions() template.FuncMap {
 	return template.FuncMap{
-		"clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
+		"memberState": memberState, "findingsOf": findingsOf, "clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
 		"buildName": buildName, "attemptState": attemptState,
@@ -88,6 +88,22 @@ func verdict(s health.ClusterStatus) string {
 		return "The fleet works, but would not survive the loss of a voter."
 	}
 	return fmt.Sprintf("The fleet works, and can lose %d of its %d voters.", s.Quorum.CanLose, s.Quorum.VotersTotal)
+}
+
+// findingsOf returns the status's warnings and failures about a member that answers and keeps up, such as one that is slow.
+func findingsOf(s health.ClusterStatus, m health.MemberRow) []health.Finding {
+	if m.Health != health.MemberHealthy || m.State != fsm.Active { // its row says so already
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool { return f.Subject != m.Name || f.Severity == health.SeverityNote })
+}
+
+// memberState does not call a member healthy while a finding names it.
+func memberState(s health.ClusterStatus, m health.MemberRow) string {
+	if len(findingsOf(s, m)) > 0 {
+		return "impaired"
+	}
+	return string(m.Health)
 }
 
 // quorumTrouble says in plain words why the quorum is not healthy. The status's reasons have the errors behind it.

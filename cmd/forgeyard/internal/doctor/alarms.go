@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The codes of modules' findings that the rules below name.
+// The codes of other packages' findings that the rules below name.
 const (
 	codeFeatureInactive = "FY-SVC-027"
 	codeSecretKeys      = "FY-SECRET-021"
@@ -20,12 +20,14 @@ const (
 	codeRevokedHost     = "FY-SVC-055"
 	codeUndelivered     = "FY-NOTIFY-010"
 	codeBackupFork      = "FY-FLEET-013"
+	codeSick            = "FY-CHECK-018"
 )
 
 // comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
 // describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
-	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered, codeBackupFork,
+	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
+	codeBackupFork, codeSick,
 }
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
