@@ -135,3 +135,16 @@ func TestBulkStreamWorksWithoutRoomForASecondConnection(t *testing.T) {
 		require.Equal(t, 1, n.connections())
 	})
 }
+
+func TestDaemonThatDoesNotReportItsConditionCountsAsFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTunnel(t, transport.Limits{})
+		sick := transport.Condition{Fitness: transport.Sick, Cause: "its disk is slow"}
+		for _, want := range []transport.Condition{{Fitness: transport.Fit}, sick} {
+			got, err := n.agent.AskCondition(t.Context(), daemonAddress, transport.FamilyAgent)
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+			n.daemon.ServeCondition(func(context.Context) transport.Condition { return sick })
+		}
+	})
+}

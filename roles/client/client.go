@@ -79,12 +79,17 @@ func (c *Client) Others() (others []*Client) {
 }
 
 // Prefer makes the next call begin at the endpoint of other, which Others returned.
-func (c *Client) Prefer(other *Client) { c.answered(other.endpoints[0]) }
+func (c *Client) Prefer(other *Client) {
+	c.answered(other.endpoints[0])
+	other.endpoints[0].insist()
+}
 
 type endpoint struct {
 	name string
 	base string
 	http *http.Client
+
+	insistUntil atomic.Pointer[time.Time] // see insistFor
 }
 
 // New makes a client without credentials, see NewSecured.
@@ -188,7 +193,7 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 	if len(query) > 0 {
 		path += "?" + query.Encode()
 	}
-	return c.each(ctx, true, func(e *endpoint) error {
+	return c.each(ctx, true, func(ctx context.Context, e *endpoint) error {
 		ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 		defer cancel()
 		return e.call(ctx, request{method: http.MethodGet, path: path}, out)
@@ -209,16 +214,13 @@ func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, 
 	if err != nil {
 		return fmt.Errorf("encode the request: %w", err)
 	}
-	tried := 0
-	return c.each(ctx, repeatable, func(e *endpoint) error {
-		tried++
+	return c.each(ctx, repeatable, func(ctx context.Context, e *endpoint) error {
 		if key == "" && len(c.endpoints) > 1 {
 			if err := e.probe(ctx); err != nil {
 				return err
 			}
 		}
-		ctx := ctx
-		if repeatable && tried < len(c.endpoints) {
+		if repeatable && hasAlternative(ctx) {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, TryTimeout)
 			defer cancel()
@@ -255,14 +257,25 @@ type request struct {
 
 // each tries the endpoints in turn, starting with the one that answered last, and moves on while they are unreachable or unavailable.
 // After an unknown outcome it moves on only if the request is repeatable, that is, safe to send twice.
+// A sick daemon declines, and is asked again after all the others.
 // If all fail, it prefers an unknown outcome, then the first HTTP error, to a connection error.
-func (c *Client) each(ctx context.Context, repeatable bool, call func(*endpoint) error) error {
+func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Context, *endpoint) error) error {
 	var answered, lost *Error
 	var unreached []string
 	var last error
 	var failures []error
-	for _, e := range c.from() {
-		err := call(e)
+	order := c.from()
+	for i := 0; i < len(order); i++ {
+		e := order[i]
+		secondTry := i >= len(c.endpoints)
+		if secondTry {
+			e.insist()
+		}
+		err := call(withAlternative(ctx, i < len(order)-1), e)
+		if declined(err) && !secondTry {
+			order = append(order, e)
+			continue
+		}
 		var failed *Error
 		if !errors.As(err, &failed) || !passOn(failed, repeatable) {
 			c.answered(e)
@@ -316,6 +329,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 		return fmt.Errorf("request: %w", err)
 	}
 	req.Header.Set("User-Agent", userAgent)
+	e.allowDecline(req)
 	for name, values := range r.header {
 		req.Header[name] = values
 	}

@@ -59,14 +59,18 @@ func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(f
 func (c *Client) Follow(ctx context.Context, s Stream) error {
 	served, pause := time.Now(), backoff.Pause{First: minPause, Limit: maxPause}
 	order := c.from()
+	mayDecline := len(order) > 1
 	for next, failures, restarts := 0, 0, 0; ; next++ {
 		e := order[next%len(order)]
-		progress, err := s.once(ctx, e)
+		progress, err := s.once(withAlternative(ctx, mayDecline), e)
 		switch {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case declined(err) && mayDecline:
+			mayDecline = false // the sick daemon must serve if its turn comes again
+			continue
 		case !resumable(err):
 			return err
 		case s.Restarts && progress:
@@ -78,6 +82,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 		if progress {
 			served, failures = time.Now(), 0
 			pause.Reset()
+			mayDecline = len(order) > 1
 		}
 		if time.Since(served) > s.Patience || failures >= len(c.endpoints) && !passing(err) {
 			return abandoned(e.name, err)
@@ -152,6 +157,7 @@ func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error
 		return false, fmt.Errorf("request: %w", err)
 	}
 	req.Header.Set("User-Agent", userAgent)
+	e.allowDecline(req)
 	for name, values := range header {
 		req.Header[name] = values
 	}

@@ -26,7 +26,7 @@ type Upload struct {
 
 // Upload sends a body whose repetition is harmless and reads the answer into out.
 func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
-	return c.each(ctx, true, func(e *endpoint) error {
+	return c.each(ctx, true, func(ctx context.Context, e *endpoint) error {
 		r, err := u.Open()
 		if err != nil {
 			return err

@@ -151,3 +151,23 @@ func TestAdminSocket(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left, 1)
 }
+
+func TestSickDaemonDeclinesOnlyClientsWithAnAlternative(t *testing.T) {
+	for _, c := range []struct {
+		sickness, alternative string
+		want                  int
+	}{
+		{"", "true", http.StatusOK},
+		{"its disk is slow", "", http.StatusOK},
+		{"its disk is slow", "true", http.StatusServiceUnavailable},
+	} {
+		_, _, admin := serve(t, Config{Sickness: func() string { return c.sickness }})
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/version", nil)
+		require.NoError(t, err)
+		req.Header.Set(access.AlternativeHeader, c.alternative)
+		resp, err := admin.Do(req)
+		require.NoError(t, err)
+		require.NoError(t, resp.Body.Close())
+		require.Equal(t, c.want, resp.StatusCode, c)
+	}
+}

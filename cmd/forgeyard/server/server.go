@@ -59,6 +59,7 @@ type Config struct {
 	Logger     *slog.Logger
 	Now        func() time.Time
 
+	Sickness    func() string          // why clients should prefer another daemon, or ""; may be nil
 	Maintenance func() fsm.Maintenance // the cluster's state, for Route.Activity; nil forbids nothing
 	Audit       cluster.Audit          // takes the records of Route.Audit, without node and epoch; nil keeps none
 }

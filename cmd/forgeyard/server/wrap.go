@@ -52,8 +52,17 @@ func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 			access.WriteError(w, err)
 			return
 		}
+		if s.declines(r) {
+			access.WriteError(w, access.ErrSick) // without the cause, because the caller is not known yet
+			return
+		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// declines reports whether this daemon is sick and the client has another one to try.
+func (s *Server) declines(r *http.Request) bool {
+	return r.Header.Get(access.AlternativeHeader) == "true" && s.cfg.Sickness != nil && s.cfg.Sickness() != ""
 }
 
 // admissible refuses a header that is too large, DNS rebinding (a foreign name

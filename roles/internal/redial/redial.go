@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -20,27 +21,38 @@ const (
 // Resolver returns the addresses of a name; nil is the system's.
 type Resolver func(ctx context.Context, host string) ([]string, error)
 
-// Keep calls connect for one endpoint after the other until ctx ends. connect serves a link until it breaks, and
-// reports whether it had been established.
-func Keep(ctx context.Context, endpoints []string, resolve Resolver, log *slog.Logger, connect func(
-	ctx context.Context, address string,
-) (served bool, err error)) {
+// Config says which daemons there are.
+type Config struct {
+	Endpoints []string
+	Resolve   Resolver
+	// Ask returns a daemon's condition within a timeout of its own. If it is nil, a link stays until it breaks.
+	Ask    func(ctx context.Context, address string) (transport.Condition, error)
+	Logger *slog.Logger
+}
+
+// Connect serves a link until it breaks or ctx ends, and reports whether it had been established.
+type Connect func(ctx context.Context, address string) (served bool, err error)
+
+// Moved ends a link whose daemon is gone. It names the daemon that said so, which is tried next.
+type Moved struct{ To string }
+
+func (e *Moved) Error() string { return "the daemon is silent, and " + e.To + " has lost it too" }
+
+// Keep calls connect for one endpoint after the other until ctx ends.
+func Keep(ctx context.Context, cfg Config, connect Connect) {
+	links := &chooser{Config: cfg, connect: connect}
 	pause := backoff.Pause{First: backoffFirst, Limit: backoffMax}
 	for ctx.Err() == nil {
-		for _, endpoint := range Expand(ctx, endpoints, resolve) {
-			if ctx.Err() != nil {
-				return
-			}
-			served, err := connect(ctx, endpoint)
-			if err != nil && ctx.Err() == nil {
-				log.Info("no link to a daemon", "endpoint", endpoint, "was_up", served, "err", err)
-			}
-			if served {
+		failingSince := time.Now()
+		for _, endpoint := range Expand(ctx, cfg.Endpoints, cfg.Resolve) {
+			if links.serve(ctx, endpoint) {
 				pause.Reset()
+				failingSince = time.Now()
 			}
 		}
+		// The time spent waiting for daemons counts as part of the pause.
 		wait := pause.Next()
-		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)) // the loop checks ctx
+		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)-time.Since(failingSince)) // the loop checks ctx
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/redial"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/transport"
 )
 
 // Link is the agent's connection to the fleet. It outlives the connections to single daemons.
@@ -28,15 +29,13 @@ func New(cfg Config) *Link { return &Link{cfg: cfg, changed: make(chan struct{})
 
 // Run connects to one daemon after another until ctx ends.
 func (l *Link) Run(ctx context.Context, leases Leases) {
-	redial.Keep(ctx, l.cfg.Endpoints, l.cfg.Resolve, l.cfg.Logger, func(ctx context.Context, endpoint string) (served bool, err error) {
-		served, err = l.connect(ctx, endpoint, leases)
-		var moved *movedError
-		for errors.As(err, &moved) {
-			l.cfg.Logger.Info("leaving a daemon", "err", err)
-			_, err = l.connect(ctx, moved.to, leases)
+	daemons := redial.Config{Endpoints: l.cfg.Endpoints, Resolve: l.cfg.Resolve, Logger: l.cfg.Logger}
+	if quic, ok := l.cfg.Dialer.(wire.QUIC); ok {
+		daemons.Ask = func(ctx context.Context, address string) (transport.Condition, error) {
+			return quic.Endpoint.AskCondition(ctx, address, transport.FamilyAgent)
 		}
-		return served, err
-	})
+	}
+	redial.Keep(ctx, daemons, func(ctx context.Context, endpoint string) (bool, error) { return l.connect(ctx, endpoint, leases) })
 }
 
 // connect dials one endpoint and serves the connection until it breaks. served reports whether the daemon sent Welcome.

@@ -3,7 +3,6 @@
 package link
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +78,8 @@ func (s *session) serve(ctx context.Context) error {
 			err = s.send(ctx)
 		}
 	}
-	return cmp.Or(context.Cause(ctx), err)
+	cancel(err) // an earlier cause stays
+	return context.Cause(ctx)
 }
 
 // send sends the answers that wait, and then messages. Only serve calls it.

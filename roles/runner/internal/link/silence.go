@@ -24,13 +24,6 @@ const (
 	maxWitnesses = 2
 )
 
-// movedError ends a link whose daemon is gone, and names the daemon that said so.
-type movedError struct{ to string }
-
-func (e *movedError) Error() string {
-	return "the daemon is silent, and " + e.to + " has lost it too"
-}
-
 // silenceWatch watches the connection to one daemon.
 type silenceWatch struct {
 	cfg      Config
@@ -39,7 +32,7 @@ type silenceWatch struct {
 	outbox   *wire.Outbox // takes the probes
 }
 
-// run returns a *movedError once the daemon is gone, or the cause of ctx.
+// run returns a *redial.Moved once the daemon is gone, or the cause of ctx.
 func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 	// A fleet whose daemons give up on a leader sooner than QUIC probes needs probes of the agent's own.
 	period := min(w.welcome.Patience, keepAlive)
@@ -56,7 +49,7 @@ func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case witness := <-gone:
-			return &movedError{to: witness}
+			return &redial.Moved{To: witness}
 		case <-look.C:
 		}
 		packets, roundTrip := conn.Received()

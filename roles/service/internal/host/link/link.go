@@ -41,7 +41,11 @@ const (
 
 // Run keeps the keeper connected to some daemon until ctx ends.
 func Run(ctx context.Context, cfg Config) {
-	redial.Keep(ctx, cfg.Daemons, cfg.Resolve, cfg.Logger, func(ctx context.Context, address string) (bool, error) {
+	daemons := redial.Config{Endpoints: cfg.Daemons, Resolve: cfg.Resolve, Logger: cfg.Logger}
+	daemons.Ask = func(ctx context.Context, address string) (transport.Condition, error) {
+		return cfg.Endpoint.AskCondition(ctx, address, transport.FamilyHost)
+	}
+	redial.Keep(ctx, daemons, func(ctx context.Context, address string) (bool, error) {
 		s := &session{Config: cfg, address: address, orders: map[string]json.RawMessage{}}
 		return s.run(ctx)
 	})

@@ -1,0 +1,15 @@
+// How a client with several daemons avoids the sick one.
+
+package access
+
+import "net/http"
+
+// AlternativeHeader, with the value "true", says that the client has another daemon to try. A sick daemon declines such a
+// request with ErrSick, and serves all others.
+const AlternativeHeader = "Forgeyard-Has-Alternative"
+
+// ErrSick (FY-API-014): the daemon has done nothing with the request, because another daemon would serve it faster.
+var ErrSick = &Fault{
+	Status: http.StatusServiceUnavailable, Code: "FY-API-014", Message: "this daemon is much slower than the others",
+	Hint: "ask another daemon, or name only this one with --endpoint; forgeyard cluster doctor shows the cause",
+}

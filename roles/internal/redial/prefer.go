@@ -1,0 +1,88 @@
+// Moving from a sick or unready daemon to a fitter one. A link is ended only after the other daemon has answered.
+
+package redial
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// firstAsk leaves the start of a link undisturbed, and is well within the time for which an unready daemon holds a greeting.
+	firstAsk = time.Second
+	askEvery = 5 * time.Second
+	// moveRest is the least time between two moves. A daemon that calls itself fit may still fail to serve a link.
+	moveRest = time.Minute
+)
+
+// chooser is the state of one call of Keep.
+type chooser struct {
+	Config
+	connect Connect
+	movedAt time.Time
+}
+
+// serve runs a link to address, and then to each fitter daemon that it moves to. It reports whether any was established.
+func (c *chooser) serve(ctx context.Context, address string) (served bool) {
+	for address != "" && ctx.Err() == nil {
+		link, end := context.WithCancel(ctx)
+		var fitter string
+		var watch tasks.Children
+		if c.Ask != nil {
+			watch.Go(func() {
+				defer end()
+				fitter = c.awaitFitter(link, address)
+			})
+		}
+		up, err := c.connect(link, address)
+		if err != nil && link.Err() == nil {
+			c.Logger.Info("no link to a daemon", "endpoint", address, "was_up", up, "err", err)
+		}
+		end()
+		watch.Wait()
+		served = served || up
+		address = fitter
+		if moved, ok := errors.AsType[*Moved](err); ok {
+			c.Logger.Info("leaving a daemon", "for", moved.To)
+			address = moved.To
+		}
+	}
+	return served
+}
+
+// awaitFitter returns the address of a daemon that is fitter than the current one, or "" when ctx ends.
+func (c *chooser) awaitFitter(ctx context.Context, current string) string {
+	pause := max(firstAsk, time.Until(c.movedAt.Add(moveRest)))
+	for ; backoff.Sleep(ctx, pause) == nil; pause = askEvery {
+		own, err := c.Ask(ctx, current)
+		if err != nil || own.Fitness == transport.Fit {
+			continue
+		}
+		if other := c.fittest(ctx, current, own.Fitness); other != "" {
+			c.Logger.Info("moving to a healthier daemon", "from", current, "to", other, "cause", own.Cause)
+			c.movedAt = time.Now()
+			return other
+		}
+	}
+	return ""
+}
+
+// fittest asks the other daemons in a random order, which spreads the links over them. It returns "" if none is fitter.
+func (c *chooser) fittest(ctx context.Context, current string, fitness transport.Fitness) (best string) {
+	all := Expand(ctx, c.Endpoints, c.Resolve)
+	for _, i := range rand.Perm(len(all)) {
+		if all[i] == current || fitness == transport.Fit {
+			continue
+		}
+		if other, err := c.Ask(ctx, all[i]); err == nil && other.Fitness < fitness {
+			best, fitness = all[i], other.Fitness
+		}
+	}
+	return best
+}
