@@ -20,14 +20,13 @@ const (
 	codeRevokedHost     = "FY-SVC-055"
 	codeUndelivered     = "FY-NOTIFY-010"
 	codeBackupFork      = "FY-FLEET-013"
-	codeSick            = "FY-CHECK-018"
 )
 
 // comingFailures are the warnings, besides expiries, that lead to a failure if nobody acts. The other warnings are advice, or
 // describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
 	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
-	codeBackupFork, codeSick,
+	codeBackupFork,
 }
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.

@@ -56,7 +56,6 @@ var coverage = map[string]struct {
 	"FY-CHECK-015":   {failure, model.FleetFailing, "ChannelDisagrees", ""},
 	"FY-CHECK-016":   {failure, model.FleetFailing, "StoreOfAnotherSite", ""},
 	"FY-CHECK-017":   {failure, model.FleetFailing, otherFinding, ""},
-	"FY-CHECK-018":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-CHECK-019":   {note, "", "", passes},
 	"FY-CHECK-020":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-CHECK-021":   {warning, "", "", passes},
