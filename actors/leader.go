@@ -13,6 +13,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -146,12 +147,14 @@ type leadership struct {
 	rec    *record
 	tasks  *waitGroup
 	wake   chan struct{}
+	retry  backoff.Pause   // after failed proposals; only the leader loop uses it
 	ctx    context.Context // ends when the actor stops
 	cancel context.CancelFunc
 }
 
 func newLeadership(s *System, term uint64) *leadership {
 	l := &leadership{sys: s, term: term, wake: make(chan struct{}, 1)}
+	l.retry = backoff.Pause{First: min(proposalBackoff, s.cfg.Tick), Limit: proposalBackoffMax}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.tasks = newWaitGroup(&s.work, l.ended)
 	l.rec = &record{path: l.path(), parent: pathLeader, kind: KindLeader, onStopping: l.cancel, onStopped: l.tasks.done}

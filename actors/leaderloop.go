@@ -13,8 +13,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// proposalBackoff is the minimum time between a failed proposal and the next.
-const proposalBackoff = 50 * time.Millisecond
+// The pause between a failed proposal and the next doubles from proposalBackoff to proposalBackoffMax.
+const (
+	proposalBackoff    = 50 * time.Millisecond
+	proposalBackoffMax = time.Second
+)
 
 // establishTimeout is how long an elected leader may take to commit its epoch: two attempts that time
 // out. A leader that cannot, such as an outdated build or a non-member, must transfer leadership.
@@ -121,16 +124,12 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	commit, err := l.sys.cfg.Backend.Propose(ctx, p)
 	if err == nil {
 		l.rec.endStreak()
+		l.retry.Reset()
 	} else if l.ctx.Err() == nil {
 		Entry{l.sys, l.rec}.Failed(err)
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
 		// A refused command is an entry too: it changes the view, which wakes this loop.
-		rest := time.NewTimer(min(proposalBackoff, l.sys.cfg.Tick))
-		defer rest.Stop()
-		select {
-		case <-rest.C:
-		case <-l.ctx.Done():
-		}
+		_ = l.retry.Sleep(l.ctx) // the caller sees that the leadership has ended
 	}
 	return commit, err == nil
 }

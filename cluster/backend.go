@@ -35,6 +35,16 @@ func (v View) Age(now time.Time) time.Duration { return now.Sub(v.Confirmed) }
 // Stale reports whether the view may be out of date.
 func (v View) Stale(now time.Time) bool { return v.Age(now) > ConfirmationBound }
 
+// Freshness says when the view was last proved current, for messages.
+func (v View) Freshness(now time.Time) string { return freshness(v.Confirmed, now) }
+
+func freshness(confirmed, now time.Time) string {
+	if confirmed.IsZero() {
+		return "no quorum has confirmed the view"
+	}
+	return "the view was last confirmed " + now.Sub(confirmed).Round(time.Millisecond).String() + " ago"
+}
+
 // Commit tells what a proposal produced.
 type Commit struct {
 	fsm.Result

@@ -173,8 +173,8 @@ func (c *guardCell) check(least GuardState) *Error {
 	if !c.valid.Load() || st == GuardRevoked || st < least {
 		return ErrFenced.Wrap(context.Cause(c.ctx), "%s epoch %d is %s", c.role, c.epoch, st)
 	}
-	if age := c.now().Sub(c.confirmed()); age > ConfirmationBound {
-		return ErrUnconfirmed.Because("%s epoch %d: the view was last confirmed %s ago", c.role, c.epoch, age)
+	if now, confirmed := c.now(), c.confirmed(); now.Sub(confirmed) > ConfirmationBound {
+		return ErrUnconfirmed.Because("%s epoch %d: %s", c.role, c.epoch, freshness(confirmed, now))
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func (g MaintenanceGuard) Check() error {
 func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 	v, now := s.backend.View(), s.now()
 	if v.Stale(now) {
-		return 0, ErrUnconfirmed.Because("%s: the view was last confirmed %s ago", act, v.Age(now))
+		return 0, ErrUnconfirmed.Because("%s: %s", act, v.Freshness(now))
 	}
 	switch act {
 	case RemoveVoter:

@@ -90,7 +90,7 @@ func (op *Operation) authority() error {
 		return cluster.ErrUnconfirmed.Because("%s epoch %d: this node has not seen it committed yet", op.scope, op.epoch)
 	}
 	if now := op.operations.now(); v.Stale(now) {
-		return cluster.ErrUnconfirmed.Because("%s epoch %d: the view was last confirmed %s ago", op.scope, op.epoch, v.Age(now))
+		return cluster.ErrUnconfirmed.Because("%s epoch %d: %s", op.scope, op.epoch, v.Freshness(now))
 	}
 	return nil
 }

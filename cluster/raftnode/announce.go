@@ -19,6 +19,7 @@ func (n *Node) announceLoop() {
 	changed, unsubscribe := n.hints.Subscribe()
 	defer unsubscribe()
 	retry := backoff.Pause{First: announceBackoffMin, Limit: announceBackoffMax}
+	var logged loggedAnnouncement
 	announced := false
 	for {
 		v := n.machine.current()
@@ -34,14 +35,20 @@ func (n *Node) announceLoop() {
 
 		command := n.announcement(v, m, member)
 		wait := tasks.Aligned(announceBackoffMax)
-		if command != nil {
-			if err := n.propose(command, changed); err != nil {
-				n.cfg.Logger.Debug("announcement not committed yet", "error", err)
-				wait = retry.Next()
-			} else {
+		if delay := logged.delay(command, n.cfg.Now()); delay > 0 {
+			wait = delay
+		} else if command != nil {
+			err := n.propose(command, changed)
+			if err == nil || isRefusal(err) {
+				logged.record(command, n.cfg.Now())
+				if logged.count == announceWarnAfter {
+					n.cfg.Logger.Warn("the cluster does not accept this process as a member", "command", command.Kind(), "error", err)
+				}
 				retry.Reset()
-				continue // check the view that includes this commit
+				continue // check the view that includes this entry
 			}
+			n.cfg.Logger.Debug("announcement not committed yet", "error", err)
+			wait = retry.Next()
 		}
 		pause := time.NewTimer(wait)
 		select {
@@ -54,6 +61,33 @@ func (n *Node) announceLoop() {
 		pause.Stop()
 	}
 }
+
+// loggedAnnouncement paces the repetitions of an announcement that has reached the log without effect. A refused command
+// is an entry too, so it changes the view and wakes announceLoop, which would otherwise propose it again at once.
+type loggedAnnouncement struct {
+	command fsm.Command
+	count   int
+	at      time.Time
+}
+
+func (l *loggedAnnouncement) record(command fsm.Command, now time.Time) {
+	if command != l.command {
+		*l = loggedAnnouncement{command: command}
+	}
+	l.count++
+	l.at = now
+}
+
+// delay returns how long command must wait. A command that differs from the last one does not wait.
+func (l *loggedAnnouncement) delay(command fsm.Command, now time.Time) time.Duration {
+	if command == nil || command != l.command {
+		return 0
+	}
+	return l.at.Add(backoff.Delay(l.count-1, announceBackoffMin, announceRefusedMax)).Sub(now)
+}
+
+// isRefusal reports whether a proposal has failed for a reason that a new leader or a working network would not remove.
+func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 
 // announcement returns the next command that this process must commit about itself, or nil.
 func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {

@@ -59,6 +59,10 @@ const (
 	// announceBackoff bounds the retries of the new incarnation's announcement.
 	announceBackoffMin = 100 * time.Millisecond
 	announceBackoffMax = 2 * time.Second
+	// announceRefusedMax is the longest pause before a refused announcement is repeated, which costs a log entry.
+	announceRefusedMax = time.Minute
+	// announceWarnAfter is the refusal that is logged. The first ones can come from a view that lags.
+	announceWarnAfter = 5
 	// settleBound is how long a membership change waits for every voter to store it.
 	settleBound = 2 * time.Second
 	settlePoll  = 5 * time.Millisecond
