@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"sync"
 
 	"github.com/fxamacker/cbor/v2"
@@ -129,7 +130,15 @@ type sealedStable struct {
 
 	mu     sync.Mutex
 	values map[string][]byte
+	// voteTerm is the term of a vote whose candidate has not been set yet; nil if there is none.
+	voteTerm []byte
 }
+
+// The library stores a vote by setting these two keys, in this order, and grants the vote only after both.
+const (
+	keyVoteTerm      = "LastVoteTerm"
+	keyVoteCandidate = "LastVoteCand"
+)
 
 // openStable reads the record; a store without one holds nothing yet.
 func openStable(bolt *raftboltdb.BoltStore) (*sealedStable, error) {
@@ -176,28 +185,35 @@ func (s *sealedStable) owner() string {
 }
 
 // Set implements raft.StableStore. After an error Get returns the old value, although the new one may be on disk.
+//
+// The term of a vote is written together with its candidate. That saves a transaction, and a crash cannot leave the new
+// term beside the candidate of an earlier vote.
 func (s *sealedStable) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old, had := s.values[string(key)]
-	s.values[string(key)] = append([]byte(nil), value...)
-	err := s.writeLocked()
-	switch {
-	case err == nil:
-	case had:
-		s.values[string(key)] = old
-	default:
-		delete(s.values, string(key))
+	value = append([]byte(nil), value...)
+	if string(key) == keyVoteTerm {
+		s.voteTerm = value
+		return nil
 	}
-	return err
-}
-
-func (s *sealedStable) writeLocked() error {
-	b, err := sealStable(s.values)
+	next := maps.Clone(s.values)
+	next[string(key)] = value
+	completesVote := string(key) == keyVoteCandidate && s.voteTerm != nil
+	if completesVote {
+		next[keyVoteTerm] = s.voteTerm
+	}
+	record, err := sealStable(next)
 	if err != nil {
 		return err
 	}
-	return s.bolt.Set([]byte(keyStable), b)
+	if err := s.bolt.Set([]byte(keyStable), record); err != nil {
+		return err
+	}
+	s.values = next
+	if completesVote {
+		s.voteTerm = nil
+	}
+	return nil
 }
 
 // Get implements raft.StableStore.
