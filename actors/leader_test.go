@@ -128,7 +128,7 @@ func TestOnlyMemberIsNotAskedToHandOver(t *testing.T) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
 		h.settle(2*establishTimeout + time.Second)
-		require.Greater(t, len(h.backend.proposed()), 100)
+		require.Greater(t, len(h.backend.proposed()), 20)
 		h.backend.refuseWith(nil)
 		h.active(role)
 		require.Empty(t, h.backend.steppedDown())
@@ -144,7 +144,7 @@ func TestLeaderRestsAfterARefusal(t *testing.T) {
 			h.backend.hints.Notify()
 			h.settle(time.Millisecond)
 		}
-		require.InDelta(t, time.Second/proposalBackoff, len(h.backend.proposed()), 5)
+		require.Len(t, h.backend.proposed(), 5, "after pauses of 50, 100, 200 and 400 ms")
 	}, &probe{role: role})
 }
 

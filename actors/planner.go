@@ -50,7 +50,7 @@ func (p *Placement) Plan(view cluster.View, reports []cluster.NodeReport, now ti
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	cmds, next := placement.Plan(placement.Input{
-		View: view.View, Self: p.self, Reports: reports, Now: now, LeadingSince: p.since, Backoff: p.backoff,
+		View: view.View, Self: p.self, Reports: reports, Now: now, LeadingSince: p.since, Backoff: p.backoff, Condition: view.Condition,
 	})
 	p.backoff = next
 	return cmds

@@ -27,13 +27,15 @@ type View struct {
 	KnownLeader fsm.NodeID
 	// RaftTerm is the current Raft term, beside and never in place of the epoch.
 	RaftTerm uint64
+	// Condition is what this node has measured, and what its leader has concluded from all measurements.
+	Condition Condition
 }
 
 // Age is how long ago the view was last proved current; the longest duration when it never was.
 func (v View) Age(now time.Time) time.Duration { return now.Sub(v.Confirmed) }
 
 // Stale reports whether the view may be out of date.
-func (v View) Stale(now time.Time) bool { return v.Age(now) > ConfirmationBound }
+func (v View) Stale(now time.Time) bool { return v.Age(now) > v.Condition.ConfirmationBound() }
 
 // Freshness says when the view was last proved current, for messages.
 func (v View) Freshness(now time.Time) string { return freshness(v.Confirmed, now) }
@@ -80,6 +82,12 @@ type HealthReport struct {
 	Roles         []RoleStatus  `json:"roles"`
 	// Unfit says why this node may neither lead nor own a role; empty when it may.
 	Unfit string `json:"unfit,omitempty"`
+	// DiskFault says why this node could not store a vote now; empty if it could. The engine sets it.
+	DiskFault string `json:"disk_fault,omitempty"`
+	// PGLatency is how long the last probe of PostgreSQL took, and PeerLatency the last round trip to the nearest
+	// other voter; 0 if unknown. The engine samples them, and sends the leader a summary.
+	PGLatency   time.Duration `json:"-"`
+	PeerLatency time.Duration `json:"-"`
 }
 
 // NodeReport is a health report and when the leader received it (monotonic).
@@ -135,7 +143,7 @@ const (
 	// DefaultRequestTimeout bounds Propose and LinearizableView.
 	DefaultRequestTimeout = 5 * time.Second
 	// ConfirmationBound is how old the last confirmation of the view may be
-	// before every guard of this node refuses.
+	// before every guard of this node refuses. Condition.Grace can extend it.
 	ConfirmationBound = 500 * time.Millisecond
 	// PingInterval is how often a follower that owns a role confirms its view with
 	// the leader; one that owns nothing does at half the ConfirmationBound.

@@ -31,7 +31,7 @@ func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	case causeRegenerated:
 		return ErrFenced.Because("%s epoch %d: the cluster was recovered into generation %d", role, epoch, e.grant.generation)
 	case causeUnconfirmed:
-		return ErrUnconfirmed.Because("%s epoch %d: no confirmation within %s", role, epoch, ConfirmationBound)
+		return ErrUnconfirmed.Because("%s epoch %d: no quorum has confirmed the view in time", role, epoch)
 	case causeGaveUp:
 		return &Error{Kind: Fenced, Code: e.code, Message: fmt.Sprintf("%s epoch %d was given up: %s", role, epoch, e.reason)}
 	case causeDied:

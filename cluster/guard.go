@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // GuardState is how far a grant has come: Granted → Fenced → Active → Revoked.
@@ -74,6 +75,7 @@ type guardCell struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	confirmed func() time.Time
+	bound     func() time.Duration // how old the confirmation may be; never below ConfirmationBound
 	now       func() time.Time
 	lost      func(c *guardCell, cause error) // tells the Service, which revokes before it returns
 	traced    atomic.Bool                     // the first refusal was traced
@@ -173,8 +175,26 @@ func (c *guardCell) check(least GuardState) *Error {
 	if !c.valid.Load() || st == GuardRevoked || st < least {
 		return ErrFenced.Wrap(context.Cause(c.ctx), "%s epoch %d is %s", c.role, c.epoch, st)
 	}
-	if now, confirmed := c.now(), c.confirmed(); now.Sub(confirmed) > ConfirmationBound {
+	now, confirmed := c.now(), c.confirmed()
+	if age := now.Sub(confirmed); age > ConfirmationBound && age > c.bound() {
 		return ErrUnconfirmed.Because("%s epoch %d: %s", c.role, c.epoch, freshness(confirmed, now))
+	}
+	return nil
+}
+
+// AwaitConfirmation waits until a quorum has confirmed this node's view at the time of the call or later. It returns
+// an error if the guard is revoked or ctx ends first.
+func (g RoleGuard) AwaitConfirmation(ctx context.Context) error {
+	if err := g.CheckGranted(); err != nil {
+		return err
+	}
+	for called := g.cell.now(); g.cell.confirmed().Before(called); {
+		if err := backoff.Sleep(ctx, unconfirmedPoll); err != nil {
+			return err
+		}
+		if err := g.CheckGranted(); err != nil {
+			return err
+		}
 	}
 	return nil
 }

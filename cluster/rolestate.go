@@ -133,7 +133,7 @@ func (s *roleState) mint() {
 	c := &guardCell{
 		role: s.role, epoch: g.epoch, generation: g.generation,
 		node: s.service.self.Node, incarnation: s.service.self.Incarnation,
-		confirmed: s.service.backend.Confirmed, now: s.service.now,
+		confirmed: s.service.backend.Confirmed, bound: s.service.confirmationBound, now: s.service.now,
 		lost: s.lost, refused: s.refused,
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())

@@ -187,15 +187,17 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 	// as what was confirmed. An expired one revokes before anything else happens.
 	now, confirmed := s.now(), s.backend.Confirmed()
 	age := now.Sub(confirmed)
-	if age > ConfirmationBound {
+	view := s.backend.View()
+	bound := view.Condition.ConfirmationBound()
+	if age > bound {
 		s.feedAll(event{kind: evUnconfirmed})
 	}
-	if v := s.backend.View(); seen.newer(v) {
+	if seen.newer(view) {
 		for _, rs := range s.roles {
-			rs.feed(event{kind: evView, grant: s.granted(v, rs.role)})
+			rs.feed(event{kind: evView, grant: s.granted(view, rs.role)})
 		}
 	}
-	if age <= ConfirmationBound {
+	if age <= bound {
 		s.feedAll(event{kind: evConfirmed})
 	}
 	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval // with the daemon's other timers
@@ -204,12 +206,16 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 	}
 	switch {
 	case len(s.Status()) == 0: // no role here lives by confirmations; a grant comes with a hint
-	case age > ConfirmationBound:
+	case age > bound:
 		next = min(next, unconfirmedPoll)
 	default:
-		next = min(next, ConfirmationBound-age+1)
+		next = min(next, bound-age+1)
 	}
 	return next
+}
+
+func (s *Service) confirmationBound() time.Duration {
+	return s.backend.View().Condition.ConfirmationBound()
 }
 
 func (s *Service) feedAll(e event) {

@@ -105,9 +105,9 @@ func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeReques
 		pending, out.Revoked = append(pending, r), append(out.Revoked, r.ID)
 	}
 	var cut []fsm.NodeID
-	up := membership.Reachable{}
+	up := o.reachable(ctx, v)
 	for _, n := range o.Certificates(ctx).Nodes {
-		up[n.Node] = n.Error == ""
+		up[n.Node] = up[n.Node] && n.Error == ""
 		if slices.Contains(out.Revoked, n.Issuer) {
 			return out, membership.ErrUnsafe.Because("%s is the authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
 		}

@@ -157,7 +157,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool {
 	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
 	r, fresh := o.report(n)
-	return n != o.self() && !owns && (fresh && len(r.Roles) == 0 || !fresh && waited > cluster.OwnerSilence)
+	return n != o.self() && !owns && (fresh && len(r.Roles) == 0 || !fresh && waited > cluster.OwnerSilence+o.cfg.Backend.View().Condition.Grace)
 }
 
 // report is a node's health report, if the leader has a recent one.

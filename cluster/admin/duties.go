@@ -3,10 +3,12 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -68,13 +70,30 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	self, _ := v.Member(o.self())
 	report, _ := o.report(o.self())
 	if self.State == fsm.Active && report.Unfit == "" {
-		return nil
+		return o.handOverIfImpaired(ctx, v)
 	}
 	target, err := o.pickTarget(v, o.reachable(ctx, v))
 	if err != nil {
 		return err
 	}
 	o.cfg.Logger.Warn("this node should not lead", "state", self.State, "unfit", report.Unfit)
+	return o.transferTo(ctx, target)
+}
+
+// handOverIfImpaired transfers leadership away from a node that is sick or cannot write to its disk. Such a node still
+// runs its roles, so it stays leader unless enough voters can store the votes for a successor.
+func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
+	condition := o.cfg.Backend.View().Condition
+	why := cmp.Or(condition.DiskFault, condition.SicknessOf(o.self()))
+	if why == "" {
+		return nil
+	}
+	up := o.reachable(ctx, v)
+	target, noTarget := o.pickTarget(v, up)
+	if noTarget != nil || !membership.QuorumOf(v, up).Holds() || !o.runsRoles(target.Node) {
+		return nil
+	}
+	o.cfg.Logger.Warn("this node should not lead", "why", why)
 	return o.transferTo(ctx, target)
 }
 

@@ -135,6 +135,9 @@ func (o *Operator) setState(ctx context.Context, m fsm.Member, state fsm.MemberS
 func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachable {
 	const maxLag = 256 // log entries; a member further behind could not help to commit soon
 	up := membership.Probe(ctx, o.cfg.Control, v, o.self())
+	if o.cfg.Backend.View().Condition.DiskFault != "" {
+		up[o.self()] = false
+	}
 	for _, p := range o.cfg.Backend.Peers() {
 		if o.cfg.Raft != nil && p.MatchIndex > 0 && p.MatchIndex+maxLag < o.cfg.Raft.LastIndex() {
 			up[p.Node] = false

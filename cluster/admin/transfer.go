@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -43,7 +44,8 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 	target, err := o.pickTarget(v, up)
 	if req.Node != "" {
 		if target, err = membership.Resolve(v, req.Node); err == nil && target.Node != o.self() {
-			if why := o.ineligible(target, up); why != "" {
+			sickness := o.cfg.Backend.View().Condition.SicknessOf(target.Node) // it would hand the leadership back at once
+			if why := cmp.Or(o.ineligible(target, up), sickness); why != "" {
 				err = ErrTarget.Because("%s cannot lead: %s", membership.Name(target), why)
 			}
 		}
@@ -79,20 +81,38 @@ func (o *Operator) ineligible(m fsm.Member, up membership.Reachable) string {
 		return "it has no vote"
 	case m.State != fsm.Active:
 		return "it is " + strings.ToLower(m.State.String())
+	case r.DiskFault != "":
+		return r.DiskFault
 	case !up[m.Node]:
 		return "it is unreachable or far behind"
 	}
 	return r.Unfit
 }
 
-// pickTarget prefers a voter that can run roles, and among those the one with the longest log.
+func (o *Operator) runsRoles(node fsm.NodeID) bool {
+	r, fresh := o.report(node)
+	return fresh && r.PGWritable && len(r.RunnableRoles) > 0
+}
+
+// targetRank prefers a voter that can run roles, and among those one that is not sick.
+func (o *Operator) targetRank(node fsm.NodeID) int {
+	switch {
+	case !o.runsRoles(node):
+		return 0
+	case node == o.cfg.Backend.View().Condition.Sick:
+		return 1
+	}
+	return 2
+}
+
+// pickTarget returns the voter with the highest rank, and among those the one with the longest log.
 func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, error) {
 	match := map[fsm.NodeID]uint64{}
 	for _, p := range o.cfg.Backend.Peers() {
 		match[p.Node] = p.MatchIndex
 	}
 	var best fsm.Member
-	var bestRuns bool
+	bestRank := -1
 	var reasons []string
 	for _, m := range v.Members {
 		if m.Node == o.self() || m.Role != fsm.Voter {
@@ -102,10 +122,8 @@ func (o *Operator) pickTarget(v fsm.View, up membership.Reachable) (fsm.Member, 
 			reasons = append(reasons, membership.Name(m)+": "+why)
 			continue
 		}
-		r, fresh := o.report(m.Node)
-		runs := fresh && r.PGWritable && len(r.RunnableRoles) > 0
-		if best.Node.IsZero() || runs && !bestRuns || runs == bestRuns && match[m.Node] > match[best.Node] {
-			best, bestRuns = m, runs
+		if rank := o.targetRank(m.Node); rank > bestRank || rank == bestRank && match[m.Node] > match[best.Node] {
+			best, bestRank = m, rank
 		}
 	}
 	switch {

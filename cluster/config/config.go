@@ -7,6 +7,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -69,14 +70,14 @@ type Timers struct {
 	Multiplier float64       `ron:"multiplier" doc:"scales all three timers at once, 0.2 to 20"`
 	Heartbeat  time.Duration `ron:"heartbeat" doc:"how long a follower waits for the leader before it suspects it"`
 	Election   time.Duration `ron:"election" doc:"how long a candidate waits for votes"`
-	Lease      time.Duration `ron:"lease" doc:"how long a leader goes on without hearing from a majority"`
+	Lease      time.Duration `ron:"lease" doc:"how long a leader goes on without hearing from a majority; 0s means as long as heartbeat"`
 	MaxRTT     time.Duration `ron:"max_rtt" doc:"slowest round trip between voters"`
 }
 
 // Scaled returns the three timers with the multiplier applied.
 func (t Timers) Scaled() (heartbeat, election, lease time.Duration) {
 	scale := func(d time.Duration) time.Duration { return time.Duration(float64(d) * t.Multiplier) }
-	return scale(t.Heartbeat), scale(t.Election), scale(t.Lease)
+	return scale(t.Heartbeat), scale(t.Election), scale(cmp.Or(t.Lease, t.Heartbeat))
 }
 
 // Snapshots say when the Raft log is compacted: at whichever comes first.
@@ -184,7 +185,7 @@ func Default() Config {
 			Mode: Standalone, Name: "forgeyard", Listen: "127.0.0.1:7443",
 			Timers: Timers{
 				Multiplier: 1, Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond,
-				Lease: 250 * time.Millisecond, MaxRTT: 20 * time.Millisecond,
+				MaxRTT: 20 * time.Millisecond,
 			},
 			EarlyElection: true,
 			Snapshots:     Snapshots{Entries: 1024, Bytes: 2 << 20},

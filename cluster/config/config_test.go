@@ -103,7 +103,7 @@ func TestLayers(t *testing.T) {
 	require.Equal(t, []fsm.Role{fsm.SchedulerLeader, fsm.ReleaseCoordinator}, l.Roles)
 	require.Equal(t, SecretRef{FromEnv, "KEY"}, l.Cluster.TLS.Key)
 	heartbeat, election, lease := l.Cluster.Timers.Scaled()
-	require.Equal(t, []time.Duration{time.Second, time.Second, 500 * time.Millisecond}, []time.Duration{heartbeat, election, lease})
+	require.Equal(t, []time.Duration{time.Second, time.Second, time.Second}, []time.Duration{heartbeat, election, lease})
 	require.Equal(t, "FORGEYARD_CLUSTER_LISTEN", l.Origins["cluster.listen"].String())
 	require.Equal(t, "--http-listen", l.Origins["http.listen"].String())
 }

@@ -193,6 +193,9 @@ func (s *ClusterStatus) shortcomings() []string {
 		if m.Unfit != "" {
 			out = append(out, m.Name+" is unfit to lead: "+m.Unfit)
 		}
+		if m.Sickness != "" && m.DiskFault == "" {
+			out = append(out, m.Name+" is sick: "+m.Sickness)
+		}
 		if m.Role != fsm.Voter && (m.Health == MemberUnreachable || m.Health == MemberLagging) {
 			out = append(out, fmt.Sprintf("%s is %s: %s", m.Name, m.Health, m.Reason))
 		}

@@ -58,6 +58,17 @@ func (in Input) Churn() []Finding {
 	return []Finding{f}
 }
 
+// patience is the finding about timers that the fleet has lengthened; none while they are as configured.
+func (in Input) patience() []Finding {
+	if in.View.Condition.Patience == "" {
+		return nil
+	}
+	return []Finding{{
+		Code: CodePatient, Severity: SeverityNote, Summary: "the fleet waits longer than configured before it replaces a silent leader",
+		Evidence: in.View.Condition.Patience, Fix: "look for machines that pause or lose packets: forgeyard explain " + CodePatient,
+	}}
+}
+
 // logQuorum writes one line when the quorum is lost and one when it is back. Only Run calls it.
 func (o *Observer) logQuorum(v cluster.View) {
 	switch confirmed := (Input{View: v, Now: o.cfg.Now()}).current(); {

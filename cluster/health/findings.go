@@ -59,10 +59,14 @@ const (
 	CodeElections        = "FY-CHECK-014"
 	CodeChannel          = "FY-CHECK-015"
 	CodeStoreSite        = "FY-CHECK-016"
+
+	CodeDiskFault = "FY-CHECK-017"
+	CodeSick      = "FY-CHECK-018"
+	CodePatient   = "FY-CHECK-019"
 )
 
 // FromStatus reports whether a status alone shows findings of this kind.
-func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodeStoreSite }
+func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodePatient }
 
 // SortFindings puts the most urgent findings first and keeps the order among equals.
 func SortFindings(list []Finding) {
@@ -71,7 +75,7 @@ func SortFindings(list []Finding) {
 
 // symptoms lists each finding once, although several nodes may report it.
 func (in Input) symptoms() (found []Finding) {
-	all := append(in.Churn(), in.Found...)
+	all := slices.Concat(in.Churn(), in.patience(), in.Found)
 	SortFindings(all)
 	for _, f := range all {
 		if !slices.ContainsFunc(found, func(g Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }) {
@@ -123,8 +127,8 @@ func (s ClusterStatus) quorumFindings() (found []Finding) {
 
 func (s ClusterStatus) memberFindings() (found []Finding) {
 	for _, m := range s.Members {
-		switch m.Health {
-		case MemberUnreachable:
+		switch {
+		case m.Health == MemberUnreachable:
 			f := Finding{
 				Code: CodeUnreachable, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " is unreachable", Evidence: m.Reason,
 				Fix: fmt.Sprintf("on %s: forgeyard cluster doctor --local; if it is lost for good: forgeyard cluster remove --force %s", m.Name, m.Name),
@@ -136,7 +140,18 @@ func (s ClusterStatus) memberFindings() (found []Finding) {
 				f.Severity = SeverityFailure
 			}
 			found = append(found, f)
-		case MemberLagging:
+		case m.DiskFault != "":
+			found = append(found, Finding{
+				Code: CodeDiskFault, Severity: SeverityFailure, Subject: m.Name, Summary: m.Name + " cannot store a vote", Evidence: m.DiskFault,
+				Fix: "stop no other daemon until the disk of " + m.Name + " works again: forgeyard explain " + CodeDiskFault,
+			})
+		case m.Sickness != "":
+			found = append(found, Finding{
+				Code: CodeSick, Severity: SeverityWarning, Subject: m.Name, Evidence: m.Sickness,
+				Summary: m.Name + " is much slower than the other daemons, which take over its work",
+				Fix:     "check the load, the disk and the network of " + m.Name + ": forgeyard explain " + CodeSick,
+			})
+		case m.Health == MemberLagging:
 			found = append(found, Finding{
 				Code: CodeLagging, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " lags behind the leader", Evidence: m.Reason,
 				Fix: "check its disk and network: forgeyard cluster doctor --category storage,network",

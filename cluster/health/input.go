@@ -74,10 +74,11 @@ type BackoffFact struct {
 
 // Probe is the newest result of this node's own attempts to reach a member.
 type Probe struct {
-	Node   fsm.NodeID
-	LastOK time.Time // monotonic; zero when never
-	Since  time.Time // since when the result has been what it is
-	Err    string    // why the last attempt failed; empty when it succeeded
+	Node      fsm.NodeID
+	LastOK    time.Time     // monotonic; zero when never
+	Since     time.Time     // since when the result has been what it is
+	Err       string        // why the last attempt failed; empty when it succeeded
+	RoundTrip time.Duration // of the last attempt; 0 when it failed
 }
 
 // report returns the fresh report of a member's committed process.
@@ -133,10 +134,10 @@ func (in Input) age() (time.Duration, bool) {
 // current reports whether a majority confirmed this view just now.
 func (in Input) current() bool {
 	age, ok := in.age()
-	return ok && age <= cluster.ConfirmationBound && !in.View.KnownLeader.IsZero()
+	return ok && age <= in.View.Condition.ConfirmationBound() && !in.View.KnownLeader.IsZero()
 }
 
 // unconfirmedSince reports whether the view's last confirmation was still good at a time, and so has run out since.
 func (in Input) unconfirmedSince(t time.Time) bool {
-	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= cluster.ConfirmationBound
+	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= in.View.Condition.ConfirmationBound()
 }

@@ -37,7 +37,7 @@ type MemberHealth string
 // The values of MemberHealth.
 const (
 	MemberHealthy     MemberHealth = "healthy"
-	MemberLagging     MemberHealth = "lagging"     // alive, but its log is behind by more than LagLimit
+	MemberLagging     MemberHealth = "lagging"     // alive, but its log is behind by more than LagLimit, or it cannot write to its disk
 	MemberUnreachable MemberHealth = "unreachable" // no contact within ContactLimit
 	MemberUnknown     MemberHealth = "unknown"     // this node cannot tell
 )
@@ -150,7 +150,9 @@ type MemberRow struct {
 	Agents      fsm.Endpoint      `json:"agent_endpoint"`
 	Protocol    fsm.VersionRange  `json:"protocol"`
 	Build       string            `json:"build"`
-	Unfit       string            `json:"unfit,omitempty"` // why it may neither lead nor own a role
+	Unfit       string            `json:"unfit,omitempty"`      // why it may neither lead nor own a role
+	DiskFault   string            `json:"disk_fault,omitempty"` // why it cannot store a vote
+	Sickness    string            `json:"sickness,omitempty"`   // the measurement by which it is much slower than the others
 }
 
 // Fact is yes, no or unknown.

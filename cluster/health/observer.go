@@ -134,13 +134,15 @@ func (o *Observer) probeAll(ctx context.Context) {
 	self := o.cfg.Coordination.Self().Node
 	for _, m := range o.cfg.Coordination.View().Members {
 		if m.Node != self {
-			wg.Go(func() { o.note(m.Node, o.cfg.Probe(ctx, m.Node)) })
+			wg.Go(func() { o.probe(ctx, m.Node) })
 		}
 	}
 	wg.Wait()
 }
 
-func (o *Observer) note(n fsm.NodeID, err error) {
+func (o *Observer) probe(ctx context.Context, n fsm.NodeID) {
+	began := o.cfg.Now()
+	err := o.cfg.Probe(ctx, n)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := o.cfg.Now()
@@ -148,13 +150,32 @@ func (o *Observer) note(n fsm.NodeID, err error) {
 	p.Node, p.Err = n, ""
 	if err != nil {
 		p.Err = fsm.Clip(err.Error(), fsm.MaxReason)
+		p.RoundTrip = 0
 	} else {
 		p.LastOK = now
+		p.RoundTrip = max(time.Nanosecond, now.Sub(began))
 	}
 	if p.Since.IsZero() || (p.Err == "") != (before == "") {
 		p.Since = now
 	}
 	o.probes[n] = p
+}
+
+// NearestVoter returns the shortest round trip among the last probes of the other voters; 0 if none has answered.
+// If even that one is long, the cause lies with this node.
+func (o *Observer) NearestVoter(v fsm.View) (nearest time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, m := range v.Members {
+		took := o.probes[m.Node].RoundTrip
+		if m.Role != fsm.Voter || took == 0 {
+			continue
+		}
+		if nearest == 0 || took < nearest {
+			nearest = took
+		}
+	}
+	return nearest
 }
 
 // Facts are what this node knows as the leader; From is zero when it does not lead.

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -140,7 +139,7 @@ func earliest(in Input, rows []MemberRow) string {
 // unconfirmedFor is how long this node has been without a confirmed leader.
 func unconfirmedFor(in Input) time.Duration {
 	if age, ok := in.age(); ok {
-		return max(0, age-cluster.ConfirmationBound)
+		return max(0, age-in.View.Condition.ConfirmationBound())
 	}
 	if in.LeaderSince.IsZero() {
 		return 0

@@ -28,8 +28,16 @@ func memberRow(in Input, m fsm.Member) MemberRow {
 	}
 	if r, ok := in.report(m); ok {
 		row.PGWritable, row.Unfit = &r.PGWritable, r.Unfit
+		row.DiskFault = r.DiskFault
 	}
+	if row.Self {
+		row.DiskFault = in.View.Condition.DiskFault
+	}
+	row.Sickness = in.View.Condition.SicknessOf(m.Node)
 	row.contact(in)
+	if row.DiskFault != "" && row.Health != MemberUnreachable {
+		row.Health, row.Reason = MemberLagging, "it cannot store a vote, because "+row.DiskFault
+	}
 	return row
 }
 

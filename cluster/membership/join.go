@@ -49,6 +49,7 @@ type joinReply struct {
 
 type hereReply struct {
 	Incarnation fsm.IncarnationID `cbor:"1,keyasint"`
+	DiskFault   string            `cbor:"2,keyasint,omitempty"` // an older build neither sends nor reads it
 }
 
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {
@@ -167,7 +168,7 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 }
 
 func (r *Registrar) handleHere(_ context.Context, from transport.Peer, _ []byte) (any, error) {
-	return hereReply{Incarnation: r.cfg.Engine.Self().Incarnation}, nil
+	return hereReply{Incarnation: r.cfg.Engine.Self().Incarnation, DiskFault: r.cfg.Engine.View().Condition.DiskFault}, nil
 }
 
 // source is the rate limit's key: node id and host. With the host alone, one certificate could use up the attempts of

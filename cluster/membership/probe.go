@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Probe asks all members at once and returns those that answer within a second.
+// Probe asks all members at once and returns those that answer within a second and can store a vote.
 // A restarted process counts once its incarnation is committed, which shows that
 // it takes part again. control may be nil when self is the only member.
 func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Reachable {
@@ -29,7 +29,7 @@ func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Re
 			if err != nil && ctx.Err() == nil { // the connection may be one to a previous process
 				err = control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
 			}
-			answered[i] = err == nil && reply.Incarnation == m.Incarnation
+			answered[i] = err == nil && reply.Incarnation == m.Incarnation && reply.DiskFault == ""
 		})
 	}
 	calls.Wait()

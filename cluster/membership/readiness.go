@@ -50,6 +50,9 @@ func CaughtUp(p Progress) error {
 	case p.Now.Sub(p.Report.Received) > MaxSilence:
 		miss("its last health report is %s old (limit %s)", p.Now.Sub(p.Report.Received).Round(time.Millisecond), MaxSilence)
 	}
+	if p.Report.DiskFault != "" {
+		miss("%s", p.Report.DiskFault)
+	}
 	if why == nil {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Reachable is the set of members that answer and keep up with the log.
+// Reachable is the set of members that answer, can store a vote and keep up with the log.
 type Reachable map[fsm.NodeID]bool
 
 // QuorumOf counts the voters of a view.
@@ -182,7 +182,7 @@ func missing(v fsm.View, up Reachable, except ...fsm.NodeID) string {
 		switch {
 		case m.Role != fsm.Voter || slices.Contains(except, m.Node):
 		case !up[m.Node]:
-			out = append(out, Name(m)+" is unreachable")
+			out = append(out, Name(m)+" is unreachable or cannot store a vote")
 		case m.State != fsm.Active:
 			out = append(out, Name(m)+" is "+strings.ToLower(m.State.String()))
 		}

@@ -40,7 +40,7 @@ func TestSafetyChecks(t *testing.T) {
 	}
 	for _, c := range []struct{ check, fleet, refusal string }{
 		{"stop", "VVV", ""}, {"stop", "UVV", ""}, {"stop", "DVV", ""}, {"stop", "LVU", ""}, {"stop", "VVVVU", ""},
-		{"stop", "VVU", "stopping node-a would leave 1 of 3 voters available, and the quorum needs 2 (node-c is unreachable)"},
+		{"stop", "VVU", "stopping node-a would leave 1 of 3 voters available, and the quorum needs 2 (node-c is unreachable or cannot store a vote)"},
 		{"stop", "VVD", "node-c is draining"}, {"stop", "DVU", "1 of 3"}, {"stop", "V", "0 of 1"}, {"stop", "", "not a member"},
 		{"drain", "VVV", ""}, {"drain", "DVU", ""}, {"drain", "UVV", ""},
 		{"drain", "VVD", "draining node-a would leave 1 of 3"}, {"drain", "VVX", "node-c is leaving"}, {"drain", "VUU", "no quorum"},

@@ -18,6 +18,7 @@ const (
 	CodeUnplaceable = "FY-ROLE-025" // no node can run the role after a change of leader
 	CodeMaintenance = "FY-ROLE-026" // the cluster is in FullMaintenance
 	CodeUnfit       = "FY-ROLE-028" // the owner reports that it is unfit
+	codeImpaired    = "FY-ROLE-029" // the owner is sick or cannot write to its disk, and another node is sound
 )
 
 func (p *planner) assign(g fsm.RoleGrant, to fsm.Member) fsm.Command {

@@ -3,6 +3,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -33,6 +34,7 @@ type Input struct {
 	Now          time.Time            // monotonic
 	LeadingSince time.Time            // when this leadership began
 	Backoff      Backoff              // what the plan before returned; zero at first
+	Condition    cluster.Condition    // of the planning node
 }
 
 // Plan returns at most one command for each role, with exact expected epochs,
@@ -113,6 +115,7 @@ type planner struct {
 //	not Active for too long                     vacate
 //	owner not Active in the membership          assign to another candidate, if any
 //	owner without PostgreSQL for too long       vacate, if there is another candidate
+//	owner impaired, and not the leader          vacate, if there is a sound candidate
 //	otherwise                                   nothing: placement is sticky
 //
 // A vacated role is vacant in the next plan, which assigns it: the reason is
@@ -134,7 +137,7 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	if r := p.reports[g.Owner]; r.Incarnation == g.Incarnation && r.Unfit != "" {
 		return p.vacate(g, CodeUnfit, "the owner is unfit: %s", r.Unfit)
 	}
-	if d := p.silence(g); d > cluster.OwnerSilence {
+	if d := p.silence(g); d > cluster.OwnerSilence+p.Condition.Grace {
 		return p.vacate(g, CodeOwnerSilent, "no sign of life from the owner for %s", d)
 	}
 	if d := p.Backoff.inactive(role, p.Now); d > cluster.InactiveBound {
@@ -152,6 +155,10 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	}
 	if d := p.Backoff.withoutPostgres(g.Owner, p.Now); d > PostgresGrace {
 		return p.vacate(g, CodeNoPostgres, "the owner had no writable PostgreSQL for %s and another node has one", d)
+	}
+	// An impaired leader transfers its leadership instead, which moves all roles in one step.
+	if why := p.impairment(g.Owner); why != "" && g.Owner != p.Self && p.impairment(other.Node) == "" {
+		return p.vacate(g, codeImpaired, "the owner is sick: %s", why)
 	}
 	return nil
 }
@@ -178,20 +185,36 @@ func (p *planner) place(g fsm.RoleGrant) fsm.Command {
 
 // candidate returns the member that should get the role: the leader if it can
 // run it, else the first other node in id order, so that roles stay together.
+// An impaired member gets a role only if no other member can.
 func (p *planner) candidate(role fsm.Role, except fsm.NodeID) (fsm.Member, bool) {
 	var best fsm.Member
 	for _, m := range p.View.Members {
 		if m.Node == except || !p.eligible(m, role) {
 			continue
 		}
-		if m.Node == p.Self {
-			return m, true
-		}
-		if best.Node.IsZero() {
+		if best.Node.IsZero() || p.preference(m.Node) > p.preference(best.Node) {
 			best = m
 		}
 	}
 	return best, !best.Node.IsZero()
+}
+
+// preference ranks the eligible members; the highest gets a role.
+func (p *planner) preference(node fsm.NodeID) int {
+	switch {
+	case p.reports[node].DiskFault != "": // it cannot even store the grant
+		return 0
+	case node == p.Condition.Sick:
+		return 1
+	case node != p.Self:
+		return 2
+	}
+	return 3
+}
+
+// impairment says why work should leave a node that could still run it; "" if there is no reason.
+func (p *planner) impairment(node fsm.NodeID) string {
+	return cmp.Or(p.reports[node].DiskFault, p.Condition.SicknessOf(node))
 }
 
 // eligible: an Active Voter whose present process says, freshly, that it can

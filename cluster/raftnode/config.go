@@ -32,6 +32,14 @@ type RaftTransport interface {
 	Campaign(ctx context.Context) error
 }
 
+// adaptiveTransport is a RaftTransport that follows the engine's state. rafttransport.Transport implements it.
+type adaptiveTransport interface {
+	SetTimeouts(heartbeat, election time.Duration)
+	SetEngine(rafttransport.Engine)
+}
+
+var _ adaptiveTransport = (*rafttransport.Transport)(nil)
+
 // Control sends and serves calls of the control family. transport.Endpoint implements it.
 type Control interface {
 	Call(ctx context.Context, to fsm.NodeID, family transport.Family, method string, req, resp any) error
@@ -61,6 +69,8 @@ type Config struct {
 	// Early lets this voter campaign before its election timeout when the leader's process has died; nil disables
 	// that.
 	Early *early.Outside
+	// ProbeDisk makes one small synced write on the disk of Dir. If it is nil, the disk counts as fast and sound.
+	ProbeDisk func() error
 	// WrapLog, WrapStable and WrapSnapshots let a test intercept the engine's disk access; nil in production.
 	WrapLog       func(Log) Log
 	WrapStable    func(Stable) Stable // term and vote
@@ -90,6 +100,9 @@ const (
 func (c *Config) setDefaults() error {
 	if c.Timers == (Timers{}) {
 		c.Timers = DefaultTimers()
+	}
+	if c.Timers.LeaderLeaseTimeout == DefaultTimers().LeaderLeaseTimeout { // the default follows a shorter heartbeat timeout
+		c.Timers.LeaderLeaseTimeout = min(c.Timers.LeaderLeaseTimeout, c.Timers.HeartbeatTimeout)
 	}
 	if c.StallLimit == 0 {
 		c.StallLimit = defaultStallLimit

@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -20,7 +18,7 @@ const methodTestify = "testify"
 
 type testifyRequest struct{}
 
-// consensus adapts Node to early.Engine.
+// consensus adapts Node to early.Engine and rafttransport.Engine.
 type consensus struct{ n *Node }
 
 // Standing implements early.Engine. It reads the term before and after the other fields, so that Follows is true only
@@ -40,7 +38,8 @@ func (c consensus) Standing() early.Standing {
 			s.Appended = n.cfg.Now() // an append is being written, which will change the log position and so the choice of candidate
 		}
 	}
-	s.Follows = known && n.failure.Load() == nil && n.stop.Err() == nil && n.raft.State() == raft.Follower && n.raft.CurrentTerm() == term
+	canLead := n.failure.Load() == nil && n.stop.Err() == nil && n.condition().DiskFault == ""
+	s.Follows = known && canLead && c.Follows(term)
 	return s
 }
 

@@ -98,7 +98,7 @@ func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []by
 	}
 	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the
 	// leader vacates the role that the node has just renewed.
-	n.reports.heard(member, from.Hello.Incarnation, n.cfg.Now())
+	n.reports.Heard(member, from.Hello.Incarnation, n.cfg.Now())
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	commit, err := n.append(spans.Under(ctx, req.Parent), req.Proposal)

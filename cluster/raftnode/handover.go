@@ -26,7 +26,9 @@ func (n *Node) noteHandover(err error) {
 
 // handoverLimit is far longer than a healthy transfer, which takes at most one election timeout for the target to
 // catch up and one for its election.
-func (n *Node) handoverLimit() time.Duration { return 10 * n.cfg.Timers.ElectionTimeout }
+func (n *Node) handoverLimit() time.Duration {
+	return max(10*n.cfg.Timers.ElectionTimeout, 4*time.Duration(n.handoverTimeout.Load()))
+}
 
 // handoverStuck returns how long proposals have been refused. It probes with a barrier at each check, because an idle
 // leader would otherwise never learn that the transfer has ended.

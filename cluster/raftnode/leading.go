@@ -12,8 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/rafttransport"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -44,6 +46,17 @@ func (n *Node) established() (term uint64, leads bool) {
 // state, to detect leadership that was lost and won again in between.
 func (n *Node) leads(term uint64) bool {
 	return n.raft.CurrentTerm() == term && n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term
+}
+
+// Follows implements rafttransport.Engine.
+func (c consensus) Follows(term uint64) bool {
+	return c.n.raft.State() == raft.Follower && c.n.raft.CurrentTerm() == term
+}
+
+// JustEntered implements rafttransport.Engine.
+func (c consensus) JustEntered(term uint64) bool {
+	stored := c.n.log.stableStored.Load()
+	return stored != nil && c.n.cfg.Now().Sub(*stored) < c.n.cfg.Timers.HeartbeatTimeout && c.n.raft.CurrentTerm() == term
 }
 
 // drainNotifications reads the library's leadership channel. The library sends each transition before it sets up the
@@ -118,7 +131,7 @@ func (n *Node) establish(term uint64) {
 	if !n.leads(term) {
 		return
 	}
-	n.reports.clear()
+	n.reports.Clear()
 	n.readyTerm.Store(term)
 	n.cfg.Logger.Info("leadership established", "term", term, "index", n.machine.current().Index)
 	n.hints.Notify()
@@ -144,9 +157,9 @@ func (n *Node) handOver() {
 	if !n.heir() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.stop, n.cfg.Timers.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(n.stop, n.monitored.Load().timers.Election)
 	defer cancel()
-	if err := n.transfer(ctx, n.raft.LeadershipTransfer); err != nil {
+	if err := n.transfer(ctx, n.transferToBest); err != nil {
 		n.cfg.Logger.Warn("leadership could not be handed over", "error", err)
 	}
 }
@@ -162,7 +175,7 @@ func (n *Node) StepDown(ctx context.Context, reason string) error {
 	n.cfg.Logger.Info("stepping down", "reason", reason)
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	return n.transfer(ctx, n.raft.LeadershipTransfer)
+	return n.transfer(ctx, n.transferToBest)
 }
 
 // TransferTo hands leadership to one voter. Leader only.
@@ -175,14 +188,37 @@ func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
 	return n.transfer(ctx, func() raft.Future { return n.raft.LeadershipTransferToServer(serverID(to), serverAddress(to)) })
 }
 
+// transferToBest asks the library for a transfer to the most advanced voter that can work and is not sick. The library
+// alone compares only the logs, which are equal in an idle fleet even if a disk hangs.
+func (n *Node) transferToBest() raft.Future {
+	view := n.View()
+	suitable := map[fsm.NodeID]bool{}
+	for _, r := range n.reports.List() {
+		member, _ := view.Member(r.Node)
+		fresh := n.cfg.Now().Sub(r.Received) <= cluster.OwnerSilence
+		suitable[r.Node] = fresh && r.Node != view.Condition.Sick && reports.CanWork(member, r.HealthReport)
+	}
+	voters := n.Suffrage().Voters
+	peers := slices.DeleteFunc(n.cfg.Transport.Peers(), func(p rafttransport.Peer) bool {
+		return !suitable[p.Node] || !slices.Contains(voters, p.Node)
+	})
+	if len(peers) == 0 {
+		return n.raft.LeadershipTransfer()
+	}
+	best := slices.MaxFunc(peers, func(a, b rafttransport.Peer) int { return cmp.Compare(a.MatchIndex, b.MatchIndex) })
+	return n.raft.LeadershipTransferToServer(serverID(best.Node), serverAddress(best.Node))
+}
+
 // heir reports whether there is another voter.
 func (n *Node) heir() bool { return len(n.Suffrage().Voters) > 1 }
 
-// transfer makes one leadership transfer request. Without a target the library picks the most advanced voter. The
-// library cannot process the request while a log write hangs, so transfer then fails at once.
+// transfer makes one leadership transfer request. The library cannot process the request while a log write hangs,
+// so transfer then fails at once.
 func (n *Node) transfer(ctx context.Context, request func() raft.Future) error {
 	now := n.cfg.Now()
-	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > n.cfg.Timers.HeartbeatTimeout {
+	timeout := n.monitored.Load().timers.Election
+	n.handoverTimeout.Store(int64(timeout))
+	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > timeout {
 		return ErrStoreStalled.Because("leadership cannot be handed over")
 	}
 	err := n.await(ctx, func() error { return n.answer(request()) })

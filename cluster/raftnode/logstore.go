@@ -34,6 +34,8 @@ type logStore struct {
 
 	logWrite, stableWrite timer
 	otherWrites           several // deletions, snapshots, the high-water mark
+
+	stableStored atomic.Pointer[time.Time] // when the last write of a term or a vote ended
 }
 
 func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
@@ -145,6 +147,7 @@ func (s stableStore) persist(write func() error) error {
 	for {
 		err := s.log.write(write)
 		if err == nil || s.once {
+			s.log.stableStored.Store(new(s.log.now()))
 			return err
 		}
 		select {

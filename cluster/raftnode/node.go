@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -27,7 +28,7 @@ type Node struct {
 	machine *machine
 
 	confirmed confirmation
-	reports   reports
+	reports   reports.Store
 	hints     cluster.Hints
 	readyTerm atomic.Uint64                // the term whose barrier has passed here; 0 when none
 	founded   atomic.Bool                  // this process proposed InitCluster
@@ -37,6 +38,13 @@ type Node struct {
 
 	early    *early.Watch // nil: elections wait for the timers
 	handover timer        // since when the library refuses proposals because leadership is being handed over
+
+	// handoverTimeout is the election timeout under which the last leadership transfer began.
+	handoverTimeout atomic.Int64
+
+	probe     diskProbe
+	monitored atomic.Pointer[monitorResult]
+	assessed  atomic.Pointer[datedAssessment] // this node's own while it leads, otherwise its leader's
 
 	volume     volume
 	snapshotAt atomic.Uint64 // applied index of the last snapshot that this node asked for
@@ -48,7 +56,7 @@ type Node struct {
 	sound   context.Context // cancelled with stop, and at the first failure
 	giveUp  context.CancelFunc
 	loops   sync.WaitGroup
-	marks   sync.WaitGroup // markLoop, which can block on a hung disk
+	marks   sync.WaitGroup // markLoop and probeLoop, which can block on a hung disk
 	calls   calls
 	ended   chan struct{} // closed once the library has stopped
 	closing sync.Once
@@ -74,7 +82,8 @@ func Open(cfg Config) (*Node, error) {
 		turned: make(chan struct{}, 1), remark: make(chan struct{}, 1), ended: make(chan struct{}),
 		volume: volume{limit: cfg.Snapshots.Bytes, full: make(chan struct{}, 1)},
 	}
-	n.reports.clear()
+	n.reports.Clear()
+	n.monitored.Store(&monitorResult{timers: cfg.Timers.adaptable()})
 	n.stop, n.cancel = context.WithCancel(context.Background())
 	n.sound, n.giveUp = context.WithCancel(n.stop)
 	if err := n.start(); err != nil {
@@ -140,7 +149,14 @@ func (n *Node) start() error {
 	}
 	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
 	n.cfg.Control.Handle(transport.FamilyControl, methodPropose, n.handlePropose)
+	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
+		t.SetEngine(consensus{n})
+	}
+	if n.cfg.ProbeDisk != nil {
+		n.marks.Go(n.probeLoop)
+	}
 	n.watchLeader()
+	n.loops.Go(n.monitorLoop)
 	n.loops.Go(n.leadLoop)
 	n.loops.Go(n.pingLoop)
 	n.loops.Go(n.announceLoop)
@@ -179,11 +195,13 @@ func (n *Node) View() cluster.View {
 	if v := n.observed.Load(); v != nil {
 		return *v
 	}
-	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.raft.CurrentTerm()}
+	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.raft.CurrentTerm(), Condition: n.condition()}
 	v.View = n.machine.current()
 	v.KnownLeader, _ = n.leader()
 	return v
 }
+
+func (n *Node) condition() cluster.Condition { return n.monitored.Load().condition }
 
 // Changes implements cluster.Backend. A change of leadership also sends a notification.
 func (n *Node) Changes() (<-chan struct{}, func()) { return n.hints.Subscribe() }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -18,6 +19,8 @@ const methodPing = "ping"
 
 type pingRequest struct {
 	Report cluster.HealthReport `cbor:"1,keyasint"`
+	// Measurements are sent from feature version 8 on.
+	Measurements reports.Measurements `cbor:"2,keyasint,omitzero"`
 }
 
 type pingReply struct {
@@ -25,50 +28,14 @@ type pingReply struct {
 	Age time.Duration `cbor:"1,keyasint"`
 	// Index is what the leader had applied.
 	Index uint64 `cbor:"2,keyasint"`
+	// Assessment is zero in a calm fleet, and before feature version 8.
+	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
 // proof returns what this reply proves for a ping sent at that time. A negative Age is ignored, so the proof is never
 // later than the ping, and no guard outlives this node's last contact with the leader.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
-}
-
-// reports is the leader's memory of its members' health, cleared with every new leadership.
-type reports struct {
-	mu   sync.Mutex
-	byID map[fsm.NodeID]cluster.NodeReport
-}
-
-func (r *reports) store(x cluster.NodeReport) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.byID[x.Node] = x
-}
-
-// heard refreshes the time of a process's report when another message arrives from it.
-func (r *reports) heard(node fsm.NodeID, inc fsm.IncarnationID, at time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if x, ok := r.byID[node]; ok && x.Incarnation == inc && at.After(x.Received) {
-		x.Received = at
-		r.byID[node] = x
-	}
-}
-
-func (r *reports) clear() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.byID = map[fsm.NodeID]cluster.NodeReport{}
-}
-
-func (r *reports) list() []cluster.NodeReport {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	out := make([]cluster.NodeReport, 0, len(r.byID)+1)
-	for _, x := range r.byID {
-		out = append(out, x)
-	}
-	return out
 }
 
 // pingLoop sends pings while another node leads. Pings run concurrently, so one lost packet does not delay
@@ -138,13 +105,18 @@ func (n *Node) ping(leader fsm.NodeID) {
 	// Take the time before sending. A reply may sit in a buffer while this process is paused, so its arrival time
 	// proves nothing.
 	sent := n.cfg.Now()
-	ctx, cancel := context.WithTimeout(n.stop, cluster.ConfirmationBound)
+	ctx, cancel := context.WithTimeout(n.stop, n.condition().ConfirmationBound())
 	defer cancel()
+	request := pingRequest{Report: n.report()}
+	if n.machine.current().Feature >= fsm.Feature8 {
+		request.Measurements = n.monitored.Load().measurements
+	}
 	var reply pingReply
-	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPing, pingRequest{Report: n.report()}, &reply); err != nil {
+	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPing, request, &reply); err != nil {
 		n.cfg.Logger.Debug("control ping failed", "leader", leader, "error", err)
 		return
 	}
+	n.assessed.Store(&datedAssessment{reply.Assessment, sent})
 	n.confirmed.answered(reply.proof(sent), n.machine.passed.Load())
 }
 
@@ -165,12 +137,12 @@ func (n *Node) handlePing(_ context.Context, from transport.Peer, body []byte) (
 		return nil, cluster.ErrNotLeader
 	}
 	now := n.cfg.Now()
-	n.reports.store(cluster.NodeReport{HealthReport: req.Report, Received: now})
+	n.reports.Put(reports.Report{NodeReport: cluster.NodeReport{HealthReport: req.Report, Received: now}, Measurements: req.Measurements})
 	at := n.Confirmed()
 	if at.IsZero() {
 		return nil, cluster.ErrNoQuorum
 	}
-	return pingReply{Age: max(0, now.Sub(at)), Index: n.machine.current().Index}, nil
+	return pingReply{Age: max(0, now.Sub(at)), Index: n.machine.current().Index, Assessment: n.assessment(now)}, nil
 }
 
 // report is this node's own health report.
@@ -182,6 +154,7 @@ func (n *Node) report() cluster.HealthReport {
 	r.Node, r.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
 	v := n.machine.current()
 	r.AppliedIndex = v.Index
+	r.DiskFault = n.condition().DiskFault
 	if v.Feature < fsm.LatestFeature() { // an older build cannot read the roles of later feature versions
 		inactive := func(role fsm.Role) bool { return role.Feature() > v.Feature }
 		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), inactive)
@@ -195,5 +168,9 @@ func (n *Node) Reports() []cluster.NodeReport {
 	if _, leads := n.Leadership(); !leads {
 		return nil
 	}
-	return append(n.reports.list(), cluster.NodeReport{HealthReport: n.report(), Received: n.cfg.Now()})
+	var all []cluster.NodeReport
+	for _, r := range n.reports.List() {
+		all = append(all, r.NodeReport)
+	}
+	return append(all, cluster.NodeReport{HealthReport: n.report(), Received: n.cfg.Now()})
 }

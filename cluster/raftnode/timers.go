@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
 )
 
 // Timers are the consensus timers. The library jitters them: an
 // election starts between one and two ElectionTimeouts, heartbeats leave about
-// every HeartbeatTimeout/10.
+// every HeartbeatTimeout/10. The engine lengthens them while disks are slow, elections fail or daemons pause.
 type Timers struct {
 	HeartbeatTimeout   time.Duration // silence after which a follower campaigns
 	ElectionTimeout    time.Duration // how long a campaign may last
@@ -27,7 +28,7 @@ func DefaultTimers() Timers {
 	return Timers{
 		HeartbeatTimeout:   500 * time.Millisecond,
 		ElectionTimeout:    500 * time.Millisecond,
-		LeaderLeaseTimeout: 250 * time.Millisecond,
+		LeaderLeaseTimeout: 500 * time.Millisecond,
 		CommitTimeout:      100 * time.Millisecond,
 	}
 }
@@ -98,6 +99,11 @@ func (t Timers) validate() error {
 		return ErrTimers.Because("leader lease timeout %s is below a quarter of heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	}
 	return nil
+}
+
+// adaptable returns the timers from which package adaptive starts.
+func (t Timers) adaptable() adaptive.Timers {
+	return adaptive.Timers{Heartbeat: t.HeartbeatTimeout, Election: t.ElectionTimeout, Lease: t.LeaderLeaseTimeout, Confirmation: cluster.ConfirmationBound}
 }
 
 func (t Timers) String() string {

@@ -43,6 +43,9 @@ const (
 	MoveIgnoresStop      Name = "move-ignores-stop"       // an old home goes on serving after its stop for a move
 	EmptiedHomeStarts    Name = "emptied-home-starts"     // a new home that has lost its disk starts empty
 	StopEndsWithDatabase Name = "stop-ends-with-database" // a restored database lets an old home serve again
+
+	TimersNeverGrow Name = "timers-never-grow" // elections keep the configured timeout
+	HungVoterCounts Name = "hung-voter-counts" // a voter whose disk hangs counts as available
 )
 
 // Names lists all faults.
@@ -57,5 +60,6 @@ func Names() []Name {
 		GenerationReused, SecretRightOfThePlan, OrderNotResumed,
 		MoveIgnoresStop, EmptiedHomeStarts, StopEndsWithDatabase,
 		ErrorSwallowed, GuardMissing,
+		TimersNeverGrow, HungVoterCounts,
 	}
 }

@@ -213,9 +213,12 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 
 // ahead decides what a fence above the guard's epoch means. Usually the next
 // owner was quicker and this node has not heard of it yet. If the guard is
-// still good after the bound within which it must be confirmed anew, then the
+// still good some time after a quorum has confirmed the view anew, then the
 // committed view itself is behind the database.
 func (s *Store) ahead(ctx context.Context, g cluster.RoleGuard, cause error) error {
+	if g.AwaitConfirmation(ctx) != nil {
+		return cluster.ErrFenced.Wrap(cause, "the next owner has raised the fence")
+	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(cluster.ConfirmationBound + raiseRetry):

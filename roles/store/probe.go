@@ -28,9 +28,10 @@ type prober struct {
 
 	mu    sync.Mutex
 	ok    bool
-	since time.Time // when ok took its present value
-	last  time.Time // when the last probe was begun
-	said  string    // what was logged last
+	since time.Time     // when ok took its present value
+	last  time.Time     // when the last probe was begun
+	took  time.Duration // the last probe; 0 if it failed
+	said  string        // what was logged last
 }
 
 func newProber(cfg Config, write func(context.Context) error) *prober {
@@ -89,6 +90,10 @@ func (p *prober) once(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last = begun
+	p.took = 0
+	if err == nil {
+		p.took = max(time.Nanosecond, p.cfg.Now().Sub(begun))
+	}
 	if ok := err == nil; ok != p.ok {
 		p.ok, p.since = ok, p.cfg.Now()
 	}
@@ -126,6 +131,13 @@ func (p *prober) state() (ok bool, since time.Duration) {
 		return false, now.Sub(stale)
 	}
 	return p.ok, now.Sub(p.since)
+}
+
+// WriteLatency returns how long the last probe took to write to PostgreSQL; 0 if it failed.
+func (s *Store) WriteLatency() time.Duration {
+	s.probe.mu.Lock()
+	defer s.probe.mu.Unlock()
+	return s.probe.took
 }
 
 // kick asks for a probe now; it never blocks.

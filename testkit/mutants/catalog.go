@@ -47,6 +47,14 @@ func Catalog() []Case {
 			Test{"cluster/raftnode", "^TestBarrierBeforeLeadership$"},
 		},
 		{
+			mutant.TimersNeverGrow, "on slow disks no election ends within its timeout",
+			Test{"testkit/bubble", "^TestDeadLeaderIsReplacedOnSlowDisks$/^150ms_just_now$"},
+		},
+		{
+			mutant.HungVoterCounts, "can-stop lets the leader go although the others cannot elect a new one",
+			Test{"testkit/bubble", "^TestVoterWithAHungDiskDoesNotCount$"},
+		},
+		{
 			mutant.GuardOutlivesLease, "an owner that is cut off goes on",
 			Test{"cluster", "^TestStopOrderForEveryCause$/^link_cut_for_a_second$"},
 		},

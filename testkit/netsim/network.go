@@ -23,9 +23,10 @@ type Network struct {
 	min   time.Duration
 	max   time.Duration
 	lags  map[netip.AddrPort]time.Duration
-	last  map[link]uint64    // the newest packet that arrived, in the order of sending
-	rate  int                // bytes a second of one direction; 0 without bound
-	busy  map[link]time.Time // until when a direction transmits what was sent before
+	holds map[netip.AddrPort]time.Time // until when
+	last  map[link]uint64              // the newest packet that arrived, in the order of sending
+	rate  int                          // bytes a second of one direction; 0 without bound
+	busy  map[link]time.Time           // until when a direction transmits what was sent before
 	seq   uint64
 	stats Stats
 	spent map[link]int // packets that a cut of this direction has stopped
@@ -62,7 +63,7 @@ type Stats struct {
 	Cut        int // by a cut, those in flight included
 	Duplicated int // arrived a second time, as Weather demands
 	Overtaken  int // held back as Weather demands, and arrived after a packet that was sent later
-	Slowed     int // took longer as Weather or Lag demands
+	Slowed     int // took longer as Weather, Lag or Hold demands
 }
 
 // New makes a network without faults or delay.
@@ -75,6 +76,7 @@ func New(seed uint64) *Network {
 		last:  map[link]uint64{},
 		spent: map[link]int{},
 		lags:  map[netip.AddrPort]time.Duration{},
+		holds: map[netip.AddrPort]time.Time{},
 		busy:  map[link]time.Time{},
 
 		rejected: map[netip.AddrPort]bool{}, behind: map[netip.AddrPort]netip.AddrPort{},
@@ -180,6 +182,13 @@ func (n *Network) Lag(addr string, by time.Duration) {
 	n.lags[parse(addr)] = by
 }
 
+// Hold delays the packets from and to an address until a time from now has passed. To the others, its process seems paused.
+func (n *Network) Hold(addr string, d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.holds[parse(addr)] = time.Now().Add(d)
+}
+
 // Rate bounds each direction to so many bytes a second; 0 removes the bound. A
 // direction that is more than a tenth of a second behind drops what comes on top.
 func (n *Network) Rate(bytesPerSecond int) {
@@ -224,6 +233,9 @@ func (n *Network) send(from, to netip.AddrPort, payload []byte) {
 	delay := n.min + n.upTo(n.max-n.min)
 	l := n.cable(link{from, to})
 	slow := n.upTo(n.bad.Slow) + n.lags[l.from] + n.lags[l.to]
+	if len(n.holds) > 0 {
+		slow += max(0, time.Until(n.holds[l.from]), time.Until(n.holds[l.to]))
+	}
 	held, hold := n.rnd.Float64() < n.bad.Reorder, n.upTo(n.bad.HoldBack)
 	twice, again := n.rnd.Float64() < n.bad.Duplicate, n.upTo(2*n.max)
 	switch {

@@ -16,7 +16,7 @@ import (
 )
 
 // stopsWithin is how soon an isolated leader has stopped its roles:
-// LeaderLeaseTimeout (250 ms) and 250 ms.
+// cluster.ConfirmationBound.
 const stopsWithin = 500 * time.Millisecond
 
 // IsolateOwner cuts the leader, which owns the role, off from all daemons under load, not from

@@ -55,7 +55,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 		t.heard.from(from.Node(), t.cfg.Now())
 		if isHeartbeat(q) {
 			s.SetPriority(priorityUrgent)
-			return t.answer(ctx, s, t.beat(ctx, rpc, answers))
+			return t.answer(ctx, s, t.beat(ctx, q.Term, rpc, answers))
 		}
 		s.SetPriority(priorityAppend)
 	case *raft.InstallSnapshotRequest:
@@ -67,6 +67,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 		s.SetPriority(priorityUrgent)
 	}
 	a := t.ask(ctx, rpc, answers)
+	t.refuseLatePreVote(a)
 	if data != nil && a.Error == nil {
 		// Raft may answer without reading to the end; what is left would be taken for the next request.
 		if err := data.drain(); err != nil {
@@ -77,11 +78,11 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 }
 
 // beat answers a heartbeat off raft's main loop, which may wait for a disk.
-func (t *Transport) beat(ctx context.Context, rpc raft.RPC, answers <-chan raft.RPCResponse) raft.RPCResponse {
+func (t *Transport) beat(ctx context.Context, term uint64, rpc raft.RPC, answers <-chan raft.RPCResponse) raft.RPCResponse {
 	t.mu.Lock()
 	fast := t.heartbeat
 	t.mu.Unlock()
-	if fast == nil {
+	if fast == nil || t.needsMainLoop(term) {
 		return t.ask(ctx, rpc, answers)
 	}
 	fast(rpc)

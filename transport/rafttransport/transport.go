@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -58,6 +59,8 @@ type Transport struct {
 	heartbeat   func(raft.RPC)
 	peerStreams map[streamKey]*peerStream
 
+	timeouts atomic.Pointer[timeouts]
+	engine   atomic.Pointer[Engine] // nil until SetEngine
 	progress progress
 	heard    heard
 	repeats  repeats
@@ -86,6 +89,7 @@ func New(cfg Config) *Transport {
 		cfg: cfg, self: raft.ServerAddress(cfg.Self.String()), log: cfg.Logger,
 		rpcs: make(chan raft.RPC), peerStreams: map[streamKey]*peerStream{},
 	}
+	t.SetTimeouts(cfg.HeartbeatTimeout, cfg.ElectionTimeout)
 	t.progress.init()
 	t.heard.init()
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -129,7 +133,7 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	kind, wait := appendStream, t.cfg.AppendTimeout
 	if isHeartbeat(req) {
-		kind, wait = heartbeatStream, t.cfg.HeartbeatTimeout
+		kind, wait = heartbeatStream, t.timeouts.Load().heartbeat
 	} else {
 		t.repeats.wait(t.ctx.Done(), id, req)
 	}
@@ -164,7 +168,7 @@ var errNotStored = errors.New("the follower could not store the entries: its log
 
 // RequestVote asks for a vote.
 func (t *Transport) RequestVote(id raft.ServerID, _ raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout, encodeVote(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.timeouts.Load().election, encodeVote(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodeVoteResponse(b, resp)
 	})
 	return err
@@ -172,7 +176,7 @@ func (t *Transport) RequestVote(id raft.ServerID, _ raft.ServerAddress, req *raf
 
 // RequestPreVote asks whether a vote would be given, without raising the term.
 func (t *Transport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout, encodePreVote(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.timeouts.Load().election, encodePreVote(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodePreVoteResponse(b, resp)
 	})
 	return err
@@ -180,7 +184,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, req *
 
 // TimeoutNow tells a node to campaign at once (leadership transfer).
 func (t *Transport) TimeoutNow(id raft.ServerID, _ raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	_, err := t.roundTrip(id, voteStream, t.cfg.ElectionTimeout/2, encodeTimeoutNow(req), func(b []byte) (raft.RPCHeader, error) {
+	_, err := t.roundTrip(id, voteStream, t.timeouts.Load().election/2, encodeTimeoutNow(req), func(b []byte) (raft.RPCHeader, error) {
 		return decodeTimeoutNowResponse(b, resp)
 	})
 	return err

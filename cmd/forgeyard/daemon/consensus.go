@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/audit"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/bootwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -123,8 +124,13 @@ func openNode(p *process, nodes *transport.Endpoint, directory *membership.Direc
 	if p.cfg.Cluster.EarlyElection && p.out.Probe != nil {
 		earlyElection = &early.Outside{Dial: p.out.Probe, Resolve: directory.Resolve, Lifeline: p.out.Lifeline}
 	}
+	dir := filepath.Join(p.cfg.DataDir, "raft")
+	probe := p.out.Disk.Probe
+	if probe == nil {
+		probe = func() error { return doctor.ProbeDisk(dir) }
+	}
 	node, err := raftnode.Open(raftnode.Config{
-		Self: p.self, Member: p.member(), Dir: filepath.Join(p.cfg.DataDir, "raft"), IdentityDir: p.cfg.IdentityDir(),
+		Self: p.self, Member: p.member(), Dir: dir, IdentityDir: p.cfg.IdentityDir(), ProbeDisk: probe,
 		Transport: carrier, Control: nodes, Timers: timers, Bootstrap: start.Bootstrap, ClusterName: p.cfg.Cluster.Name,
 		Snapshots: raftnode.SnapshotPolicy{
 			Entries: uint64(p.cfg.Cluster.Snapshots.Entries), Bytes: uint64(p.cfg.Cluster.Snapshots.Bytes), Trailing: p.out.Trailing,

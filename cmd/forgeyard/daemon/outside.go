@@ -71,6 +71,7 @@ type Disk struct {
 	Log       func(raftnode.Log) raftnode.Log
 	Stable    func(raftnode.Stable) raftnode.Stable // term and vote
 	Snapshots func(raftnode.Snapshots) raftnode.Snapshots
+	Probe     func() error // replaces the write that measures the disk
 }
 
 // Start says how a daemon becomes a member when it is none yet.

@@ -43,6 +43,7 @@ func startRoles(p *process, db *database, c *consensus, modules builtins, later 
 	c.backend.SetReporter(reporter.report)
 	planner := actors.NewPlacement(p.self.Node, p.out.Now)
 	status := observe(c, db.witness, health.Config{Own: reporter.report, Backoff: planner.Delays, RoleNames: roleNames(modules.all)})
+	reporter.observer.Store(status.observer)
 	later.Authority = status
 	reconciler := reconcile.New(reconcile.Config{Coordination: c.backend, Database: db.store, Logger: p.log, Now: p.out.Now})
 
@@ -108,6 +109,8 @@ type healthReporter struct {
 	// system closes the report cycle: the actors place roles by the reports, and a report names the actors that fail.
 	// It is set before any role can become active.
 	system atomic.Pointer[actors.System]
+	// observer measures the links. It reads this node's report too, and so is set after the reporter is in use.
+	observer atomic.Pointer[health.Observer]
 }
 
 // report is what this node tells the leader with every ping. A node that stops
@@ -124,8 +127,13 @@ func (r *healthReporter) report() cluster.HealthReport {
 			statuses[i].Failure = r.system.Load().RoleFailure(s.Role, s.Epoch)
 		}
 	}
-	return cluster.HealthReport{
-		Node: r.self.Node, Incarnation: r.self.Incarnation, PGWritable: writable, PGWritableFor: since,
-		RunnableRoles: roles, AppliedIndex: r.backend.View().Index, Roles: statuses, Unfit: r.operations.Unfit(),
+	view := r.backend.View()
+	report := cluster.HealthReport{
+		Node: r.self.Node, Incarnation: r.self.Incarnation, PGWritable: writable, PGWritableFor: since, PGLatency: r.store.WriteLatency(),
+		RunnableRoles: roles, AppliedIndex: view.Index, Roles: statuses, Unfit: r.operations.Unfit(),
 	}
+	if observer := r.observer.Load(); observer != nil {
+		report.PeerLatency = observer.NearestVoter(view.View)
+	}
+	return report
 }

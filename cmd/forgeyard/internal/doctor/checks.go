@@ -50,9 +50,9 @@ func checks() []check {
 		{id: "members-reachable", category: diagnosis.Quorum, find: unreachable},
 		{id: "leader-agreed", category: diagnosis.Quorum, find: leaderAgreed},
 		{id: "voter-count", category: diagnosis.Quorum, find: fromStatus(health.CodeVoterCount)},
-		{id: "replication", category: diagnosis.Quorum, find: fromStatus(health.CodeLagging)},
-		{id: "member-states", category: diagnosis.Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit)},
-		{id: "elections", category: diagnosis.Quorum, find: fromStatus(health.CodeElections)},
+		{id: "replication", category: diagnosis.Quorum, find: fromStatus(health.CodeLagging, health.CodeDiskFault)},
+		{id: "member-states", category: diagnosis.Quorum, find: fromStatus(health.CodeMemberInTransit, health.CodeUnfit, health.CodeSick)},
+		{id: "elections", category: diagnosis.Quorum, find: fromStatus(health.CodeElections, health.CodePatient)},
 
 		{id: "links", category: diagnosis.Network, find: links},
 		{id: "clocks", category: diagnosis.Network, find: eachNode(clockSkew)},

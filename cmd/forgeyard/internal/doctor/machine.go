@@ -64,17 +64,22 @@ func measureDisk(m *diagnosis.MachineFacts) error {
 		return fmt.Errorf("%s: %w", m.DataDir, err)
 	}
 	m.DiskFree = fs.Bavail * uint64(fs.Bsize)
-	f, err := os.CreateTemp(m.DataDir, ".doctor-*")
+	began := time.Now()
+	err := ProbeDisk(m.DataDir)
+	m.Fsync = time.Since(began)
+	return err
+}
+
+// ProbeDisk writes and syncs one block in a directory. It uses a new file, so it fails on a full disk as a vote would.
+func ProbeDisk(dir string) error {
+	f, err := os.CreateTemp(dir, ".doctor-*")
 	if err != nil {
 		return err
 	}
 	if err = os.Remove(f.Name()); err == nil { // first, so that a killed process leaves nothing
 		_, err = f.Write(make([]byte, 4096))
 	}
-	began := time.Now()
-	err = errors.Join(err, f.Sync())
-	m.Fsync = time.Since(began)
-	return errors.Join(err, f.Close())
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // newestSnapshot reads the newest snapshot of hashicorp/raft's file store and verifies its checksum.

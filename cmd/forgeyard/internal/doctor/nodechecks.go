@@ -92,7 +92,7 @@ func disk(n diagnosis.NodeFacts, _ time.Time) (found []health.Finding) {
 	}
 	if m.Fsync > slowFsync {
 		found = append(found, health.Finding{
-			Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("an fsync took %s, which can cause elections", m.Fsync.Round(time.Millisecond)),
+			Code: codeDisk, Severity: warning, Summary: fmt.Sprintf("an fsync took %s, which slows every failover", m.Fsync.Round(time.Millisecond)),
 			Fix: "move " + m.DataDir + " to a disk that other work does not saturate",
 		})
 	}

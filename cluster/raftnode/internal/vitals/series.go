@@ -1,0 +1,73 @@
+// The recent samples of one latency.
+
+package vitals
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// Period is how long a daemon must be slow before it is sick.
+	Period = 30 * time.Second
+	// Interval is the time between two samples.
+	Interval = time.Second
+
+	samplesPerPeriod = int(Period / Interval)
+	// smoothing is the number of samples whose median counts, so that a single outlier changes nothing.
+	smoothing = 5
+)
+
+// Range is the span of a smoothed latency during the last Period.
+type Range struct {
+	Best  time.Duration `cbor:"1,keyasint"` // 0 until a whole Period has been measured
+	Worst time.Duration `cbor:"2,keyasint"` // 0 if nothing has been measured
+}
+
+// Series holds the samples of one Period. The zero value is empty.
+type Series struct {
+	recent   []time.Duration
+	smoothed []time.Duration
+	missed   int // consecutive samples
+}
+
+// Add appends a sample; 0 means that the measurement has failed. Several failures in a row are an outage, which other
+// rules handle, and the series starts again after it.
+func (s *Series) Add(sample time.Duration) {
+	if sample <= 0 {
+		if s.missed++; s.missed >= smoothing {
+			*s = Series{}
+		}
+		return
+	}
+	s.missed = 0
+	s.recent = appendLimited(s.recent, sample, smoothing)
+	median := slices.Sorted(slices.Values(s.recent))[len(s.recent)/2]
+	s.smoothed = appendLimited(s.smoothed, median, samplesPerPeriod)
+}
+
+func appendLimited(list []time.Duration, d time.Duration, limit int) []time.Duration {
+	if len(list) == limit {
+		list = slices.Delete(list, 0, 1)
+	}
+	return append(list, d)
+}
+
+// Typical returns the newest smoothed sample, or 0.
+func (s *Series) Typical() time.Duration {
+	if len(s.smoothed) == 0 {
+		return 0
+	}
+	return s.smoothed[len(s.smoothed)-1]
+}
+
+// Range returns the span of the series.
+func (s *Series) Range() (r Range) {
+	if len(s.smoothed) > 0 {
+		r.Worst = slices.Max(s.smoothed)
+	}
+	if len(s.smoothed) == samplesPerPeriod {
+		r.Best = slices.Min(s.smoothed)
+	}
+	return r
+}

@@ -1,0 +1,85 @@
+// Package vitals decides which daemon is sick, from the latencies that all daemons have measured. It is pure.
+package vitals
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// The latencies from which a daemon can be sick. docs/operations.md lists them.
+const (
+	slowDisk     = 250 * time.Millisecond
+	slowPostgres = 50 * time.Millisecond
+	slowLinks    = 100 * time.Millisecond
+	// muchWorse is the least ratio of a sick daemon's best latency to the worst latency of the others.
+	muchWorse = 5
+)
+
+// Vitals are a daemon's latencies during the last Period.
+type Vitals struct {
+	Disk     Range `cbor:"1,keyasint"` // of an fsync
+	Postgres Range `cbor:"2,keyasint"` // of a small write
+	Links    Range `cbor:"3,keyasint"` // of a round trip to the nearest other voter
+}
+
+// Daemon is a voter that has reported lately.
+type Daemon struct {
+	Node    fsm.NodeID
+	Vitals  Vitals
+	CanWork bool // it could lead and run roles
+}
+
+// Diagnosis names the sick daemon. It is zero if there is none.
+type Diagnosis struct {
+	Node   fsm.NodeID `cbor:"1,keyasint"`
+	Reason string     `cbor:"2,keyasint"`
+}
+
+type measure struct {
+	name string
+	slow time.Duration
+	of   func(Vitals) Range
+}
+
+func measures() []measure {
+	return []measure{
+		{"an fsync", slowDisk, func(v Vitals) Range { return v.Disk }},
+		{"a write to PostgreSQL", slowPostgres, func(v Vitals) Range { return v.Postgres }},
+		{"a round trip to the nearest voter", slowLinks, func(v Vitals) Range { return v.Links }},
+	}
+}
+
+// Diagnose returns the one daemon that has been slow for a whole Period, and much slower than every other daemon that
+// can work. If several daemons are slow, or no other daemon can work, none is sick.
+func Diagnose(daemons []Daemon) Diagnosis {
+	var sick []Diagnosis
+	for _, d := range daemons {
+		if reason := symptom(d, daemons); reason != "" {
+			sick = append(sick, Diagnosis{Node: d.Node, Reason: reason})
+		}
+	}
+	if len(sick) != 1 {
+		return Diagnosis{}
+	}
+	return sick[0]
+}
+
+// symptom describes the first measure by which d stands out, or returns "".
+func symptom(d Daemon, all []Daemon) string {
+	for _, m := range measures() {
+		var others time.Duration
+		for _, other := range all {
+			if other.Node != d.Node && other.CanWork {
+				others = max(others, m.of(other.Vitals).Worst)
+			}
+		}
+		if own := m.of(d.Vitals).Best; others > 0 && own >= max(m.slow, muchWorse*others) {
+			return fmt.Sprintf("%s takes %s, and at most %s on the other daemons", m.name, rounded(own), rounded(others))
+		}
+	}
+	return ""
+}
+
+func rounded(d time.Duration) time.Duration { return max(time.Millisecond, d.Round(time.Millisecond)) }

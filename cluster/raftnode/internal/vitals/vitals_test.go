@@ -1,0 +1,75 @@
+// Which daemon is sick, given the latencies that each has measured second by second.
+
+package vitals
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// lasting returns one sample of so many milliseconds for each second.
+func lasting(seconds int, milliseconds time.Duration) []time.Duration {
+	return slices.Repeat([]time.Duration{milliseconds * time.Millisecond}, seconds)
+}
+
+func TestDiagnose(t *testing.T) {
+	type samples = [][]time.Duration
+	fast, slow := lasting(60, 2), lasting(60, 600)
+	for name, c := range map[string]struct {
+		daemons     samples
+		othersIdle  bool
+		firstIsSick bool
+	}{
+		"all are fast":                  {daemons: samples{fast, fast, fast}},
+		"one is slow":                   {daemons: samples{slow, fast, fast}, firstIsSick: true},
+		"one is slow and one is dead":   {daemons: samples{slow, fast}, firstIsSick: true},
+		"slow with one quick answer":    {daemons: samples{slices.Concat(slow, fast[:1], slow[:9]), fast, fast}, firstIsSick: true},
+		"slow with one failure":         {daemons: samples{slices.Concat(slow, lasting(1, 0), slow[:9]), fast, fast}, firstIsSick: true},
+		"another has one slow answer":   {daemons: samples{slow, slices.Concat(fast, slow[:1]), fast}, firstIsSick: true},
+		"slow for twenty seconds":       {daemons: samples{slices.Concat(fast, slow[:20]), fast, fast}},
+		"slow since its start":          {daemons: samples{slow[:20], fast, fast}},
+		"recovered":                     {daemons: samples{slices.Concat(slow, fast[:3]), fast, fast}},
+		"back from an outage":           {daemons: samples{slices.Concat(slow, lasting(60, 0), slow[:1]), fast, fast}},
+		"much worse, but fast enough":   {daemons: samples{lasting(60, 40), fast, fast}},
+		"slow, but not much worse":      {daemons: samples{slow, lasting(60, 200), fast}},
+		"all are slow":                  {daemons: samples{slow, slow, slow}},
+		"two are slow":                  {daemons: samples{slow, slow, fast}},
+		"the other has recovered first": {daemons: samples{slow, slices.Concat(slow, fast[:10])}},
+		"the other has just started":    {daemons: samples{slow, nil}},
+		"the only daemon":               {daemons: samples{slow}},
+		"the last one that can work":    {daemons: samples{slow, fast, fast}, othersIdle: true},
+	} {
+		for what, vitals := range map[string]func(Range) Vitals{
+			"an fsync":                          func(r Range) Vitals { return Vitals{Disk: r} },
+			"a write to PostgreSQL":             func(r Range) Vitals { return Vitals{Postgres: r} },
+			"a round trip to the nearest voter": func(r Range) Vitals { return Vitals{Links: r} },
+		} {
+			var daemons []Daemon
+			for i, measured := range c.daemons {
+				var s Series
+				for _, sample := range measured {
+					s.Add(sample)
+				}
+				daemons = append(daemons, Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: vitals(s.Range()), CanWork: i == 0 || !c.othersIdle})
+			}
+			var want Diagnosis
+			if c.firstIsSick {
+				want = Diagnosis{Node: daemons[0].Node, Reason: what + " takes 600ms, and at most 2ms on the other daemons"}
+			}
+			require.Equal(t, want, Diagnose(daemons), name)
+		}
+	}
+}
+
+func TestTwoDaemonsThatAreSlowInDifferentWaysAreNotSick(t *testing.T) {
+	fast, slow := Range{time.Millisecond, time.Millisecond}, Range{time.Second, time.Second}
+	require.Zero(t, Diagnose([]Daemon{
+		{Node: fsm.NodeID{1}, CanWork: true, Vitals: Vitals{Disk: slow, Postgres: fast}},
+		{Node: fsm.NodeID{2}, CanWork: true, Vitals: Vitals{Disk: fast, Postgres: slow}},
+	}))
+}

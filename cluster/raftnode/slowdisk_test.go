@@ -1,0 +1,110 @@
+// Elections on slow disks, and the timers of the running library.
+
+package raftnode
+
+import (
+	"errors"
+	"io/fs"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reload"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
+)
+
+// slowTerms takes a second to store a term, and notes whether a lower one follows.
+type slowTerms struct {
+	Stable
+	writing, lowered atomic.Bool
+}
+
+func (s *slowTerms) SetUint64(key []byte, value uint64) error {
+	was, _ := s.GetUint64(key)
+	err := s.Stable.SetUint64(key, value)
+	if string(key) == storage.KeyCurrentTerm {
+		s.lowered.CompareAndSwap(false, value < was)
+		s.writing.Store(true)
+		<-time.After(time.Second)
+	}
+	return err
+}
+
+// restartWithSlowTerms restarts a follower on a disk that is as slow as its probe says.
+func (w *wires) restartWithSlowTerms(m *member) *slowTerms {
+	slow := &slowTerms{}
+	w.kill(m)
+	m.start(w.plug(m), func(c *Config) {
+		c.WrapStable = func(s Stable) Stable { slow.Stable = s; return slow }
+		c.ProbeDisk = func() error { <-time.After(250 * time.Millisecond); return nil }
+	})
+	w.settle()
+	return slow
+}
+
+func TestSlowCandidateIsNotJoinedByASecondOne(t *testing.T) {
+	wired(t, func(t *testing.T, w *wires) {
+		leader := w.leader()
+		followers := w.others(leader)
+		for _, m := range followers {
+			w.restartWithSlowTerms(m)
+		}
+		term := w.term()
+		w.crash(leader)
+		w.leader(followers...)
+		require.Equal(t, term+1, w.term(), "the votes were split")
+	})
+}
+
+func TestLateHeartbeatDoesNotLowerTheStoredTerm(t *testing.T) {
+	wired(t, func(t *testing.T, w *wires) {
+		leader := w.leader()
+		followers := w.others(leader)
+		a, b := w.restartWithSlowTerms(followers[0]), w.restartWithSlowTerms(followers[1])
+		term := w.term()
+		w.sim.Isolate(w.ports[leader.id])
+		w.eventually(func() bool { return a.writing.Load() || b.writing.Load() })
+		candidate := followers[0]
+		if b.writing.Load() {
+			candidate = followers[1]
+		}
+
+		w.sim.HealAll()
+		from := []byte(serverID(leader.id))
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from}, Term: term}
+		sent := time.Now()
+		// The answer may come too late.
+		_ = leader.cfg.Transport.AppendEntries(serverID(candidate.id), serverAddress(candidate.id), heartbeat, &raft.AppendEntriesResponse{})
+		w.settle()
+		require.True(t, candidate.cfg.Transport.Heard(leader.id).After(sent), "the heartbeat has not arrived")
+		require.False(t, a.lowered.Load() || b.lowered.Load())
+	})
+}
+
+// This test fails if a new version of the library stores its configuration differently.
+func TestLeaseOfTheRunningLibraryCanBeChanged(t *testing.T) {
+	bubble(t, 1, func(t *testing.T, f *fleet) {
+		require.NoError(t, reload.Timers(f.leader().node.raft, adaptive.Timers{Heartbeat: time.Second, Election: time.Second, Lease: time.Second}))
+	})
+}
+
+func TestDefaultLeaseFollowsAShorterHeartbeatTimeout(t *testing.T) {
+	c := Config{Timers: DefaultTimers()}
+	c.Timers.HeartbeatTimeout = 300 * time.Millisecond
+	require.NoError(t, c.setDefaults())
+}
+
+func TestDiskFault(t *testing.T) {
+	quick, slow := probeResult{took: time.Millisecond}, probeResult{took: time.Minute}
+	full := probeResult{err: errors.Join(&fs.PathError{Op: "write", Path: "probe", Err: syscall.ENOSPC})}
+	require.Empty(t, diskFault(quick, time.Second, true))
+	require.Empty(t, diskFault(slow, 0, false), "the process was paused during the probe")
+	require.Contains(t, diskFault(quick, 5*time.Second, false), "has not finished")
+	require.Contains(t, diskFault(slow, 0, true), "has not finished")
+	require.Equal(t, "a write to its disk has failed: no space left on device", diskFault(full, 0, false))
+}

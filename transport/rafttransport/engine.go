@@ -1,0 +1,45 @@
+// What the transport learns from the engine above it: the current timeouts, and its state in a term.
+
+package rafttransport
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Engine tells the transport enough of Raft's state to avoid two races that slow disks make likely. Its methods must
+// not block.
+type Engine interface {
+	// Follows reports whether this node is a follower in exactly this term.
+	Follows(term uint64) bool
+	// JustEntered reports whether this node has stored this term, or its vote in this term, a moment ago.
+	JustEntered(term uint64) bool
+}
+
+// SetEngine makes the transport consult e for later requests.
+func (t *Transport) SetEngine(e Engine) { t.engine.Store(&e) }
+
+type timeouts struct{ heartbeat, election time.Duration }
+
+// SetTimeouts replaces Config.HeartbeatTimeout and Config.ElectionTimeout for later requests.
+func (t *Transport) SetTimeouts(heartbeat, election time.Duration) {
+	t.timeouts.Store(&timeouts{heartbeat, election})
+}
+
+// needsMainLoop reports whether a heartbeat would make Raft store its term. Beside the main loop, that write could
+// overwrite a higher term that the main loop is storing.
+func (t *Transport) needsMainLoop(heartbeatTerm uint64) bool {
+	e := t.engine.Load()
+	return e != nil && !(*e).Follows(heartbeatTerm)
+}
+
+// refuseLatePreVote turns Raft's answer into a refusal if an election of that term has just begun. Raft grants a
+// pre-vote even for the term in which it has voted, so a node that asks while a candidate writes to its disk would
+// campaign too, and split the votes. Later requests are granted, because they are how that node learns the term.
+func (t *Transport) refuseLatePreVote(answer raft.RPCResponse) {
+	preVote, isPreVote := answer.Response.(*raft.RequestPreVoteResponse)
+	if e := t.engine.Load(); isPreVote && e != nil && (*e).JustEntered(preVote.Term) {
+		preVote.Granted = false
+	}
+}
