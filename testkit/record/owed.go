@@ -52,7 +52,7 @@ func Owed() (all Counts) {
 	owe("seeds", 1,
 		"loss", "duplication", "reordering", "delay", "link cut", "link cut one way", "daemon isolated", "agent cut off",
 		"daemon stopped", "daemon killed", "agent killed", "disk lost", "log slow", "log failing", "log hung", "actor killed",
-		"token raced for", "token expired", "hand-over", "hand-over cut",
+		"token raced for", "token expired", "hand-over", "hand-over cut", "daemon paused", "links slow", "all disks slow",
 		"takeover", "fenced refusal", "unknown outcome", "election", "leader elected early", "snapshot taken", "snapshot installed",
 		"hand-over failed", "task run", "notification delivered")
 	// Seconds of each; without networks of the daemons' own none counts.

@@ -35,7 +35,7 @@ func TestChaosSeeds(t *testing.T) {
 	end := time.Now().Add(time.Duration(minutes * float64(time.Minute)))
 	first, total, done := number(t, firstEnv, uint64(time.Now().UnixNano())%1e9), NewTally(), 0
 	for seed := first; !t.Failed() && time.Now().Before(end); seed++ {
-		if t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, Draw(seed, fully), total) }) {
+		if t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, drawForChaos(seed), total) }) {
 			done++
 			t.Logf("%d seeds so far, %d are owed over runs", done, record.Owes(suite, aSeed))
 		}
@@ -49,18 +49,26 @@ func TestChaosSeeds(t *testing.T) {
 	}
 }
 
+// drawForChaos gives every fourth seed a schedule that is long enough to break the bound on progress.
+func drawForChaos(seed uint64) Schedule {
+	if seed%4 == 0 {
+		return drawRough(seed)
+	}
+	return Draw(seed, fully)
+}
+
 // TestReplay runs FORGEYARD_SEED again and again, as a chaos run does.
 func TestReplay(t *testing.T) {
 	seed := number(t, seedEnv, 0)
 	require.NotZero(t, seed, "%s says which seed", seedEnv)
-	length := fully
+	schedule := drawForChaos(seed)
 	if text := os.Getenv(lengthEnv); text != "" {
-		var err error
-		length, err = time.ParseDuration(text)
+		length, err := time.ParseDuration(text)
 		require.NoError(t, err, lengthEnv)
+		schedule = Draw(seed, length)
 	}
 	for i := range number(t, replayEnv, 1) {
-		t.Run(fmt.Sprintf("%d", i+1), func(t *testing.T) { Run(t, Draw(seed, length), NewTally()) })
+		t.Run(fmt.Sprintf("%d", i+1), func(t *testing.T) { Run(t, schedule, NewTally()) })
 	}
 }
 

@@ -41,6 +41,7 @@ func (d *disk) below() daemon.Disk {
 		Log:       func(log raftnode.Log) raftnode.Log { return sickLog{log, d} },
 		Stable:    func(stable raftnode.Stable) raftnode.Stable { return sickStable{stable, d} },
 		Snapshots: func(snapshots raftnode.Snapshots) raftnode.Snapshots { return sickSnapshots{snapshots, d} },
+		Probe:     d.write,
 	}
 }
 
@@ -189,4 +190,11 @@ func (d *disk) hanging() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.hang != nil
+}
+
+// stores reports whether writes succeed now, however slowly.
+func (d *disk) stores() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.hang == nil && d.fail == 0
 }

@@ -3,6 +3,7 @@
 package seeds
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/testkit/bubble"
@@ -28,6 +29,8 @@ type nemesis struct {
 	asked chan func()   // to be done on the goroutine of the test
 	cuts  map[*cut]bool // in force
 	lost  bool          // a disk was lost already
+
+	progress progress
 }
 
 // cut is a set of directions in which nothing passes, and how much each had stopped before.
@@ -39,8 +42,10 @@ type cut struct {
 // run carries the schedule out. When it returns, strokes may still be in force.
 func (n *nemesis) run(steps []Step, length time.Duration) {
 	begun := time.Now()
+	n.progress.excuse()
 	for time.Since(begun) < length {
 		n.attend()
+		n.checkProgress()
 		for len(steps) > 0 && time.Since(begun) >= steps[0].At {
 			n.strike(steps[0])
 			steps = steps[1:]
@@ -83,7 +88,7 @@ func (n *nemesis) attend() {
 	}
 }
 
-// unhang ends the hanging of a daemon's log, which has ended the daemon.
+// unhang ends the hanging of a daemon's disk, and counts the fault if a write has waited.
 func (n *nemesis) unhang(node *bubble.Node) {
 	ill := n.w.disks[node.Place()]
 	if _, _, hung := ill.counts(); hung > 0 && ill.hanging() {
@@ -131,7 +136,16 @@ func (n *nemesis) settle() {
 // strike makes one stroke.
 func (n *nemesis) strike(s Step) {
 	n.w.note("stroke: %s", s)
+	if !slices.Contains([]Kind{shortPause, slowLinks, slowDisks, SlowLog, TokenRace, TokenExpiry}, s.Kind) {
+		n.progress.excuse()
+	}
 	switch s.Kind {
+	case shortPause, slowLinks:
+		n.delay(s)
+	case slowDisks:
+		for _, d := range n.w.disks {
+			n.slowDown(d, s)
+		}
 	case Cut, CutOneWay, Isolate, CutAgent:
 		n.sever(s, n.victim(s))
 	case Transfer, CutTransfer:
@@ -269,15 +283,10 @@ func (n *nemesis) sicken(s Step) {
 		return
 	}
 	ill := n.w.disks[node.Place()]
-	slowed, failed, _ := ill.counts()
+	_, failed, _ := ill.counts()
 	switch s.Kind {
 	case SlowLog:
-		ill.set(func(x *disk) { x.slow = s.By })
-		n.after(s.Lasts, func() {
-			ill.set(func(x *disk) { x.slow = 0 })
-			now, _, _ := ill.counts()
-			n.w.tally.Add(SlowLog, now-slowed)
-		})
+		n.slowDown(ill, s)
 	case FailingLog:
 		ill.set(func(x *disk) { x.fail = s.Share })
 		n.after(s.Lasts, func() {
@@ -287,10 +296,35 @@ func (n *nemesis) sicken(s Step) {
 		})
 	case HungLog:
 		ill.hangUp()
-		n.after(s.Lasts, func() {
-			ill.release()
-		})
+		n.after(s.Lasts, func() { n.unhang(node) })
 	}
+}
+
+func (n *nemesis) slowDown(d *disk, s Step) {
+	before, _, _ := d.counts()
+	d.set(func(d *disk) { d.slow = s.By })
+	n.after(s.Lasts, func() {
+		d.set(func(d *disk) { d.slow = 0 })
+		slowed, _, _ := d.counts()
+		n.w.tally.Add(s.Kind, slowed-before)
+	})
+}
+
+// delay pauses a daemon, as far as the others can tell, or makes its links slow.
+func (n *nemesis) delay(s Step) {
+	node, network := n.victim(s), n.w.fleet.Net
+	if node == nil {
+		return
+	}
+	before := network.Stats().Slowed
+	if s.Kind == shortPause {
+		network.Hold(node.Address(), s.Lasts)
+		network.Hold(node.AgentAddress(), s.Lasts)
+	} else {
+		network.Lag(node.Address(), s.lag())
+		n.after(s.Lasts, func() { network.Lag(node.Address(), 0) })
+	}
+	n.after(s.Lasts, func() { n.w.tally.Add(s.Kind, network.Stats().Slowed-before) })
 }
 
 // crash makes some actor, loop or worker of a daemon panic.

@@ -43,6 +43,10 @@ const (
 	TokenExpiry Kind = "token expired"
 	Transfer    Kind = "hand-over"
 	CutTransfer Kind = "hand-over cut"
+
+	shortPause Kind = "daemon paused"
+	slowLinks  Kind = "links slow"
+	slowDisks  Kind = "all disks slow"
 )
 
 // Leader as Step.Who means whoever leads at that time.
@@ -93,6 +97,9 @@ func strokes() []stroke {
 		{TokenExpiry, 1, 0, 0},
 		{Transfer, 4, 0, 0},
 		{CutTransfer, 4, time.Second, 6 * time.Second},
+		{shortPause, 12, 150 * time.Millisecond, 1200 * time.Millisecond},
+		{slowLinks, 2, 5 * time.Second, 45 * time.Second}, // long enough for the daemon to count as sick
+		{slowDisks, 1, 5 * time.Second, 45 * time.Second},
 	}
 }
 
@@ -144,6 +151,9 @@ func draw(rnd *rand.Rand, k stroke, length time.Duration) Step {
 	return step
 }
 
+// lag is the delay of slowLinks in each direction: up to 150 ms.
+func (s Step) lag() time.Duration { return s.By / 10 }
+
 // Drawn is how many strokes of each kind the schedule has, and 1 for each kind of weather in it.
 func (s Schedule) Drawn() map[Kind]int {
 	drawn := map[Kind]int{}
@@ -192,7 +202,9 @@ func (s Step) String() string {
 		text += fmt.Sprintf(" and %d further on", s.Other)
 	case FailingLog:
 		text += fmt.Sprintf(", %.0f %% of the writes", 100*s.Share)
-	case SlowLog:
+	case slowLinks:
+		text += fmt.Sprintf(", by %s", s.lag())
+	case SlowLog, slowDisks:
 		text += fmt.Sprintf(", by up to %s", s.By)
 	case CrashActor:
 		text += fmt.Sprintf(", number %d", s.Pick%1000)

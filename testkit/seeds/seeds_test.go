@@ -3,7 +3,9 @@
 package seeds
 
 import (
+	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -47,6 +49,28 @@ func TestStoppedWhileItsLogHangs(t *testing.T) {
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},
 		{At: 2 * time.Second, Kind: Stop, Who: 1, Lasts: 14 * time.Second},
 	}}, NewTally())
+}
+
+// drawRough draws a schedule that is longer than progressBound, and in which a majority can always store and talk. All
+// disks are slow, and the leader is killed or cut off, or its disk hangs. Pauses and slow links are added.
+func drawRough(seed uint64) Schedule {
+	const length = progressBound + 10*time.Second
+	s := Draw(seed, length)
+	rnd := rand.New(rand.NewPCG(seed, 1))
+	s.Steps = slices.DeleteFunc(s.Steps, func(step Step) bool { return step.Kind != shortPause && step.Kind != slowLinks })
+	s.Steps = append(s.Steps,
+		Step{Kind: slowDisks, Lasts: length, By: time.Duration(200+rnd.IntN(800)) * time.Millisecond},
+		Step{Kind: []Kind{Kill, Isolate, HungLog}[seed%3], At: time.Duration(rnd.IntN(8000)) * time.Millisecond, Who: Leader, Lasts: length},
+	)
+	slices.SortStableFunc(s.Steps, func(a, b Step) int { return cmp.Compare(a.At, b.At) })
+	return s
+}
+
+func TestJobsStartOnRoughMachines(t *testing.T) {
+	sample.Long(t)
+	for _, seed := range sample.Of[uint64](3, 4, 5) {
+		t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, drawRough(seed), NewTally()) })
+	}
 }
 
 // TestSchedule: a seed gives one schedule, different ones differ, the fixed ones

@@ -48,6 +48,7 @@ const (
 func (w *world) recover() {
 	healed := time.Now()
 	w.note("all faults are over")
+	w.t.Logf("seed %d: with a working majority, at most %s passed without the start of a job", w.schedule.Seed, w.nemesis.progress.longest)
 	w.await("the role is active", roleBound, func() bool { return w.owners() == 1 })
 	roles := time.Since(healed)
 	w.traffic.stop()

@@ -1,0 +1,70 @@
+// The check of progress under faults: while a majority can store and talk, jobs keep starting.
+
+package seeds
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/testkit/bubble"
+)
+
+// progressBound is the longest time without the start of a job, while two voters can store and talk to each other
+// and an agent can reach them. Slow disks, slow or lossy links, pauses and one hung disk are no excuse. A stroke that
+// can depose the leader starts the time again.
+const progressBound = 45 * time.Second
+
+// progress is the state of the check.
+type progress struct {
+	since   time.Time // of the last start of a job, or of the last excuse
+	started int
+	longest time.Duration
+}
+
+func (p *progress) excuse() { p.since = time.Now() }
+
+// checkProgress runs at every look of the nemesis, while clients submit jobs.
+func (n *nemesis) checkProgress() {
+	p := &n.progress
+	if started, _ := n.w.work.twice(); started != p.started || !n.canWork() {
+		p.started = started
+		p.excuse()
+	}
+	p.longest = max(p.longest, time.Since(p.since))
+	if time.Since(p.since) > progressBound {
+		n.w.problem("no job has started for %s, although a majority could store and talk", progressBound)
+		p.excuse()
+	}
+}
+
+func (n *nemesis) canWork() bool {
+	var voters []*bubble.Node
+	for _, node := range n.w.fleet.Nodes {
+		_, replacement := n.w.tokens[node] // it may have no vote yet
+		if node.Running() && !replacement && n.w.disks[node.Place()].stores() {
+			voters = append(voters, node)
+		}
+	}
+	for i, a := range voters {
+		hasPeer := slices.ContainsFunc(voters[i+1:], func(b *bubble.Node) bool { return n.linked(a.Address(), b.Address()) })
+		hasAgent := slices.ContainsFunc(n.w.fleet.Agents, func(agent *bubble.Agent) bool {
+			return agent.Running() && n.linked(agent.Address(), a.AgentAddress())
+		})
+		if hasPeer && hasAgent {
+			return true
+		}
+	}
+	return false
+}
+
+// linked reports whether no cut separates two addresses in either direction.
+func (n *nemesis) linked(a, b string) bool {
+	for c := range n.cuts {
+		_, there := c.links[[2]string{a, b}]
+		_, back := c.links[[2]string{b, a}]
+		if there || back {
+			return false
+		}
+	}
+	return true
+}
