@@ -88,6 +88,7 @@ programs: git tutorial
 	@.ci/ensure-program restic restic
 	@.ci/ensure-program age age
 	@.ci/ensure-program jq jq
+	@.ci/ensure-program strace strace
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko

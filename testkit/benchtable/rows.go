@@ -44,6 +44,11 @@ var ratios = map[metric][2]metric{
 	{"ShortJobs", "x-nomad"}:    {{"ShortJobs", "jobs/s"}, {"Nomad/ShortJobs", "jobs/s"}},
 	{"FirstCommand", "x-nomad"}: {{"Nomad/FirstCommand", "p50-ms"}, {"FirstCommand", "p50-ms"}},
 	{"IdleDaemon", "x-nomad"}:   {{"IdleDaemon", "leader-cpu-%"}, {"Nomad/IdleDaemon", "leader-cpu-%"}},
+
+	{"Rough/Fsync10", "x-nomad"}:  {{"Rough/Fsync10", "p50-ms"}, {"Nomad/Rough/Fsync10", "p50-ms"}},
+	{"Rough/Fsync50", "x-nomad"}:  {{"Rough/Fsync50", "p50-ms"}, {"Nomad/Rough/Fsync50", "p50-ms"}},
+	{"Rough/Fsync150", "x-nomad"}: {{"Rough/Fsync150", "p50-ms"}, {"Nomad/Rough/Fsync150", "p50-ms"}},
+	{"Rough/Fsync500", "x-nomad"}: {{"Rough/Fsync500", "p50-ms"}, {"Nomad/Rough/Fsync500", "p50-ms"}},
 }
 
 var rows = []row{
@@ -104,6 +109,18 @@ var rows = []row{
 	{"silent death to first lease, p50", metric{"FailoverKill", "p50-ms"}, " ms", goal{}},
 	{"  after the scheduler is active, p50", metric{"FailoverKill", "after-active-p50-ms"}, " ms", goal{most: 100}},
 	{"  Nomad, to a job's start", metric{"Nomad/FailoverKill", "p50-ms"}, " ms", goal{}},
+	{"kill -9 to a job's start with fsyncs of 10 ms, p50", metric{"Rough/Fsync10", "p50-ms"}, " ms", goal{}},
+	{"  ratio to Nomad", metric{"Rough/Fsync10", "x-nomad"}, "x", goal{most: 1}},
+	{"kill -9 to a job's start with fsyncs of 50 ms, p50", metric{"Rough/Fsync50", "p50-ms"}, " ms", goal{}},
+	{"  ratio to Nomad", metric{"Rough/Fsync50", "x-nomad"}, "x", goal{most: 1}},
+	{"kill -9 to a job's start with fsyncs of 150 ms, p50", metric{"Rough/Fsync150", "p50-ms"}, " ms", goal{}},
+	{"  ratio to Nomad", metric{"Rough/Fsync150", "x-nomad"}, "x", goal{most: 1}},
+	{"kill -9 to a job's start with fsyncs of 500 ms, p50", metric{"Rough/Fsync500", "p50-ms"}, " ms", goal{}},
+	{"  ratio to Nomad", metric{"Rough/Fsync500", "x-nomad"}, "x", goal{most: 1}},
+	{"elections under ten pauses of 350 ms", metric{"Rough/Pauses", "short-elections"}, "", goal{none: true}},
+	{"elections in the second minute of pauses of 700 ms", metric{"Rough/Pauses", "second-minute-elections"}, "", goal{}},
+	{"  Nomad", metric{"Nomad/Rough/Pauses", "second-minute-elections"}, "", goal{}},
+	{"rollout beside a sick daemon, ratio to before", metric{"SickDaemon", "x-before"}, "x", goal{most: 2}},
 	{"silent death with quick timers, p50", metric{"FailoverKillQuick", "p50-ms"}, " ms", goal{most: 400}},
 	{"  idle leader, share of a core", metric{"IdleDaemonQuick", "leader-cpu-%"}, " %", goal{}},
 	{"cost of a job, 1,000,000 / 10,000 stored", metric{"History", "x-cost"}, "x", goal{most: 1.2}},

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 // Proxy forwards TCP connections to a target ("tcp" or "unix") until it is cut.
@@ -17,6 +19,8 @@ type Proxy struct {
 	listener        net.Listener
 	reads           bool // follows the protocol of PostgreSQL
 	dial            func(network, addr string) (net.Conn, error)
+
+	delay atomic.Int64 // of each answer, in nanoseconds
 
 	mu     sync.Mutex
 	cut    bool
@@ -70,9 +74,9 @@ func (p *Proxy) serve(client net.Conn) {
 	}
 	defer p.release(server)
 	up := func() { _, _ = io.Copy(server, client) }
-	down := func() { _, _ = io.Copy(client, server) }
+	down := func() { _, _ = io.Copy(client, delayedReader{server, &p.delay}) }
 	if p.reads {
-		w, from, answers := newWire(p), bufio.NewReader(client), bufio.NewReader(server)
+		w, from, answers := newWire(p), bufio.NewReader(client), bufio.NewReader(delayedReader{server, &p.delay})
 		up = func() { _ = w.up(server, from) }
 		down = func() { _ = w.down(client, answers) }
 	}
@@ -117,6 +121,20 @@ func (p *Proxy) Cut() {
 		p.cuts++
 		reset(c)
 	}
+}
+
+// Delay holds each answer of the target back for that long; 0 ends the delay.
+func (p *Proxy) Delay(d time.Duration) { p.delay.Store(int64(d)) }
+
+type delayedReader struct {
+	from  io.Reader
+	delay *atomic.Int64
+}
+
+func (r delayedReader) Read(b []byte) (int, error) {
+	n, err := r.from.Read(b)
+	time.Sleep(time.Duration(r.delay.Load()))
+	return n, err
 }
 
 // Heal lets connections through again.

@@ -33,7 +33,9 @@ const (
 	settle = 1500 * time.Millisecond
 	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
 	undisturbed = 250 * time.Millisecond
-	trialBound  = time.Minute
+	// outage is how long a cut goes on after the failover. Repeated shorter cuts would make the fleet lengthen its timers.
+	outage     = 5 * time.Second
+	trialBound = time.Minute
 	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
 	jobsPerTrial = 100
 	jobsArriving = 8
@@ -109,7 +111,10 @@ func BenchmarkFailoverEarly(b *testing.B) {
 // BenchmarkFailoverCut cuts the owner off from the other daemons; it still reaches PostgreSQL and the agents.
 func BenchmarkFailoverCut(b *testing.B) {
 	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial}, func(f *fleet.Fleet, n *fleet.Node) error { return f.Partition(n.Name, false) },
-		func(_ context.Context, f *fleet.Fleet, n *fleet.Node) error { return f.Heal(n.Name) })
+		func(_ context.Context, f *fleet.Fleet, n *fleet.Node) error {
+			<-time.After(outage)
+			return f.Heal(n.Name)
+		})
 }
 
 // kind is how the trials of a benchmark are made.

@@ -65,4 +65,5 @@ func BenchmarkNomad(b *testing.B) {
 		b.ReportMetric(0, "ns/op")
 		b.ReportMetric(median(took), "p50-ms")
 	})
+	b.Run("Rough", func(b *testing.B) { rough(b, n) })
 }

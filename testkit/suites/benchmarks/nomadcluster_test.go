@@ -128,7 +128,7 @@ func startNomad(b *testing.B) *nomad {
 	}
 	n.await(b, "two ready clients", func() bool {
 		var nodes []struct{ Status string }
-		return n.call(0, "GET", "/v1/nodes", nil, &nodes) == nil && len(nodes) == nomadClients && nodes[0].Status == "ready" && nodes[1].Status == "ready"
+		return n.call(b.Context(), 0, "GET", "/v1/nodes", nil, &nodes) == nil && len(nodes) == nomadClients && nodes[0].Status == "ready" && nodes[1].Status == "ready"
 	})
 	return n
 }
@@ -219,8 +219,8 @@ func (n *nomad) kill(i int) {
 }
 
 // call asks the HTTP API of agent i.
-func (n *nomad) call(i int, method, path string, body []byte, answer any) error {
-	r, err := http.NewRequest(method, fmt.Sprintf("http://127.0.0.1:460%d%s", i, path), bytes.NewReader(body))
+func (n *nomad) call(ctx context.Context, i int, method, path string, body []byte, answer any) error {
+	r, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:460%d%s", i, path), bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func (n *nomad) leader(b *testing.B) int {
 	var named [nomadServers]string
 	n.await(b, "a leader", func() bool {
 		for i := range named {
-			if n.call(i, "GET", "/v1/status/leader", nil, &named[i]) != nil || named[i] != named[0] {
+			if n.call(b.Context(), i, "GET", "/v1/status/leader", nil, &named[i]) != nil || named[i] != named[0] {
 				return false
 			}
 		}
@@ -265,13 +265,23 @@ func (n *nomad) leader(b *testing.B) int {
 
 // submit registers a batch job that runs a script count times, and repeats that until server i has taken it.
 func (n *nomad) submit(b *testing.B, i, count int, script string) {
-	n.jobs++
+	n.await(b, "a job", func() bool { return n.offer(b.Context(), i, count, script) == nil })
+}
+
+// offer is one attempt of submit. The attempts up to a success name the same job.
+func (n *nomad) offer(ctx context.Context, i, count int, script string) error {
 	quoted, err := json.Marshal(script)
-	require.NoError(b, err)
+	if err != nil {
+		return err
+	}
 	job := fmt.Appendf(nil, `{"Job": {"ID": "job-%d", "Type": "batch", "Datacenters": ["dc1"], "TaskGroups": [{"Name": "g", "Count": %d,
 		"EphemeralDisk": {"SizeMB": 10}, "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/sh", "args": ["-c", %s]},
 		"LogConfig": {"MaxFiles": 1, "MaxFileSizeMB": 1}, "Resources": {"CPU": 10, "MemoryMB": 32}}]}]}}`, n.jobs, count, quoted)
-	n.await(b, "a job", func() bool { return n.call(i, "POST", "/v1/jobs", job, new(struct{})) == nil })
+	if err := n.call(ctx, i, "POST", "/v1/jobs", job, new(struct{})); err != nil {
+		return err
+	}
+	n.jobs++
+	return nil
 }
 
 // awaitQuiet waits until every allocation has ended.
@@ -279,6 +289,6 @@ func (n *nomad) awaitQuiet(b *testing.B) {
 	n.await(b, "its allocations ended", func() bool {
 		var open []struct{}
 		const filter = "ClientStatus+==+pending+or+ClientStatus+==+running"
-		return n.call(0, "GET", "/v1/allocations?task_states=false&filter="+filter, nil, &open) == nil && len(open) == 0
+		return n.call(b.Context(), 0, "GET", "/v1/allocations?task_states=false&filter="+filter, nil, &open) == nil && len(open) == 0
 	})
 }

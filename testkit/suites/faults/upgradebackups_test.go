@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of the last release is upgraded while it has a home and snapshots.
+// A fleet of the sixth release is upgraded while it has a home and snapshots.
 
 package faults
 
@@ -23,7 +23,7 @@ import (
 
 func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	const name = "notes/production"
-	o := startReleased(t, released.Binary(t), fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
+	o := startReleased(t, released.BinaryOf(t, released.Sixth), fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
 	old, h, dir := o.oldCLI(), o.Hosts()[0], t.TempDir()
 	write := func(name, text string) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -70,6 +70,6 @@ func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	o.await("the home knows its volume", func() bool { return strings.Contains(record(), `"files"`) })
 	restores("first", before[1])
 	restores("third")
-	require.Equal(t, before[:1], backUp("fourth")[2:], "the snapshots of the last release count as the fleet's own")
+	require.Equal(t, before[:1], backUp("fourth")[2:], "the snapshots of the sixth release count as the fleet's own")
 	restores("fourth")
 }

@@ -1,0 +1,56 @@
+//go:build e2e
+
+// A fleet that mixes this build with the last release goes on under pauses and slow disks.
+
+package faults
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/internal/slowdisk"
+)
+
+func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
+	t.Parallel()
+	o := startReleased(t, released.Binary(t), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	nodes := o.leaderLast()
+	o.replace(nodes[0], o.current)
+
+	// loseLeader makes a daemon the leader, applies a fault, and requires that the two others then run a job.
+	loseLeader := func(n *fleet.Node, fault func() error) {
+		require.NoError(t, o.WaitHealthy(ctx))
+		o.await(n.Name+" leads", func() bool {
+			_, _ = o.try("cluster", "transfer-leader", n.Name, "--yes") // refused if it leads already
+			return o.leader() == n
+		})
+		_, epoch, err := o.RoleOwner(ctx, fsm.SchedulerLeader, 0)
+		require.NoError(t, err)
+		require.NoError(t, fault())
+		successor, _, err := o.RoleOwner(ctx, fsm.SchedulerLeader, epoch)
+		require.NoError(t, err)
+		o.insist("run", "submit", "--wait", "--endpoint", successor.Endpoint(), "--", "echo", fmt.Sprint(epoch))
+	}
+	for _, n := range nodes[:2] { // one of each build
+		loseLeader(n, func() error { return n.Pause(ctx) })
+		require.NoError(t, n.Resume(ctx))
+	}
+	// One daemon of each build is left. Two daemons of the last release would elect no leader on such disks.
+	loseLeader(nodes[2], func() error {
+		slowdisk.Delay(t, 150*time.Millisecond, nodes[0].PID(), nodes[1].PID())
+		return nodes[2].Kill()
+	})
+	require.NoError(t, o.WaitTerminal(ctx))
+	verdict, err := o.Check(ctx)
+	require.NoError(t, err)
+	require.Empty(t, verdict.Problems())
+}
