@@ -63,7 +63,7 @@ func (n *Node) monitorLoop() {
 
 func (m *monitor) sample() {
 	report := m.node.report()
-	m.disk.Add(max(m.node.probe.result().took, m.probe.total))
+	m.disk.Add(max(m.node.probe.result().Took, m.probe.total))
 	m.postgres.Add(report.PGLatency)
 	m.links.Add(report.PeerLatency)
 }
@@ -90,7 +90,7 @@ func (m *monitor) update() {
 	trouble.FailedElections = m.history.FailedElections()
 	trouble.Lapses = fleet.Lapses
 	if trouble.FailedElections > 0 { // the disk may have become slow just now
-		trouble.Sync = max(trouble.Sync, probed.took)
+		trouble.Sync = max(trouble.Sync, probed.Took)
 	}
 
 	timers := adaptive.Adapt(configured, trouble)
@@ -98,7 +98,7 @@ func (m *monitor) update() {
 	condition := cluster.Condition{
 		Grace:     timers.Confirmation + m.relayGrace() - cluster.ConfirmationBound,
 		Patience:  adaptive.Describe(trouble, timers),
-		DiskFault: diskFault(probed, m.probe.look(now, 2*monitorInterval), before.condition.DiskFault != ""),
+		DiskFault: vitals.DiskFault(probed, m.probe.look(now, 2*monitorInterval), before.condition.DiskFault != ""),
 		Sick:      fleet.Sick.Node,
 		Sickness:  fleet.Sick.Reason,
 	}

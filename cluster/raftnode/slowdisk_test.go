@@ -3,10 +3,7 @@
 package raftnode
 
 import (
-	"errors"
-	"io/fs"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -97,14 +94,4 @@ func TestDefaultLeaseFollowsAShorterHeartbeatTimeout(t *testing.T) {
 	c := Config{Timers: DefaultTimers()}
 	c.Timers.HeartbeatTimeout = 300 * time.Millisecond
 	require.NoError(t, c.setDefaults())
-}
-
-func TestDiskFault(t *testing.T) {
-	quick, slow := probeResult{took: time.Millisecond}, probeResult{took: time.Minute}
-	full := probeResult{err: errors.Join(&fs.PathError{Op: "write", Path: "probe", Err: syscall.ENOSPC})}
-	require.Empty(t, diskFault(quick, time.Second, true))
-	require.Empty(t, diskFault(slow, 0, false), "the process was paused during the probe")
-	require.Contains(t, diskFault(quick, 5*time.Second, false), "has not finished")
-	require.Contains(t, diskFault(slow, 0, true), "has not finished")
-	require.Equal(t, "a write to its disk has failed: no space left on device", diskFault(full, 0, false))
 }
