@@ -109,7 +109,7 @@ func (d *Daemon) build(ctx context.Context, begin func(part string)) error {
 	}
 
 	begin("agents")
-	if err := c.endpoints.serveAgents(d.modules.all, db); err != nil {
+	if err := c.endpoints.serveAgents(d.modules.all, db, d.roles.service.Sickness); err != nil {
 		return err
 	}
 

@@ -53,7 +53,7 @@ func (e *endpoints) hello() transport.Hello {
 
 // serveAgents opens the agents' socket. Agents demand a node's certificate of
 // their cluster, so a standalone daemon without one takes submissions only.
-func (e *endpoints) serveAgents(modules []Module, db *database) error {
+func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() string) error {
 	if e.out.Identity == nil {
 		e.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
 			"run `forgeyard pki init --cluster-id %s` and `forgeyard pki issue node NAME --id %s --out %s`, then restart",
@@ -68,6 +68,9 @@ func (e *endpoints) serveAgents(modules []Module, db *database) error {
 	agents.ServeCondition(func(ctx context.Context) transport.Condition {
 		if err := db.ready(ctx); err != nil {
 			return transport.Condition{Fitness: transport.Unready, Cause: err.Error()}
+		}
+		if cause := sickness(); cause != "" {
+			return transport.Condition{Fitness: transport.Sick, Cause: cause}
 		}
 		return transport.Condition{Fitness: transport.Fit}
 	})
