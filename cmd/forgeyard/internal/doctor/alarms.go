@@ -26,7 +26,7 @@ const (
 // describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
 	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
-	codeBackupFork,
+	codeBackupFork, health.CodeSick,
 }
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.

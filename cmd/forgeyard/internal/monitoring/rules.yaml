@@ -275,12 +275,26 @@ groups:
           summary: "The artifact store is full, or nearly full."
           runbook: forgeyard explain FY-CHECK-049
       - alert: ForgeyardOtherFinding
-        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-6]|3[02]|49)|SVC-0(2[0128]|3[12]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
+        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-8]|3[02]|49)|SVC-0(2[0128]|3[12]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Doctor has a finding that no other alert covers."
           runbook: forgeyard explain {{ $labels.code }}
+      - alert: ForgeyardVoterDiskFault
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-017"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A daemon cannot store a vote, because its disk fails or hangs."
+          runbook: forgeyard explain FY-CHECK-017
+      - alert: ForgeyardDaemonSick
+        expr: max by (job) (forgeyard_finding_active{code="FY-CHECK-018"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A daemon is much slower than the others."
+          runbook: forgeyard explain FY-CHECK-018
       - alert: ForgeyardMaintenanceForgotten
         expr: max by (job) (forgeyard_maintenance_active{scope!="Normal"}) == 1
         for: 4h

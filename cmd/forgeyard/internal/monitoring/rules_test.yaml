@@ -445,3 +445,23 @@ tests:
         exp_alerts:
           - exp_labels: {job: f, severity: warning, code: FY-NOTIFY-010}
             exp_annotations: {summary: "Doctor has a finding that no other alert covers.", runbook: forgeyard explain FY-NOTIFY-010}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-017"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardVoterDiskFault, eval_time: 8m}
+      - alertname: ForgeyardVoterDiskFault
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "A daemon cannot store a vote, because its disk fails or hangs.", runbook: forgeyard explain FY-CHECK-017}
+  - interval: 1m
+    input_series:
+      - {series: 'forgeyard_finding_active{job="f",instance="a",code="FY-CHECK-018"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardDaemonSick, eval_time: 8m}
+      - alertname: ForgeyardDaemonSick
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A daemon is much slower than the others.", runbook: forgeyard explain FY-CHECK-018}
