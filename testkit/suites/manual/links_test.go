@@ -68,17 +68,6 @@ func TestLinksResolve(t *testing.T) {
 		}
 	}
 	for _, page := range pages[1:] {
-		moved := strings.HasPrefix(prose(t, page), "# Moved: ") // it is there for the links of released pages
-		assert.True(t, linked[page] || moved, "no page links to %s", page)
-	}
-}
-
-// A section that moves leaves its id on the old page, beside a link to its new place.
-func TestReleasedLinksKeepWorking(t *testing.T) {
-	released, err := os.ReadFile("testdata/released-links.txt")
-	require.NoError(t, err)
-	for line := range strings.Lines(string(released)) {
-		page, ids, _ := strings.Cut(strings.TrimSpace(line), " ")
-		assert.Subset(t, anchors(t, filepath.Join(root, "docs", page)), strings.Fields(ids), page)
+		assert.True(t, linked[page], "no page links to %s", page)
 	}
 }
