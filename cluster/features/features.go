@@ -20,7 +20,8 @@ const PreviousRelease = "78c83016"
 // Release returns the version number of the release that brought a feature version, such as "0.6.0".
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }
 
-// Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1). No other mix is supported.
+// Matrix lists the supported mixes of this build (N) and PreviousRelease (N-1).
+// The manual says which older releases can be upgraded directly.
 func Matrix() []Pair {
 	return []Pair{
 		{Part: "daemon N-1", With: "daemon N", Support: UntilActivation},

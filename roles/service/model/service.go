@@ -105,7 +105,7 @@ func (s Service) ValidateAlone() error {
 	}
 	for i, name := range s.Secrets {
 		if !runs.ValidSecretName(name) { // not quoted: it may be the secret itself
-			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; the value is a file on each host", i)
+			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; set the value with forgeyard secret set", i)
 		}
 	}
 	return cmp.Or(
