@@ -35,7 +35,8 @@ func Build(in Input) ClusterStatus {
 	}
 	s.PostgreSQL = postgres(s.Members)
 	s.Roles = countRoles(s.RoleRows)
-	if !in.LastBackup.IsZero() {
+	datedByWrongClock := in.LastBackup.Sub(in.Now) > time.Minute
+	if !in.LastBackup.IsZero() && !datedByWrongClock {
 		s.BackupAge = max(1, in.Now.Sub(in.LastBackup).Milliseconds())
 	}
 	var why []string

@@ -389,3 +389,11 @@ func TestIndependentSubsystems(t *testing.T) {
 		require.False(t, strings.Contains(r, "PostgreSQL"), r)
 	}
 }
+
+func TestBackupDatedInTheFutureHasNoAge(t *testing.T) {
+	in := fleet(3, 1)
+	in.LastBackup = in.Now.Add(time.Second) // an ordinary difference between two clocks
+	require.EqualValues(t, 1, Build(in).BackupAge)
+	in.LastBackup = in.Now.Add(8 * time.Hour)
+	require.Zero(t, Build(in).BackupAge)
+}
