@@ -1,8 +1,9 @@
-// What a view says about its own age.
+// What a view and a guard make of the age of a confirmation.
 
 package cluster
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -13,4 +14,17 @@ func TestFreshnessOfAViewThatWasNeverConfirmedHasNoAge(t *testing.T) {
 	now := time.Now()
 	require.Equal(t, "no quorum has confirmed the view", View{}.Freshness(now))
 	require.Equal(t, "the view was last confirmed 1.5s ago", View{Confirmed: now.Add(-1500 * time.Millisecond)}.Freshness(now))
+}
+
+func TestGuardWithinItsGraceIsNoNewConfirmation(t *testing.T) {
+	cell := activeCell()
+	guard := RoleGuard{cell}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.NoError(t, guard.AwaitConfirmation(ended))
+
+	cell.confirmed = func() time.Time { return time.Now().Add(-time.Second) }
+	cell.bound = Condition{Grace: time.Hour}.ConfirmationBound
+	require.NoError(t, guard.Check())
+	require.ErrorIs(t, guard.AwaitConfirmation(ended), context.Canceled)
 }

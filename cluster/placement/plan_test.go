@@ -210,3 +210,37 @@ func TestSettled(t *testing.T) {
 	s.settle()
 	require.True(t, Settled(s.input()), "nobody can run the other three")
 }
+
+func TestSickDaemonGetsRolesOnlyIfNoOtherCanRunThem(t *testing.T) {
+	s := newSim(t, 3)
+	s.elect(1)
+	in := s.input()
+	in.LeadingSince = in.Now.Add(-StartWait)
+	in.Condition = cluster.Condition{Sick: in.Self, Sickness: "slow"}
+	cmds, _ := Plan(in)
+	require.NotEqual(t, in.Self, cmds[0].(fsm.AssignRole).Owner)
+
+	for i, r := range in.Reports {
+		if r.Node != in.Self {
+			in.Reports[i].DiskFault = "hung"
+		}
+	}
+	cmds, _ = Plan(in)
+	require.Equal(t, in.Self, cmds[0].(fsm.AssignRole).Owner)
+}
+
+func TestRoleLeavesASickFollower(t *testing.T) {
+	s := newSim(t, 3)
+	s.elect(1)
+	s.settle()
+	s.giveUp(fsm.SchedulerLeader)
+	s.run(time.Second)
+	in := s.input()
+	owner := in.View.Role(fsm.SchedulerLeader).Owner
+	require.NotEqual(t, in.Self, owner)
+
+	in.Condition = cluster.Condition{Sick: owner, Sickness: "slow"}
+	cmds, _ := Plan(in)
+	require.Len(t, cmds, 1)
+	require.Equal(t, "the owner is sick: slow", cmds[0].(fsm.ReleaseRole).Reason)
+}

@@ -3,12 +3,14 @@
 package bubble
 
 import (
+	"net/http"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -166,6 +168,9 @@ func TestWorkLeavesTheOneSickDaemon(t *testing.T) {
 				require.Equal(t, 1, s.Quorum.CanLose, "the sick daemon keeps its vote")
 				require.Equal(t, sick.Name, findingOf(s, health.CodeSick).Subject)
 				require.Contains(t, findingOf(s, health.CodeSick).Evidence, c.measure)
+				_, err := sick.Ask(t.Context(), http.MethodGet, "/v1/runs", http.Header{access.AlternativeHeader: {"true"}}, nil, nil)
+				require.ErrorContains(t, err, access.ErrSick.Code, "a client with another daemon to try is sent on")
+				sick.Call(http.MethodGet, "/v1/runs", nil, nil)
 
 				moved := f.epoch()
 				c.slow(f, sick, 0)
