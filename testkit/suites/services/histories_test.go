@@ -83,6 +83,9 @@ func TestHomeThatHasDeployedSinceTheFleetsBackupIsBackedUp(t *testing.T) {
 		w.takeSnapshot()
 		w.recoverDatabase(saved)
 		w.Await("the home runs what the database has lost", func() bool { return w.environment().Hosts[0].Holds })
+		w.Await("the coordinator has dropped the starts from before the restore", func() bool {
+			return w.count("SELECT count(*) FROM forge.task_schedules WHERE generation = 1") == 0
+		})
 		w.takeSnapshot()
 		require.Equal(t, later, w.environment().Data.Backup.Last.Version)
 		require.Empty(t, w.dataNotes(), "the host remembers the snapshot that the database has lost")
