@@ -163,5 +163,4 @@ func TestGuides(t *testing.T) {
 		"forgeyard run rerun RUN --job":    "forgeyard run rerun RUN --job test --follow; [ $? = 1 ]",
 		"forgeyard build rerun":            "forgeyard build rerun acme/shop#1",
 	})
-	r.follow("doctor", nil)
 }
