@@ -180,7 +180,7 @@ func (m *team) checkMoveToDocker(rt *runtimes.Runtime, port string, committed []
 	keeper, err := fleet.StartProcess("keeper", scenario.Binary(t), args, nil, "/", to.Keeper.LogFile())
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, keeper.Stop(context.Background())) })
-	require.Contains(t, m.run("host", "label", to.Name, "role=db"), "waits")
+	require.Contains(t, m.run("host", "label", to.Name, "role=db"), "because the volumes of db/production are on its home")
 	m.await("the host is present", func() bool { return !strings.Contains(m.run("host", "list"), "absent") })
 
 	url := fmt.Sprintf("postgres://postgres:only-for-the-shop@127.0.0.11:%s,127.0.0.12:%[1]s/postgres", port)
