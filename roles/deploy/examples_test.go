@@ -54,8 +54,8 @@ func (f *processFleet) pushStartsRun(body string, header ...string) {
 	require.Equal(f.t, "building main", r.Message)
 }
 
+// It runs alone, because the largest push needs seconds of processor time at a low priority.
 func TestExampleModules(t *testing.T) {
-	t.Parallel()
 	forgeyard := scenario.Binary(t)
 	examples, data := buildExamples(t, forgeyard)
 	m := examples.Manifest

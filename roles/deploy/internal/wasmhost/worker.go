@@ -17,8 +17,9 @@ const (
 	niceness = 5
 	// cancelGrace lets a short call finish after its caller has left, which is cheaper than a new worker.
 	cancelGrace = 100 * time.Millisecond
-	// A worker that gets no processor is killed after stallFactor times the deadline, plus stallMargin.
-	stallFactor = 2
+	// A worker that gets no processor is killed after stallFactor times the deadline, plus stallMargin. With the
+	// default deadline and the largest payload, that is just below the minute in which the API must answer.
+	stallFactor = 7
 	stallMargin = 5 * time.Second
 )
 
