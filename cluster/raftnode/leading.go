@@ -53,10 +53,18 @@ func (c consensus) Follows(term uint64) bool {
 	return c.n.raft.State() == raft.Follower && c.n.raft.CurrentTerm() == term
 }
 
-// JustEntered implements rafttransport.Engine.
-func (c consensus) JustEntered(term uint64) bool {
+// RefusesPreVote implements rafttransport.Engine.
+func (c consensus) RefusesPreVote(term uint64) bool {
 	stored := c.n.log.stableStored.Load()
-	return stored != nil && c.n.cfg.Now().Sub(*stored) < c.n.cfg.Timers.HeartbeatTimeout && c.n.raft.CurrentTerm() == term
+	if stored == nil {
+		return false
+	}
+	age, monitored := c.n.cfg.Now().Sub(*stored), c.n.monitored.Load()
+	if monitored.condition.Patience != "" && c.n.machine.current().Feature < fsm.Feature8 {
+		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's campaign.
+		return age < 3*monitored.timers.Heartbeat // the longest time until that campaign
+	}
+	return age < c.n.cfg.Timers.HeartbeatTimeout && c.n.raft.CurrentTerm() == term
 }
 
 // drainNotifications reads the library's leadership channel. The library sends each transition before it sets up the

@@ -13,8 +13,8 @@ import (
 type Engine interface {
 	// Follows reports whether this node is a follower in exactly this term.
 	Follows(term uint64) bool
-	// JustEntered reports whether this node has stored this term, or its vote in this term, a moment ago.
-	JustEntered(term uint64) bool
+	// RefusesPreVote reports whether a campaign for this term would disturb an election that is under way.
+	RefusesPreVote(term uint64) bool
 }
 
 // SetEngine makes the transport consult e for later requests.
@@ -34,12 +34,12 @@ func (t *Transport) needsMainLoop(heartbeatTerm uint64) bool {
 	return e != nil && !(*e).Follows(heartbeatTerm)
 }
 
-// refuseLatePreVote turns Raft's answer into a refusal if an election of that term has just begun. Raft grants a
+// refuseLatePreVote turns Raft's answer into a refusal if an election has just begun. Raft grants a
 // pre-vote even for the term in which it has voted, so a node that asks while a candidate writes to its disk would
 // campaign too, and split the votes. Later requests are granted, because they are how that node learns the term.
 func (t *Transport) refuseLatePreVote(answer raft.RPCResponse) {
 	preVote, isPreVote := answer.Response.(*raft.RequestPreVoteResponse)
-	if e := t.engine.Load(); isPreVote && e != nil && (*e).JustEntered(preVote.Term) {
+	if e := t.engine.Load(); isPreVote && e != nil && (*e).RefusesPreVote(preVote.Term) {
 		preVote.Granted = false
 	}
 }

@@ -7,11 +7,13 @@ package faults
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
@@ -32,6 +34,12 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 		o.await(n.Name+" leads", func() bool {
 			_, _ = o.try("cluster", "transfer-leader", n.Name, "--yes") // refused if it leads already
 			return o.leader() == n
+		})
+		o.await("all daemons have applied the new leader's grants", func() bool {
+			s, err := n.Status(ctx)
+			lags := slices.ContainsFunc(s.Members, func(m health.MemberRow) bool { return m.LagEntries != 0 })
+			moving := slices.ContainsFunc(s.RoleRows, func(r health.RoleRow) bool { return r.Epoch < s.Leader.Epoch.Epoch })
+			return err == nil && s.Leader.Epoch.Term == s.Term && !lags && !moving
 		})
 		_, epoch, err := o.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 		require.NoError(t, err)
