@@ -118,7 +118,8 @@ func newOutgoing(ctx context.Context, c *conn, fam Family) (*Stream, error) {
 	}
 	s := newStream(c, qs, fam)
 	if c.bulk != nil {
-		s.release = c.bulk.hold()
+		release := c.bulk.hold()
+		s.release = &release
 	}
 	return s, nil
 }

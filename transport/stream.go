@@ -17,7 +17,8 @@ type Stream struct {
 	qs  *quic.Stream
 	fam Family
 
-	release func() // ends the use of a bulk connection; nil on other connections
+	// release ends the use of a bulk connection; nil on other connections. The pointer keeps Stream comparable.
+	release *func()
 }
 
 func newStream(c *conn, qs *quic.Stream, fam Family) *Stream { return &Stream{c: c, qs: qs, fam: fam} }
@@ -128,7 +129,7 @@ func (s *Stream) end(code Code) {
 	s.qs.CancelRead(quic.StreamErrorCode(code))
 	_ = s.qs.Close() // fails only when the direction was cancelled, which ends it too
 	if s.release != nil {
-		s.release()
+		(*s.release)()
 	}
 }
 
