@@ -42,7 +42,7 @@ func lessons(t *testing.T) (all []lesson) {
 var onlyReads = regexp.MustCompile(`^((curl -s|echo|leader=\$\(forgeyard cluster status|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
 
 // varying matches what differs between two readers: ids, hashes, times, durations, sizes, and a daemon with its epoch.
-var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min|[KMGT]iB)( \d+ s)?|node-[abc]( \d+)?)\b`)
+var varying = regexp.MustCompile(`\b([0-9A-Z]{26}|[0-9a-f]{12}|[0-9a-f]{7}|\d{4}-\S+Z|[\d.]+ (ms|s|min|[KMGT]iB)( \d+ s)?|\d+m\d\ds|node-[abc]( \d+)?)\b`)
 
 func normalized(text string) string {
 	return varying.ReplaceAllString(strings.Join(strings.Fields(text), " "), "_")
