@@ -66,11 +66,10 @@ func drawRough(seed uint64) Schedule {
 	return s
 }
 
+// One seed is enough here, because make chaos draws such a schedule for every fourth seed.
 func TestJobsStartOnRoughMachines(t *testing.T) {
 	sample.Long(t)
-	for _, seed := range sample.Of[uint64](3, 4, 5) {
-		t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, drawRough(seed), NewTally()) })
-	}
+	Run(t, drawRough(3), NewTally())
 }
 
 // TestSchedule: a seed gives one schedule, different ones differ, the fixed ones
