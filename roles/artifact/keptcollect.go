@@ -3,7 +3,6 @@
 package artifact
 
 import (
-	"cmp"
 	"context"
 	"math"
 
@@ -71,7 +70,9 @@ func (c *collection) markReleases(ctx context.Context) error {
 				c.named.add(d)
 			}
 		}
-		err = cmp.Or(err, c.scope.Check())
+		if err == nil {
+			err = c.scope.Check()
+		}
 	}
 	c.named.seal()
 	return err

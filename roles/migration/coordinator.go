@@ -116,7 +116,10 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 		b.Queue(`UPDATE coordination.migration_steps SET error = $2, epoch = coordination.fenced_epoch() WHERE name = $1 AND finished_at IS NULL`,
 			step.Name, store.Text(err.Error(), maxError))
 	}), s.scope().Release(ctx, g))
-	return failedPause, cmp.Or(unstored, loop.Tolerated(fmt.Errorf("step %s: %w", step.Name, err)))
+	if unstored != nil {
+		return failedPause, unstored
+	}
+	return failedPause, loop.Tolerated(fmt.Errorf("step %s: %w", step.Name, err))
 }
 
 const ensureSQL = `INSERT INTO coordination.migration_steps (name) VALUES ($1) ON CONFLICT DO NOTHING`

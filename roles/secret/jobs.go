@@ -3,7 +3,6 @@
 package secret
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -42,7 +41,10 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	if len(doc.Agent) > 64 || runs.ValidateName("agent", doc.Agent) != nil {
 		return 0, doc, access.ErrNoAgent.Because("no agent %.64q", doc.Agent)
 	}
-	if err := cmp.Or(access.ReadJSON(w, r, &in), s.active("a trusted agent")); err != nil {
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, doc, err
+	}
+	if err := s.active("a trusted agent"); err != nil {
 		return 0, doc, err
 	}
 	access.Describe(r.Context(), "agent/"+doc.Agent, fmt.Sprintf("trusted: %t", in.Trusted))

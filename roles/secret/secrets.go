@@ -3,7 +3,6 @@
 package secret
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,14 +110,16 @@ func (s *Secrets) list(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 // checkRequest checks what setting and removing share, and describes the request for the audit log.
 func (s *Secrets) checkRequest(ctx context.Context, asked model.Scope, names []string) (vault.Scope, error) {
 	scope, err := checkScope(asked)
-	if len(names) == 0 || len(names) > maxAtOnce {
-		err = cmp.Or[error](err, model.ErrInvalid.Because("a request has 1 to %d secrets", maxAtOnce).Hinted("send them in several requests"))
-	}
-	for _, name := range names {
-		err = cmp.Or(err, model.CheckName(name))
-	}
 	if err != nil {
 		return scope, err
+	}
+	if len(names) == 0 || len(names) > maxAtOnce {
+		return scope, model.ErrInvalid.Because("a request has 1 to %d secrets", maxAtOnce).Hinted("send them in several requests")
+	}
+	for _, name := range names {
+		if err := model.CheckName(name); err != nil {
+			return scope, err
+		}
 	}
 	access.Describe(ctx, asked.String(), strings.Join(names, ", "))
 	return scope, s.active("a stored secret")
@@ -137,11 +138,13 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 	}
 	ctx, names := r.Context(), slices.Sorted(maps.Keys(in.Values))
 	scope, err := s.checkRequest(ctx, in.Scope, names)
-	for _, name := range names {
-		err = cmp.Or(err, model.CheckValue(name, in.Values[name]))
-	}
 	if err != nil {
 		return 0, doc, err
+	}
+	for _, name := range names {
+		if err := model.CheckValue(name, in.Values[name]); err != nil {
+			return 0, doc, err
+		}
 	}
 	changed, err := s.Vault.Put(ctx, scope, in.Values, store.Text(access.CallerOf(ctx).String(), 256))
 	if err != nil {

@@ -3,7 +3,6 @@
 package container
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -41,8 +40,11 @@ type Image struct {
 // Inspect describes an image of the runtime's store.
 func (r *Runtime) Inspect(ctx context.Context, name string) (Image, error) {
 	found, err := r.inspectAll(ctx, []string{name})
-	if err != nil || len(found) == 0 {
-		return Image{}, cmp.Or(err, os.ErrNotExist)
+	if err != nil {
+		return Image{}, err
+	}
+	if len(found) == 0 {
+		return Image{}, os.ErrNotExist
 	}
 	return found[0], nil
 }

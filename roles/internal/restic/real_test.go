@@ -5,7 +5,6 @@
 package restic
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -59,7 +58,10 @@ func TestIncompleteSnapshotNeverReplacesACompleteOne(t *testing.T) {
 			case "tag":
 				return nil
 			case "backup":
-				return cmp.Or[error](c.Run(ctx, call), exit(incomplete))
+				if err := c.Run(ctx, call); err != nil {
+					return err
+				}
+				return exit(incomplete)
 			}
 			return c.Run(ctx, call)
 		}

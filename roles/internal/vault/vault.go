@@ -5,7 +5,6 @@
 package vault
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -246,5 +245,8 @@ func (v *Vault) Explain(ctx context.Context, err error) error {
 		return err
 	}
 	usage, err := v.Usage(ctx)
-	return cmp.Or[error](err, ErrNoKey.Because("stored secrets are encrypted under a key that this daemon lacks: %s; nothing was changed", usage.Missing()))
+	if err != nil {
+		return err
+	}
+	return ErrNoKey.Because("stored secrets are encrypted under a key that this daemon lacks: %s; nothing was changed", usage.Missing())
 }

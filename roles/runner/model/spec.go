@@ -3,7 +3,6 @@
 package model
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -224,7 +223,16 @@ func (j JobSpec) validate() error {
 	if err := j.validateSteps(); err != nil {
 		return err
 	}
-	if err := cmp.Or(j.validateSecrets(), j.validateWhen(), j.validateEnvironment(), j.validateServices()); err != nil {
+	if err := j.validateSecrets(); err != nil {
+		return err
+	}
+	if err := j.validateWhen(); err != nil {
+		return err
+	}
+	if err := j.validateEnvironment(); err != nil {
+		return err
+	}
+	if err := j.validateServices(); err != nil {
 		return err
 	}
 	pairs := make([]string, 0, len(j.Env))

@@ -3,7 +3,6 @@
 package model
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,7 +27,10 @@ func (s Service) checkImage() error {
 	case len(s.Writable) > 0:
 		return errors.New("writable: a container loses what it writes when it ends; to keep a folder, write it like volumes: {storage: /app/storage}")
 	}
-	return cmp.Or(s.checkPort(s.Port), s.checkContainerSettings())
+	if err := s.checkPort(s.Port); err != nil {
+		return err
+	}
+	return s.checkContainerSettings()
 }
 
 // HasContainerSettings reports whether the service sets shm_size, hostname or init.

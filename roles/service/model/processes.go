@@ -176,11 +176,7 @@ func (s Service) checkProcesses() error {
 	}
 	for _, name := range names(s.Processes) {
 		p := s.Processes[name]
-		err := cmp.Or(p.Health.check(), checkHosts(p.Hosts), s.checkPort(p.Port), s.checkArgs(p.Run, p.Args), s.checkLimits(p.Limits))
-		if bad := checkCount(name, p.Copies()); bad != nil {
-			err = fmt.Errorf("count: %w", bad)
-		}
-		if err != nil {
+		if err := s.checkProcess(name, p); err != nil {
 			return fmt.Errorf("processes.%s.%w", name, err)
 		}
 		if len(p.Run) == 0 && s.Image == "" {
@@ -190,13 +186,38 @@ func (s Service) checkProcesses() error {
 	return nil
 }
 
+func (s Service) checkProcess(name string, p Process) error {
+	if err := checkCount(name, p.Copies()); err != nil {
+		return fmt.Errorf("count: %w", err)
+	}
+	if err := p.Health.check(); err != nil {
+		return err
+	}
+	if err := checkHosts(p.Hosts); err != nil {
+		return err
+	}
+	if err := s.checkPort(p.Port); err != nil {
+		return err
+	}
+	if err := s.checkArgs(p.Run, p.Args); err != nil {
+		return err
+	}
+	return s.checkLimits(p.Limits)
+}
+
 func (s Service) checkTasks() error {
 	if err := checkNames("tasks", s.Tasks); err != nil {
 		return err
 	}
 	for _, name := range names(s.Tasks) {
 		t := s.Tasks[name]
-		err := cmp.Or(checkHosts(t.Hosts), within("timeout", t.Timeout, 24*time.Hour), s.checkArgs(t.Run, t.Args))
+		err := checkHosts(t.Hosts)
+		if err == nil {
+			err = within("timeout", t.Timeout, 24*time.Hour)
+		}
+		if err == nil {
+			err = s.checkArgs(t.Run, t.Args)
+		}
 		switch {
 		case len(t.Run)+len(t.Args) == 0:
 			return fmt.Errorf("tasks.%s: it needs run", name)
@@ -226,16 +247,20 @@ func (s Service) checkPlacement(settings Settings) error {
 	return nil
 }
 
-func (s Service) eachNamedCommand(check func(field string, argv []string) error) (err error) {
+func (s Service) eachNamedCommand(check func(field string, argv []string) error) error {
 	for _, name := range names(s.Processes) {
 		if argv := s.Processes[name].Run; len(argv) > 0 {
-			err = cmp.Or(err, check("processes."+name+".run", argv))
+			if err := check("processes."+name+".run", argv); err != nil {
+				return err
+			}
 		}
 	}
 	for _, name := range names(s.Tasks) {
 		if argv := s.Tasks[name].Run; len(argv) > 0 {
-			err = cmp.Or(err, check("tasks."+name+".run", argv))
+			if err := check("tasks."+name+".run", argv); err != nil {
+				return err
+			}
 		}
 	}
-	return err
+	return nil
 }

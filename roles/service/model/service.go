@@ -49,13 +49,28 @@ func (h Health) withDefaults() Health {
 // Validate says what keeps the service from running from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
-	err := cmp.Or(
-		s.ValidateAlone(), s.checkPlacement(settings), s.checkOverridesFit(settings), s.checkProtocolFits(settings),
-		s.checkImageSource(files), s.checkStaticFiles(files, settings), s.CheckBackupFits(settings),
-	)
-	switch {
-	case err != nil:
+	if err := s.ValidateAlone(); err != nil {
 		return err
+	}
+	if err := s.checkPlacement(settings); err != nil {
+		return err
+	}
+	if err := s.checkOverridesFit(settings); err != nil {
+		return err
+	}
+	if err := s.checkProtocolFits(settings); err != nil {
+		return err
+	}
+	if err := s.checkImageSource(files); err != nil {
+		return err
+	}
+	if err := s.checkStaticFiles(files, settings); err != nil {
+		return err
+	}
+	if err := s.CheckBackupFits(settings); err != nil {
+		return err
+	}
+	switch {
 	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen == "" && settings.Public():
 		return fmt.Errorf("run: %s has domains, so the service needs a command that listens on $PORT, or static", settings.Name)
 	case !s.HasWeb() && len(s.Static) == 0 && settings.Listen != "":
@@ -108,11 +123,49 @@ func (s Service) ValidateAlone() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; set the value with forgeyard secret set", i)
 		}
 	}
-	return cmp.Or(
-		s.Health.check(), s.checkProcesses(), s.checkTasks(), s.checkImage(), s.checkArgs(s.Run, s.Args), s.checkLimits(s.Limits), s.checkProtocol(),
-		s.checkWritable(), s.checkVolumes(), s.checkStatic(), s.checkProxy(), s.checkBackupSteps(), s.eachCommand(checkArguments),
-		within("timeout", s.Timeout, 24*time.Hour), within("drain", s.Drain, time.Hour),
-	)
+	if err := s.Health.check(); err != nil {
+		return err
+	}
+	if err := s.checkProcesses(); err != nil {
+		return err
+	}
+	if err := s.checkTasks(); err != nil {
+		return err
+	}
+	if err := s.checkImage(); err != nil {
+		return err
+	}
+	if err := s.checkArgs(s.Run, s.Args); err != nil {
+		return err
+	}
+	if err := s.checkLimits(s.Limits); err != nil {
+		return err
+	}
+	if err := s.checkProtocol(); err != nil {
+		return err
+	}
+	if err := s.checkWritable(); err != nil {
+		return err
+	}
+	if err := s.checkVolumes(); err != nil {
+		return err
+	}
+	if err := s.checkStatic(); err != nil {
+		return err
+	}
+	if err := s.checkProxy(); err != nil {
+		return err
+	}
+	if err := s.checkBackupSteps(); err != nil {
+		return err
+	}
+	if err := s.eachCommand(checkArguments); err != nil {
+		return err
+	}
+	if err := within("timeout", s.Timeout, 24*time.Hour); err != nil {
+		return err
+	}
+	return within("drain", s.Drain, time.Hour)
 }
 
 var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
@@ -128,10 +181,16 @@ func (h Health) check() error {
 	case h.Interval != 0 && time.Duration(h.Interval) < minInterval:
 		return fmt.Errorf("health.interval: %s is less than %s", time.Duration(h.Interval), minInterval)
 	}
-	return cmp.Or(
-		within("health.within", h.Within, time.Hour), within("health.steady", *cmp.Or(h.Steady, new(Duration)), time.Hour),
-		within("health.timeout", h.Timeout, time.Hour), within("health.interval", h.Interval, time.Hour),
-	)
+	if err := within("health.within", h.Within, time.Hour); err != nil {
+		return err
+	}
+	if err := within("health.steady", *cmp.Or(h.Steady, new(Duration)), time.Hour); err != nil {
+		return err
+	}
+	if err := within("health.timeout", h.Timeout, time.Hour); err != nil {
+		return err
+	}
+	return within("health.interval", h.Interval, time.Hour)
 }
 
 // Bounds of a service's settings.
@@ -171,7 +230,10 @@ func (s Service) eachCommand(check func(field string, argv []string) error) (err
 			err = check(c.field, c.argv)
 		}
 	}
-	return cmp.Or(err, s.eachNamedCommand(check))
+	if err != nil {
+		return err
+	}
+	return s.eachNamedCommand(check)
 }
 
 func checkArguments(field string, argv []string) error {

@@ -164,7 +164,22 @@ func (s Settings) Validate() error {
 	if err := s.Rollout.validate(); err != nil {
 		return fmt.Errorf("rollout.%w", err)
 	}
-	return cmp.Or(checkCounts(s.Count), checkOverrides(s.Limits), s.checkDomains(), s.checkRedirect(), s.checkUses(), s.checkBackup())
+	if err := checkCounts(s.Count); err != nil {
+		return err
+	}
+	if err := checkOverrides(s.Limits); err != nil {
+		return err
+	}
+	if err := s.checkDomains(); err != nil {
+		return err
+	}
+	if err := s.checkRedirect(); err != nil {
+		return err
+	}
+	if err := s.checkUses(); err != nil {
+		return err
+	}
+	return s.checkBackup()
 }
 
 func (p Policy) validate() error {
@@ -182,7 +197,10 @@ func (p Policy) validate() error {
 	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):
 		return fmt.Errorf("batch: %.20q is neither a number of hosts nor a percentage, like 25%%", string(p.Batch))
 	}
-	return cmp.Or(within("soak", p.Soak, 24*time.Hour), within("watch", Duration(p.WatchTime()), 24*time.Hour))
+	if err := within("soak", p.Soak, 24*time.Hour); err != nil {
+		return err
+	}
+	return within("watch", Duration(p.WatchTime()), 24*time.Hour)
 }
 
 func within(field string, d Duration, most time.Duration) error {

@@ -2,7 +2,6 @@
 package runfile
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -85,7 +84,10 @@ func decode(path string, v ron.Value) (f File, err error) {
 	if err != nil {
 		return f, err
 	}
-	if err := cmp.Or(checkTopLevel(v), shareEnv(&v)); err != nil {
+	if err := checkTopLevel(v); err != nil {
+		return f, err
+	}
+	if err := shareEnv(&v); err != nil {
 		return f, err
 	}
 	build := takeBuildFields(&v)

@@ -5,7 +5,6 @@
 package services
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -44,7 +43,7 @@ func (m *team) useBucket(bucket miniotest.Bucket) string {
 func newerRestic(t testing.TB) string {
 	cache, err := os.UserCacheDir()
 	dir := filepath.Join(cache, "forgeyard/conda/restic/bin")
-	if _, absent := os.Stat(filepath.Join(dir, "restic")); cmp.Or(err, absent) != nil {
+	if _, absent := os.Stat(filepath.Join(dir, "restic")); err != nil || absent != nil {
 		sample.Unavailable(t, "conda-forge's restic is missing; make programs installs it")
 	}
 	return dir
@@ -199,8 +198,14 @@ func newRESTRepository(t *testing.T) string {
 			}
 			err = json.NewEncoder(w).Encode(names)
 		case r.Method == http.MethodPost:
-			body, unread := io.ReadAll(r.Body)
-			err = cmp.Or(unread, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, body, 0o600))
+			var body []byte
+			body, err = io.ReadAll(r.Body)
+			if err == nil {
+				err = os.MkdirAll(filepath.Dir(file), 0o700)
+			}
+			if err == nil {
+				err = os.WriteFile(file, body, 0o600)
+			}
 		case r.Method == http.MethodDelete:
 			err = os.Remove(file)
 		default:

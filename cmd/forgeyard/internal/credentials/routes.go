@@ -75,7 +75,10 @@ func Check(in model.ServiceTokenRequest, custom []access.Permission) error {
 
 func (t Tokens) create(w http.ResponseWriter, r *http.Request) (_ int, doc model.ServiceToken, err error) {
 	var in model.ServiceTokenRequest
-	if err := cmp.Or(access.ReadJSON(w, r, &in), Check(in, t.Custom())); err != nil {
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, doc, err
+	}
+	if err := Check(in, t.Custom()); err != nil {
 		return 0, doc, err
 	}
 	ctx, now := r.Context(), t.Now()

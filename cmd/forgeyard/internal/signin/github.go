@@ -3,7 +3,6 @@
 package signin
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -45,7 +44,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 		return who, errRefused.Because("GitHub gave no usable name")
 	}
 	var memberOf []string
-	err = cmp.Or(eachPage(func(page github.ListOptions) (*github.Response, error) {
+	err = eachPage(func(page github.ListOptions) (*github.Response, error) {
 		// Somebody who is only invited is no member yet.
 		memberships, res, err := api.Organizations.ListOrgMemberships(ctx, &github.ListOrgMembershipsOptions{State: "active", ListOptions: page})
 		for _, m := range memberships {
@@ -54,13 +53,16 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 			}
 		}
 		return res, err
-	}), eachPage(func(page github.ListOptions) (*github.Response, error) {
-		teams, res, err := api.Teams.ListUserTeams(ctx, &page)
-		for _, t := range teams {
-			memberOf = append(memberOf, t.GetOrganization().GetLogin()+":"+t.GetSlug())
-		}
-		return res, err
-	}))
+	})
+	if err == nil {
+		err = eachPage(func(page github.ListOptions) (*github.Response, error) {
+			teams, res, err := api.Teams.ListUserTeams(ctx, &page)
+			for _, t := range teams {
+				memberOf = append(memberOf, t.GetOrganization().GetLogin()+":"+t.GetSlug())
+			}
+			return res, err
+		})
+	}
 	if err != nil {
 		return who, errProviderDown.Because("GitHub cannot be asked: %.300v", err)
 	}

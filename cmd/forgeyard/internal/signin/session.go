@@ -7,7 +7,6 @@
 package signin
 
 import (
-	"cmp"
 	"crypto"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -208,7 +207,11 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	var req model.ConsoleLinkRequest
 	caller := access.CallerOf(r.Context())
 	c := s.begin(caller.String())
-	if err := cmp.Or(access.ReadJSON(w, r, &req), s.inherit(&c, r, caller)); err != nil {
+	if err := access.ReadJSON(w, r, &req); err != nil {
+		access.WriteError(w, err)
+		return
+	}
+	if err := s.inherit(&c, r, caller); err != nil {
 		access.WriteError(w, err)
 		return
 	}

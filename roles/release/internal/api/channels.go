@@ -43,7 +43,10 @@ func (n channelName) target() string { return "channel/" + n.String() }
 func channelOf(r *http.Request) (channelName, error) {
 	n := channelName{r.PathValue("project"), r.PathValue("channel")}
 	access.Describe(r.Context(), n.target(), "")
-	return n, cmp.Or(model.CheckName("project", n.project), model.CheckName("channel", n.name))
+	if err := model.CheckName("project", n.project); err != nil {
+		return n, err
+	}
+	return n, model.CheckName("channel", n.name)
 }
 
 func (a api) channel(ctx context.Context, n channelName) (model.Channel, error) {
@@ -64,9 +67,13 @@ func (a api) channel(ctx context.Context, n channelName) (model.Channel, error) 
 func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.ChannelRequest
 	n, err := channelOf(r)
-	if err = cmp.Or(err, access.ReadJSON(w, r, &in)); err == nil {
-		err = a.checkSettings(in)
+	if err != nil {
+		return 0, nil, err
 	}
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, nil, err
+	}
+	err = a.checkSettings(in)
 	if err == nil && in.After != nil {
 		*in.After, err = a.checkGate(r.Context(), n, *in.After)
 	}
@@ -143,9 +150,12 @@ func (a api) listChannels(_ http.ResponseWriter, r *http.Request) (int, any, err
 }
 
 func (a api) history(_ http.ResponseWriter, r *http.Request) (int, any, error) {
-	n, badName := channelOf(r)
-	p, badPage := pageOf(r)
-	if err := cmp.Or(badName, badPage); err != nil {
+	n, err := channelOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	p, err := pageOf(r)
+	if err != nil {
 		return 0, nil, err
 	}
 	c, err := a.channel(r.Context(), n)

@@ -24,7 +24,10 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.DeleteRequest
 	project, version := r.PathValue("project"), r.PathValue("version")
 	access.Describe(r.Context(), "release/"+project+"/"+version, "")
-	err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version))
+	if err := model.CheckName("project", project); err != nil {
+		return 0, nil, err
+	}
+	err := model.CheckVersion(version)
 	if err == nil && r.ContentLength != 0 {
 		err = access.ReadJSON(w, r, &in)
 	}
@@ -128,10 +131,15 @@ func pruneRule(in model.PruneRequest) (keep int, age time.Duration, err error) {
 			return 0, 0, access.ErrBadRequest.Because("older_than must be a positive duration, such as 720h")
 		}
 	}
-	for _, version := range in.Versions {
-		err = cmp.Or(err, model.CheckVersion(version))
+	if err := model.CheckName("project", in.Project); err != nil {
+		return 0, 0, err
 	}
-	return keep, age, cmp.Or(model.CheckName("project", in.Project), err)
+	for _, version := range in.Versions {
+		if err := model.CheckVersion(version); err != nil {
+			return 0, 0, err
+		}
+	}
+	return keep, age, nil
 }
 
 // deletion sorts releases into those that were deleted, whose Why is empty, and those that are needed.

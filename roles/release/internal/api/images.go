@@ -4,7 +4,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -45,8 +44,11 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
 		query.Rows(b, &digests, pgx.RowTo[string], `SELECT DISTINCT digest FROM forge.image_blobs WHERE image = $1`, o.Digest)
 	})
-	if err != nil || len(digests) == 0 {
-		return nil, cmp.Or[error](err, errRunDeleted)
+	if err != nil {
+		return nil, err
+	}
+	if len(digests) == 0 {
+		return nil, errRunDeleted
 	}
 	for _, text := range digests {
 		digest, err := artifact.ParseDigest(text)

@@ -32,7 +32,13 @@ type intent struct {
 func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.PromoteRequest
 	n, err := channelOf(r)
-	if err = cmp.Or(err, access.ReadJSON(w, r, &in), model.CheckVersion(in.Version)); err != nil {
+	if err != nil {
+		return 0, nil, err
+	}
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, nil, err
+	}
+	if err := model.CheckVersion(in.Version); err != nil {
 		return 0, nil, err
 	}
 	if _, err := ulid.ParseStrict(in.Overwrite); err != nil && in.Overwrite != "" {
@@ -182,8 +188,12 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 		return "", err
 	}
 	if c.InFlight != "" {
-		if yields, err := a.yields(ctx, c, version, false); err != nil || !yields {
-			return "", cmp.Or(err, inFlight(c))
+		yields, err := a.yields(ctx, c, version, false)
+		if err != nil {
+			return "", err
+		}
+		if !yields {
+			return "", inFlight(c)
 		}
 	}
 	id, insert, err := a.admit(ctx, o, in, c, version)

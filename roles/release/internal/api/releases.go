@@ -48,7 +48,13 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error) {
 	target := "release/" + in.Project + "/" + in.Version
 	access.Describe(ctx, target, "")
-	if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version), in.Commit.Check()); err != nil {
+	if err := model.CheckName("project", in.Project); err != nil {
+		return 0, nil, err
+	}
+	if err := model.CheckVersion(in.Version); err != nil {
+		return 0, nil, err
+	}
+	if err := in.Commit.Check(); err != nil {
 		return 0, nil, err
 	}
 	if in.Commit != nil || in.Image != "" {
@@ -56,8 +62,12 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 			return 0, nil, err
 		}
 	}
-	if deleted, err := a.whoDeleted(ctx, in.Project, in.Version); err != nil || deleted != "" {
-		return 0, nil, cmp.Or[error](err, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was promoted is never used again; choose a new one"))
+	deleted, err := a.whoDeleted(ctx, in.Project, in.Version)
+	if err != nil {
+		return 0, nil, err
+	}
+	if deleted != "" {
+		return 0, nil, model.ErrDeleted.Because("%s", deleted).Hinted("a version that was promoted is never used again; choose a new one")
 	}
 	recent, err := a.recentFiles(ctx, in.Project)
 	if err != nil {
@@ -191,7 +201,10 @@ func scanRelease(row pgx.CollectableRow) (n numbered[model.Release], err error) 
 }
 
 func (a api) release(ctx context.Context, project, version string) (model.Release, error) {
-	if err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version)); err != nil {
+	if err := model.CheckName("project", project); err != nil {
+		return model.Release{}, err
+	}
+	if err := model.CheckVersion(version); err != nil {
 		return model.Release{}, err
 	}
 	var rows []numbered[model.Release]
@@ -215,7 +228,10 @@ func (a api) release(ctx context.Context, project, version string) (model.Releas
 		if deleted != "" {
 			return model.Release{}, access.ErrNotFound.Because("%s", deleted).Hinted("list the others with: forgeyard release list %s", project)
 		}
-		return model.Release{}, cmp.Or[error](err, noRelease(project, version))
+		if err != nil {
+			return model.Release{}, err
+		}
+		return model.Release{}, noRelease(project, version)
 	}
 	r := rows[0].item
 	r.Meta, r.Files, r.Image = meta("Release"), contents[0].Files, contents[0].Image
@@ -233,12 +249,17 @@ func (a api) showRelease(_ http.ResponseWriter, r *http.Request) (int, any, erro
 
 func (a api) listReleases(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	p, err := pageOf(r)
-	project, who := r.URL.Query().Get("project"), access.CallerOf(r.Context())
-	if err == nil && project != "" {
-		err = cmp.Or(model.CheckName("project", project), who.Demand(access.ReleaseRead, access.Project(project)))
-	}
 	if err != nil {
 		return 0, nil, err
+	}
+	project, who := r.URL.Query().Get("project"), access.CallerOf(r.Context())
+	if project != "" {
+		if err := model.CheckName("project", project); err != nil {
+			return 0, nil, err
+		}
+		if err := who.Demand(access.ReleaseRead, access.Project(project)); err != nil {
+			return 0, nil, err
+		}
 	}
 	var rows []numbered[model.Release]
 	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {

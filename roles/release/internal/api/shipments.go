@@ -94,16 +94,20 @@ func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, err
 	if err != nil {
 		err = model.ErrName.Because("%.140q is not the name of an environment", environment)
 	}
+	if err != nil {
+		return 0, nil, err
+	}
 	permission, target, activity := access.EnvDeploy, environment, access.Deployment
 	if channel != "" {
 		permission, target, activity = access.ReleasePromote, project+"/"+channel, access.Promotion
-		err = cmp.Or(err, model.CheckName("channel", channel))
+		if err := model.CheckName("channel", channel); err != nil {
+			return 0, nil, err
+		}
 	}
 	if commit != "" {
-		err = cmp.Or(err, (&model.Commit{ID: commit}).Check())
-	}
-	if err != nil {
-		return 0, nil, err
+		if err := (&model.Commit{ID: commit}).Check(); err != nil {
+			return 0, nil, err
+		}
 	}
 	plan := model.ShipmentPlan{Meta: meta("ShipmentPlan"), Permissions: []string{}, Detailed: view.Feature >= fsm.Feature7}
 	if access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {

@@ -6,7 +6,6 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -131,8 +130,8 @@ func fromDocker(entries map[string]entry, manifest []byte) (p Platform, err erro
 		if e.link != "" {
 			e = entries[e.link]
 		}
-		if e.Size == 0 {
-			err = cmp.Or(err, fmt.Errorf("%w: it lacks %.200q", ErrNoImage, name))
+		if e.Size == 0 && err == nil {
+			err = fmt.Errorf("%w: it lacks %.200q", ErrNoImage, name)
 		}
 		return e
 	}

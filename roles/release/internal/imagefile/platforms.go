@@ -4,7 +4,6 @@ package imagefile
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -84,7 +83,10 @@ func decode[T any](r *layoutReader, name string) (doc T, f model.File, err error
 	if err == nil && artifact.DigestOf(text) != f.Digest {
 		err = errors.New("the file is damaged")
 	}
-	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(text, &doc)
+	}
+	if err != nil {
 		return doc, f, fmt.Errorf("%s: %w", name, err)
 	}
 	return doc, f, nil

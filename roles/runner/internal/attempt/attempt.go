@@ -131,8 +131,11 @@ func (a *attempt) logf(format string, args ...any) {
 func (a *attempt) createWorkspace(ctx context.Context) (err error) {
 	onMachine := a.extras.Image == ""
 	a.dirs, err = a.Workspaces.Create(ctx, a.Offer.Lease, jobcache.Family(a.extras), onMachine)
-	if err != nil || ctx.Err() != nil { // the lease may have ended while its start was being synced
-		return cmp.Or(err, ctx.Err())
+	if err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil { // the lease may have ended while its start was being synced
+		return err
 	}
 	if onMachine {
 		a.Workspaces.AddRuntimeDir(a.dirs, a.env)
@@ -239,7 +242,9 @@ func (a *attempt) storeOutputs(ctx context.Context, steps result) result {
 		}
 		if err := a.storeOutput(storing, out); err != nil {
 			a.logf("%s", err)
-			first = cmp.Or(first, err)
+			if first == nil {
+				first = err
+			}
 		}
 	}
 	if !steps.succeeded() {

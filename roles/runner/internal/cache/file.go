@@ -3,7 +3,6 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -68,8 +67,11 @@ func openRegular(path string) (*os.File, int64, error) {
 		return nil, 0, err
 	}
 	info, err := f.Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return nil, 0, cmp.Or(err, f.Close(), errors.New(path+" is no regular file"))
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	if !info.Mode().IsRegular() {
+		return nil, 0, errors.Join(errors.New(path+" is no regular file"), f.Close())
 	}
 	return f, info.Size(), nil
 }

@@ -87,7 +87,10 @@ func (s *Store) Load(trash string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err = cmp.Or(err, os.MkdirAll(trash, 0o700)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(trash, 0o700); err != nil {
 		return err
 	}
 	s.mu.Lock()

@@ -4,10 +4,10 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -40,9 +40,12 @@ func (m Memory) bytes() (stored []byte) {
 
 // recall returns the zero Memory for a file that is missing or cannot be read.
 func recall(file string) Memory {
-	info, missing := os.Stat(file)
+	info, err := os.Stat(file)
+	if err != nil {
+		return Memory{}
+	}
 	stored, err := os.ReadFile(file)
-	if cmp.Or(missing, err) != nil {
+	if err != nil {
 		return Memory{}
 	}
 	m := Memory{times: map[fileID]int64{}, ended: info.ModTime()}
@@ -70,8 +73,14 @@ func (f input) isLink() bool { return f.info.Mode()&fs.ModeSymlink != 0 }
 func ReadInputs(ctx context.Context, dir string) (*Inputs, error) {
 	in, buffer := &Inputs{dir: dir}, make([]byte, 64<<10)
 	return in, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err = cmp.Or(err, context.Cause(ctx)); err != nil || e.IsDir() {
+		if err != nil {
 			return err
+		}
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		if e.IsDir() {
+			return nil
 		}
 		f := input{path: path}
 		if f.info, err = e.Info(); err != nil {
@@ -159,7 +168,7 @@ func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, er
 			return ended, err
 		}
 		info, err := probe.Stat()
-		err = cmp.Or(err, probe.Close(), os.Remove(probe.Name()), context.Cause(ctx))
+		err = errors.Join(err, probe.Close(), os.Remove(probe.Name()), context.Cause(ctx))
 		switch {
 		case err != nil:
 			return ended, err

@@ -3,7 +3,6 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -69,7 +68,10 @@ func Copy(ctx context.Context, from, to string) error {
 // copyEntry notes in copied where the files with several names went.
 func copyEntry(ctx context.Context, from, to string, copied map[inode]string) error {
 	info, err := os.Lstat(from)
-	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 	id, shared := sharedInode(info)

@@ -3,7 +3,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -63,7 +62,10 @@ func (v *verifiedBlobs) stat(ctx context.Context, area artifact.Kept, d artifact
 	}
 	timedOut := reading.Err() != nil && ctx.Err() == nil && !errors.Is(err, artifact.ErrCorrupt)
 	if !errors.Is(err, io.EOF) && !timedOut {
-		return b, cmp.Or(err, ctx.Err())
+		if err != nil {
+			return b, err
+		}
+		return b, ctx.Err()
 	}
 	v.add(b)
 	return b, nil

@@ -3,7 +3,6 @@
 package jobcache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,7 +101,11 @@ func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name
 			return m.copyCache(ctx, dir, staged, holdsLayers(j, name))
 		})
 		if err != nil {
-			return fmt.Sprintf("empty, because copying failed: %v", err), nil, cmp.Or(m.cfg.Remove(staged), os.Mkdir(staged, 0o755))
+			state := fmt.Sprintf("empty, because copying failed: %v", err)
+			if err := m.cfg.Remove(staged); err != nil {
+				return state, nil, err
+			}
+			return state, nil, os.Mkdir(staged, 0o755)
 		}
 		if found {
 			return from.state + sizeText(copied.Bytes), &copied.Memory, nil

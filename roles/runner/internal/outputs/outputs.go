@@ -2,7 +2,6 @@
 package outputs
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -113,8 +112,14 @@ func matches(ctx context.Context, dir, pattern string) (found []string, err erro
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		if err = cmp.Or(err, ctx.Err()); err != nil || full == dir {
+		if err != nil {
 			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if full == dir {
+			return nil
 		}
 		name := strings.TrimPrefix(full, dir+"/")
 		matched := doublestar.MatchUnvalidated(pattern, name)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"hash"
 	"io/fs"
@@ -47,7 +48,7 @@ func (w *walk) open(parent int, name, at string, flags int) (fd int, size int64,
 	}
 	var st unix.Stat_t
 	if err = uninterrupted(func() error { return unix.Fstat(fd, &st) }); err != nil {
-		return 0, 0, cmp.Or(err, unix.Close(fd))
+		return 0, 0, errors.Join(err, unix.Close(fd))
 	}
 	fmt.Fprintf(w.hash, "%s\x00%o %d %d\n", at, st.Mode, st.Uid, st.Gid)
 	if flags&unix.O_DIRECTORY == 0 { // a second name would let an earlier job's cache share the file
@@ -71,7 +72,10 @@ func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled 
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return cmp.Compare(a.Name(), b.Name()) })
 	for _, e := range entries {
 		stays, err := w.entry(ctx, fd, e, path.Join(at, e.Name()))
-		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+		if err != nil {
+			return false, err
+		}
+		if err := context.Cause(ctx); err != nil {
 			return false, err
 		}
 		filled = filled || stays
@@ -124,8 +128,11 @@ func (w *walk) file(parent int, name, at string, stays bool) error {
 	defer unix.Close(fd)
 	for unread := size; unread > 0; {
 		var n int
-		if err := uninterrupted(func() (err error) { n, err = unix.Read(fd, w.buffer); return err }); err != nil || n == 0 {
-			return cmp.Or(err, ErrChanged)
+		if err := uninterrupted(func() (err error) { n, err = unix.Read(fd, w.buffer); return err }); err != nil {
+			return err
+		}
+		if n == 0 {
+			return ErrChanged
 		}
 		w.hash.Write(w.buffer[:n])
 		unread -= int64(n)

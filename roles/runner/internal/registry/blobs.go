@@ -219,7 +219,10 @@ func (s *blobSet) get(r request) error {
 	}
 	size, present, err := s.find(r.Context(), d)
 	if !present {
-		return cmp.Or(err, unknownBlob(d))
+		if err != nil {
+			return err
+		}
+		return unknownBlob(d)
 	}
 	body, err := startDownload(r.Context(), s.dir, size, func(ctx context.Context, w io.Writer) error { return s.copyTo(ctx, d, w) })
 	if err != nil {

@@ -240,8 +240,11 @@ func (s *manifestSet) getManifest(r request) error {
 		return unknown
 	}
 	size, present, err := s.blobs.find(r.Context(), d)
-	if err != nil || !present {
-		return cmp.Or[error](err, unknown)
+	if err != nil {
+		return err
+	}
+	if !present {
+		return unknown
 	}
 	text, err := s.readManifest(r.Context(), d, size)
 	if err != nil {

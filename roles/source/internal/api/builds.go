@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -63,8 +62,11 @@ func (a API) build(ctx context.Context, id string) (model.Build, error) {
 		query.Structs(b, &statuses, statusesSQL, strings.ToUpper(id))
 		query.Structs(b, &deliveries, deliveriesSQL, strings.ToUpper(id))
 	})
-	if err != nil || len(found) == 0 {
-		return model.Build{}, cmp.Or[error](err, missing)
+	if err != nil {
+		return model.Build{}, err
+	}
+	if len(found) == 0 {
+		return model.Build{}, missing
 	}
 	b := found[0].Build
 	b.Meta, b.Statuses, b.Rollouts = meta("Build"), statuses, rolloutsOf(deliveries)
@@ -89,15 +91,24 @@ const maxNumber = 1<<31 - 1
 
 func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list model.BuildList, err error) {
 	ctx, q := r.Context(), r.URL.Query()
-	limit, badLimit := access.QueryInt(q, "limit", defaultLimit, maxLimit)
-	number, badNumber := access.QueryInt(q, "number", 0, maxNumber)
-	after, badAfter := access.QueryInt(q, "after", 0, maxNumber)
+	limit, err := access.QueryInt(q, "limit", defaultLimit, maxLimit)
+	if err != nil {
+		return 0, list, err
+	}
+	number, err := access.QueryInt(q, "number", 0, maxNumber)
+	if err != nil {
+		return 0, list, err
+	}
+	after, err := access.QueryInt(q, "after", 0, maxNumber)
+	if err != nil {
+		return 0, list, err
+	}
 	name, state := q.Get("repository"), model.State(q.Get("state"))
-	if err = cmp.Or(badLimit, badNumber, badAfter); err == nil && state != "" && !slices.Contains(model.States(), state) {
-		err = access.ErrBadRequest.Because("state: %.20q is none of %v", string(state), model.States())
+	if state != "" && !slices.Contains(model.States(), state) {
+		return 0, list, access.ErrBadRequest.Because("state: %.20q is none of %v", string(state), model.States())
 	}
 	who := access.CallerOf(ctx)
-	if err == nil && name != "" {
+	if name != "" {
 		err = who.Demand(access.BuildRead, name)
 	}
 	if err == nil && name != "" {

@@ -49,8 +49,11 @@ func (a API) repository(ctx context.Context, name string) (model.Repository, err
 		return model.Repository{}, err
 	}
 	found, err := a.repositories(ctx, name)
-	if err != nil || len(found) == 0 {
-		return model.Repository{}, cmp.Or[error](err, model.ErrNoRepository.Because("no repository %s", name))
+	if err != nil {
+		return model.Repository{}, err
+	}
+	if len(found) == 0 {
+		return model.Repository{}, model.ErrNoRepository.Because("no repository %s", name)
 	}
 	found[0].Meta = meta("Repository")
 	return found[0], nil
@@ -92,7 +95,13 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	}
 	ctx, f := r.Context(), a.Forges[in.Forge]
 	describe(ctx, in.Name, in)
-	if err := cmp.Or(model.CheckRepositoryName(in.Name), a.mayGrant(ctx, in.Rights), a.available()); err != nil {
+	if err := model.CheckRepositoryName(in.Name); err != nil {
+		return 0, repo, err
+	}
+	if err := a.mayGrant(ctx, in.Rights); err != nil {
+		return 0, repo, err
+	}
+	if err := a.available(); err != nil {
 		return 0, repo, err
 	}
 	if f == nil {

@@ -45,7 +45,10 @@ ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
-	if err = cmp.Or(err, a.available()); err != nil {
+	if err != nil {
+		return 0, model.Build{}, err
+	}
+	if err := a.available(); err != nil {
 		return 0, model.Build{}, err
 	}
 	var found []string
@@ -60,8 +63,11 @@ func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sq
 		})
 		a.Bus.Notify(events.Builds)
 	}
-	if err != nil || len(found) == 0 {
-		return 0, model.Build{}, cmp.Or(err, none)
+	if err != nil {
+		return 0, model.Build{}, err
+	}
+	if len(found) == 0 {
+		return 0, model.Build{}, none
 	}
 	b, err := a.build(ctx, found[0])
 	switch {

@@ -4,7 +4,6 @@
 package api
 
 import (
-	"cmp"
 	"errors"
 	"io"
 	"net/http"
@@ -59,8 +58,11 @@ func (h webhook) hint(_ http.ResponseWriter, r *http.Request) (int, model.Meta, 
 	}
 	tag, err := h.Store.Exec(r.Context(), `UPDATE forge.repositories SET hints = hints + 1, hinted_at = coordination.clock()
 		WHERE name = $1 AND removed_at IS NULL`, name)
-	if err != nil || tag.RowsAffected() == 0 {
-		return 0, model.Meta{}, cmp.Or[error](err, model.ErrNoRepository.Because("no repository %s", name))
+	if err != nil {
+		return 0, model.Meta{}, err
+	}
+	if tag.RowsAffected() == 0 {
+		return 0, model.Meta{}, model.ErrNoRepository.Because("no repository %s", name)
 	}
 	h.Bus.Notify(events.Sources)
 	_, _ = io.Copy(io.Discard, r.Body) // a sender whose body is left unread reports a failure

@@ -105,8 +105,11 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		return c.write(ctx, g, record)
 	}
 	id, queuePromotion, err := c.Others.PreparePromotion(calls, g, spec.Project, spec.Promote, made.Version, key, replaces)
-	if err != nil || queuePromotion == nil {
-		return cmp.Or(err, errChannelBusy)
+	if err != nil {
+		return err
+	}
+	if queuePromotion == nil {
+		return errChannelBusy
 	}
 	c.At(Admitted)
 	made.Promotion = id

@@ -45,8 +45,11 @@ func (a *app) findBuild(ctx context.Context, given string) (string, error) {
 		return "", shell.Usagef("for example acme/shop#12; see: forgeyard build list", "%q is not REPOSITORY#NUMBER or a build's id", given)
 	}
 	l, err := shell.Call1(ctx, a.App, (*client.Client).Builds, client.BuildFilter{Repository: repository, Number: number})
-	if err != nil || len(l.Builds) == 0 {
-		return "", cmp.Or[error](err, model.ErrNoBuild.Because("no build %s", given))
+	if err != nil {
+		return "", err
+	}
+	if len(l.Builds) == 0 {
+		return "", model.ErrNoBuild.Because("no build %s", given)
 	}
 	return l.Builds[0].ID, nil
 }

@@ -94,7 +94,10 @@ func (a *app) buildCheckCommand() *cobra.Command {
 			}
 			root := cmp.Or(gitSays(ctx, dir, "rev-parse", "--show-toplevel"), dir)
 			path, file, err := readBuildFile(root)
-			if err = cmp.Or(err, checkServiceFile(root, a.Note)); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := checkServiceFile(root, a.Note); err != nil {
 				return err
 			}
 			change := model.Change{Ref: cmp.Or(checkoutRef(ctx, dir), model.BranchRef("main")), Target: target}

@@ -110,7 +110,10 @@ func (a *app) deployBuildCommand() *cobra.Command {
 			}
 			data, built, err := deploy.Build(c.Context(), options)
 			if err != nil {
-				return cmp.Or[error](c.Context().Err(), errBuild.Because("%v", err))
+				if c.Context().Err() != nil {
+					return c.Context().Err()
+				}
+				return errBuild.Because("%v", err)
 			}
 			if err := replaceFile(out, data); err != nil {
 				return errBuild.Because("write %s: %v", out, err).Hinted("choose another place with --out")

@@ -3,7 +3,6 @@
 package deliverycmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -52,7 +51,10 @@ func (a *app) loadArtifact(ctx context.Context, files []string, release string, 
 	var image *io.SectionReader
 	f, err := shell.UntilInterrupted(ctx, func() (*os.File, error) { return os.Open(files[0]) })
 	if err != nil {
-		return nil, cmp.Or(ctx.Err(), shell.Usagef("name the file that forgeyard deploy build wrote", "%v", err))
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return nil, shell.Usagef("name the file that forgeyard deploy build wrote", "%v", err)
 	}
 	defer f.Close()
 	data, err := shell.UntilInterrupted(ctx, func() (data []byte, err error) {

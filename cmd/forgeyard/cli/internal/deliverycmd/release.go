@@ -37,7 +37,10 @@ func channelName(given string) (project, name string, err error) {
 	if !ok {
 		return "", "", shell.Usagef("for example app/stable", "%q is not PROJECT/CHANNEL", given)
 	}
-	return project, name, cmp.Or(model.CheckName("project", project), model.CheckName("channel", name))
+	if err := model.CheckName("project", project); err != nil {
+		return project, name, err
+	}
+	return project, name, model.CheckName("channel", name)
 }
 
 // promotionID reads the id of a promotion.
@@ -114,7 +117,10 @@ func (a *app) releaseShowCommand() *cobra.Command {
 				}
 				return a.Print(promotionResult(p))
 			}
-			if err := cmp.Or(model.CheckName("project", given[0]), model.CheckVersion(given[1])); err != nil {
+			if err := model.CheckName("project", given[0]); err != nil {
+				return err
+			}
+			if err := model.CheckVersion(given[1]); err != nil {
 				return err
 			}
 			r, err := shell.Call2(c.Context(), a.App, (*client.Client).Release, given[0], given[1])

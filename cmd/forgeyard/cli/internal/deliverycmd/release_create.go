@@ -3,7 +3,6 @@
 package deliverycmd
 
 import (
-	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -39,7 +38,10 @@ func (a *app) releaseCreateCommand() *cobra.Command {
 			case run == "" && len(artifacts) > 0:
 				return shell.Usagef("add --from-run RUN", "--artifact picks outputs of a run")
 			}
-			if err := cmp.Or(model.CheckName("project", in.Project), model.CheckVersion(in.Version)); err != nil {
+			if err := model.CheckName("project", in.Project); err != nil {
+				return err
+			}
+			if err := model.CheckVersion(in.Version); err != nil {
 				return err
 			}
 			if run != "" {

@@ -3,7 +3,6 @@
 package deliverycmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,7 +28,10 @@ func (a *app) releaseDeleteCommand() *cobra.Command {
 		Example: "  forgeyard release delete app 1.4.0 --yes",
 		RunE: func(c *cobra.Command, given []string) error {
 			project, version := given[0], given[1]
-			if err := cmp.Or(model.CheckName("project", project), model.CheckVersion(version)); err != nil {
+			if err := model.CheckName("project", project); err != nil {
+				return err
+			}
+			if err := model.CheckVersion(version); err != nil {
 				return err
 			}
 			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version),

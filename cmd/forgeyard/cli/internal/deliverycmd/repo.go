@@ -47,9 +47,12 @@ func (a *app) repoAddCommand() *cobra.Command {
 		Long:    "Build a repository from now on, beginning with its default branch. Repeating the command installs the webhook again.\n\n" + rightsHelp,
 		Example: "  forgeyard repo add work acme/shop\n  forgeyard repo add work acme/shop --release main=shop/staging",
 		RunE: func(c *cobra.Command, given []string) error {
-			name, badName := repositoryName(given[1])
-			request, badRights := rights.request(c)
-			if err := cmp.Or(badName, badRights); err != nil {
+			name, err := repositoryName(given[1])
+			if err != nil {
+				return err
+			}
+			request, err := rights.request(c)
+			if err != nil {
 				return err
 			}
 			r, err := shell.Call1(c.Context(), a.App, (*client.Client).AddRepository, model.AddRequest{Forge: given[0], Name: name, Rights: request})
@@ -172,9 +175,12 @@ func (a *app) repoSetCommand() *cobra.Command {
 			"and one that is left out keeps its value.\n\n" + rightsHelp,
 		Example: "  forgeyard repo set acme/shop --release 'v*=shop/stable' --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
 		RunE: func(c *cobra.Command, given []string) error {
-			name, badName := repositoryName(given[0])
-			request, badRights := rights.request(c)
-			if err := cmp.Or(badName, badRights); err != nil {
+			name, err := repositoryName(given[0])
+			if err != nil {
+				return err
+			}
+			request, err := rights.request(c)
+			if err != nil {
 				return err
 			}
 			if request == (model.RightsRequest{}) {

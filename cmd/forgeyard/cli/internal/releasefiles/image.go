@@ -4,7 +4,6 @@ package releasefiles
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -60,7 +59,10 @@ func (l *layout) visit(f File) error {
 		return fmt.Errorf("%s is too large for a manifest", f.path)
 	}
 	text, err := os.ReadFile(f.path)
-	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(text, &doc)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", f.path, err)
 	}
 	if doc.Config != nil {

@@ -4,7 +4,6 @@ package releasefiles
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -23,7 +22,10 @@ import (
 func (s *Shipment) Pack(ctx context.Context) error {
 	if s.platforms != nil {
 		if err := s.packImage(ctx); err != nil {
-			return cmp.Or(ctx.Err(), imageError(err))
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			return imageError(err)
 		}
 	}
 	return model.CheckFiles(Entries(s.Files))

@@ -3,7 +3,6 @@
 package releasefiles
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,7 +71,10 @@ func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error
 	top, err := runner.ReceiveImage(pushing, r, func(name, configDir string) error { return s.push(pushing, image, name, configDir) })
 	s.received = r.opened
 	if err != nil {
-		return nil, cmp.Or(context.Cause(pushing), err)
+		if cause := context.Cause(pushing); cause != nil {
+			return nil, cause
+		}
+		return nil, err
 	}
 	index, err := json.Marshal(v1.Index{Manifests: []v1.Descriptor{top}})
 	return append(r.files, inMemory(v1.ImageIndexFile, index)), err

@@ -151,7 +151,10 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		return err
 	}
 	if err := s.readImage(ctx, a, from.From, source); err != nil {
-		return cmp.Or(ctx.Err(), imageError(err))
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return imageError(err)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@
 package secretcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -111,7 +110,10 @@ func (a *app) revertCommand() *cobra.Command {
 			"An earlier value is kept for a week, and for as long as a stored rollout has it.",
 		Example: "  forgeyard secret revert DATABASE_URL --env shop/production",
 		RunE: func(c *cobra.Command, given []string) error {
-			if err := cmp.Or(s.check(), model.CheckName(given[0])); err != nil {
+			if err := s.check(); err != nil {
+				return err
+			}
+			if err := model.CheckName(given[0]); err != nil {
 				return err
 			}
 			change, err := shell.Call1(c.Context(), a.App, (*client.Client).RevertSecret, model.RevertRequest{Scope: s.scope, Name: given[0]})

@@ -3,7 +3,6 @@
 package servicecmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,7 +121,10 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		return s.stop(ctx)
 	}
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+		if cause := context.Cause(ctx); cause != nil {
+			return cause
+		}
+		return err
 	}
 	return verdict(a, ended)
 }

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -69,12 +70,18 @@ func (a *app) envLogsCommand() *cobra.Command {
 // parsePeriod reads --since and --until. A date is the start of its day, except in an --until of the day on which the
 // period begins, where it is the end.
 func parsePeriod(sinceText, untilText string, now time.Time) (since, until time.Time, err error) {
-	since, badSince := parseMoment("--since", sinceText, now)
-	until, badUntil := parseMoment("--until", untilText, now)
+	since, err = parseMoment("--since", sinceText, now)
+	if err != nil {
+		return since, until, err
+	}
+	until, err = parseMoment("--until", untilText, now)
+	if err != nil {
+		return since, until, err
+	}
 	if !since.IsZero() && untilText == since.In(now.Location()).Format(time.DateOnly) {
 		until = time.Date(until.Year(), until.Month(), until.Day(), 23, 59, 59, int(999*time.Millisecond), now.Location())
 	}
-	return since, until, cmp.Or(badSince, badUntil)
+	return since, until, nil
 }
 
 // parseMoment reads a time, or a duration before now. It returns the zero time for "".
@@ -144,8 +151,12 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	}
 	counts := map[string]int{}
 	err = client.MergeLogs(ctx, readers, p.trouble, func(l model.LogLine) error { counts[l.Host]++; return p.line(l) })
-	if err = cmp.Or(err, p.out.Flush()); err != nil {
+	unflushed := p.out.Flush() // the lines before a failure are printed too
+	if err != nil {
 		return err
+	}
+	if unflushed != nil {
+		return unflushed
 	}
 	if filtered && len(counts) == 0 && len(readers) > 0 {
 		a.explainNoMatch(ctx, api, search, follow)
@@ -236,7 +247,7 @@ func (p *logPrinter) follow(
 				followHost(ctx, r, func(h model.HostLog) error {
 					p.mu.Lock()
 					defer p.mu.Unlock()
-					return cmp.Or(show(h), p.out.Flush())
+					return errors.Join(show(h), p.out.Flush())
 				})
 			})
 		}

@@ -115,8 +115,15 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 	if failure == nil && confirm != nil {
 		failure = confirm()
 	}
-	if err := cmp.Or(c.Context().Err(), a.Print(rolloutResult(r)), failure); err != nil {
+	unprinted := a.Print(rolloutResult(r)) // also after an interruption or a failure
+	if err := c.Context().Err(); err != nil {
 		return err
+	}
+	if unprinted != nil {
+		return unprinted
+	}
+	if failure != nil {
+		return failure
 	}
 	a.progress("%s has passed its watch in %s", r.Version, r.Environment)
 	return nil

@@ -30,7 +30,10 @@ func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err 
 	if refusedAs(err, access.ErrNotFound) { // an older daemon lacks the route
 		return release.ShipmentPlan{}, nil
 	}
-	return plan, cmp.Or(err, checkCommit(s.commit, s.environment, plan))
+	if err != nil {
+		return plan, err
+	}
+	return plan, checkCommit(s.commit, s.environment, plan)
 }
 
 // release returns the release of the sources, and creates it if it does not exist. It sets the version.

@@ -3,7 +3,6 @@
 package raftrecovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,7 +163,10 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	}
 	p, err := s.Plan(ctx, from)
 	if err == nil {
-		err = cmp.Or(p.Alive(), storesite.Refusal(p.Store, from.StoreChoices))
+		err = p.Alive()
+	}
+	if err == nil {
+		err = storesite.Refusal(p.Store, from.StoreChoices)
 	}
 	if err != nil {
 		return p, s.refuse(ctx, actionRecover, err)

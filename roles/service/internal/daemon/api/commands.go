@@ -108,9 +108,10 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	switch {
 	case err != nil:
 		return 0, model.Command{}, err
+	case len(found) == 0 && refusal != nil:
+		return 0, model.Command{}, refusal
 	case len(found) == 0:
-		return 0, model.Command{}, cmp.Or(refusal,
-			error(model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)))
+		return 0, model.Command{}, model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)
 	case found[0].Environment != p.Name || found[0].Task != task || !slices.Equal(found[0].Run, in.Run):
 		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q made command %s, which was another request", key, found[0].ID)
 	}

@@ -3,7 +3,6 @@
 package issuer
 
 import (
-	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/rand"
@@ -155,7 +154,10 @@ func (s session) complete(ctx, calls context.Context) error {
 		case acme.StatusInvalid:
 			return refusal{s.whyInvalid(calls, o)}
 		}
-		if err = cmp.Or(err, pause.Sleep(calls)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := pause.Sleep(calls); err != nil {
 			return err
 		}
 	}
@@ -272,10 +274,13 @@ func (a *attempt) applyRenewalInfo(s *record.Issuance, info acme.RenewalInfo) {
 // askForRenewal asks the authority when to renew. An authority moves that time forward before it revokes certificates.
 func (a *attempt) askForRenewal(ctx, calls context.Context) error {
 	stored, err := a.Vault.Newest(ctx, record.CertificateScope(a.Name), []string{string(model.TLSAuto)})
-	text := []byte(stored[string(model.TLSAuto)])
-	pair, malformed := tls.X509KeyPair(text, text)
+	var pair tls.Certificate
+	if err == nil {
+		text := []byte(stored[string(model.TLSAuto)])
+		pair, err = tls.X509KeyPair(text, text)
+	}
 	var info acme.RenewalInfo
-	if err = cmp.Or(err, malformed); err == nil {
+	if err == nil {
 		info, err = a.client().GetRenewalInfo(calls, pair.Leaf)
 	}
 	if err != nil { // the stored time stays valid

@@ -2,8 +2,8 @@
 package inherit
 
 import (
-	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -23,7 +23,7 @@ func Copy(c syscall.Conn) (fd int, err error) {
 		return 0, err
 	}
 	closed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 3) })
-	return fd, cmp.Or(closed, err)
+	return fd, errors.Join(closed, err)
 }
 
 // Will collects the descriptors that the next binary gets. Its first error is that of Execute.
@@ -39,7 +39,9 @@ func (w *Will) Add(c syscall.Conn) int { return w.keep(Copy(c)) }
 func (w *Will) AddFD(fd int) int { return w.keep(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)) }
 
 func (w *Will) keep(fd int, err error) int {
-	w.err = cmp.Or(w.err, err)
+	if w.err == nil {
+		w.err = err
+	}
 	if err == nil {
 		w.fds = append(w.fds, fd)
 	}
@@ -72,7 +74,7 @@ func Execute[T any](w *Will, program, dir string, estate T) error {
 	defer f.Close()
 	memory := w.Add(f)
 	_, err = f.WriteAt(text, 0)
-	if err = cmp.Or(os.Remove(f.Name()), err, w.err); err != nil {
+	if err = errors.Join(os.Remove(f.Name()), err, w.err); err != nil {
 		return err
 	}
 	syscall.ForkLock.RLock() // no child may get the descriptors
@@ -97,7 +99,10 @@ func Receive[T any]() (*T, error) {
 	defer f.Close()
 	var doc document[T]
 	text, err := io.ReadAll(f)
-	if err = cmp.Or(err, json.Unmarshal(text, &doc)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(text, &doc)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("read what the last binary has handed over: %w", err)
 	}
 	for _, fd := range doc.FDs {

@@ -196,7 +196,11 @@ func (e *environment) reconcile() {
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()
 	// The switch comes before the sync, which may be slow. A crash between the two leaves the prior instance serving.
-	if err := cmp.Or(e.save(), unsaved); err != nil {
+	err := e.save()
+	if err == nil {
+		err = unsaved // both are saved in any case, and the report has room for one problem
+	}
+	if err != nil {
 		if e.rollout.canRevert() {
 			e.rollout.failBlamelessly(err.Error())
 			e.loop.Settle(e.pass)

@@ -3,7 +3,6 @@
 package keeper
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -62,7 +61,11 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 		r := stage(ctx)
 		if r.err == nil && o.OtherPorts != nil {
 			values, err := s.runner.Secrets.Values(rev)
-			r.err, r.blameless = cmp.Or(err, wire.CheckPorts(o.OtherPorts, rev, values)), false
+			if err == nil {
+				err = wire.CheckPorts(o.OtherPorts, rev, values)
+			}
+			r.err = err
+			r.blameless = false
 		}
 		if r.err == nil && o.Restore != nil {
 			r.snapshot, r.err = s.restores.Prepare(ctx, o)

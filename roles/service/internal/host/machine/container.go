@@ -3,7 +3,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -225,9 +224,15 @@ func (c *containers) checkListens(ctx context.Context, s *supervised) error {
 // contain turns a task into one that runs the command in a container. finish must be called with the task's result.
 func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
 	image, err := m.describe(ctx, *c.Image)
-	r, noRuntime := m.containers.runtime()
-	first, noLauncher := m.containers.launchers.Prepare(m.dir)
-	if err = cmp.Or(err, noRuntime, noLauncher); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	r, err := m.containers.runtime()
+	if err != nil {
+		return nil, err
+	}
+	first, err := m.containers.launchers.Prepare(m.dir)
+	if err != nil {
 		return nil, err
 	}
 	name := "forgeyard-" + strings.ToLower(rand.Text())

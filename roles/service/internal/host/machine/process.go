@@ -181,7 +181,11 @@ func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.D
 func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process, wait func() error) error {
 	if end == nil {
 		left := supervisor.KillMarked([]string{mark}, killTimeout)
-		return fmt.Errorf("its supervisor ended early: %w", cmp.Or(errors.Join(wait(), left), io.EOF))
+		err := errors.Join(wait(), left)
+		if err == nil {
+			err = io.EOF
+		}
+		return fmt.Errorf("its supervisor ended early: %w", err)
 	}
 	_ = p.Kill() // its tree is gone; do not wait for its own exit
 	_ = wait()   // for the rest of the output

@@ -3,7 +3,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -179,8 +178,12 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 // plainRestic returns a command for a keeper that has the same rights as its services.
 func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) (argv []string, err error) {
 	for _, path := range call.Read {
-		if info, err := os.Lstat(filepath.Join(string(a.Folder), path)); err != nil || !info.IsDir() { // restic would store only a link
-			return nil, cmp.Or(err, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path))
+		info, err := os.Lstat(filepath.Join(string(a.Folder), path))
+		if err != nil {
+			return nil, err
+		}
+		if !info.IsDir() { // restic would store only a link
+			return nil, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path)
 		}
 	}
 	if a.Image != nil {

@@ -259,7 +259,11 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if listens {
 			c.Publish = port
 		}
-		died(fmt.Errorf("run: %w", cmp.Or(r.Run(running, rev, c, &u.tail), errExitZero)))
+		err := r.Run(running, rev, c, &u.tail)
+		if err == nil {
+			err = errExitZero
+		}
+		died(fmt.Errorf("run: %w", err))
 	}()
 
 	var backend *proxy.Backend
@@ -287,7 +291,10 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		err = u.monitor(alive, check, observer{u, backend})
 	case <-alive.Done():
 	}
-	if err = cmp.Or(context.Cause(alive), err); errors.Is(err, errExitZero) && rev.Kind() == model.Worker && time.Since(began) >= finishedAfter {
+	if cause := context.Cause(alive); cause != nil {
+		err = cause
+	}
+	if errors.Is(err, errExitZero) && rev.Kind() == model.Worker && time.Since(began) >= finishedAfter {
 		r.Output.Note(output.Source(rev.Version, u.processName()), "run: exit status 0; the worker is started again")
 		return true
 	}

@@ -7,7 +7,6 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -56,7 +55,11 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	go func() {
 		defer close(done)
 		buffered := bufio.NewWriterSize(w, pipeBuffer)
-		w.CloseWithError(cmp.Or(adapt(tar.NewReader(r), tar.NewWriter(buffered), outer), buffered.Flush()))
+		err := adapt(tar.NewReader(r), tar.NewWriter(buffered), outer)
+		if err == nil {
+			err = buffered.Flush()
+		}
+		w.CloseWithError(err)
 	}()
 	_, err = artifact.Unpack(ctx, bufio.NewReaderSize(adapted, pipeBuffer), tree, limits)
 	_ = adapted.Close()
