@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // APIVersion and the kinds of the documents of this package.
@@ -204,16 +205,7 @@ func (s *ClusterStatus) shortcomings() []string {
 	return out
 }
 
-// span prints a duration for people: two significant units are enough.
-func span(d time.Duration) string {
-	switch {
-	case d < time.Second:
-		return d.Round(10 * time.Millisecond).String()
-	case d < time.Minute:
-		return d.Round(100 * time.Millisecond).String()
-	}
-	return d.Round(time.Second).String()
-}
+func span(d time.Duration) string { return units.Span(max(0, d.Milliseconds())) }
 
 func fact(ok bool) Fact {
 	if ok {

@@ -200,7 +200,7 @@ func TestQuorumHealth(t *testing.T) {
 		}
 		s = Build(in)
 		require.Equal(t, QuorumLost, s.Quorum.Health)
-		require.Equal(t, "no leader for 4.5s, 3 of 3 voters known to be reachable", s.Reasons[0])
+		require.Equal(t, "no leader for 4.5 s, 3 of 3 voters known to be reachable", s.Reasons[0])
 
 		// A leader that is known by name but confirms nothing is no quorum.
 		in = fleet(3, 1)
@@ -304,7 +304,7 @@ func TestUnreachableMembersKeepTheirRows(t *testing.T) {
 	require.Len(t, s.Members, 5)
 	for _, m := range s.Members[1:] {
 		require.Equal(t, MemberUnreachable, m.Health)
-		require.Equal(t, "dial 10.0.0.2:7443: timeout after 1s, last reached 1m0s ago", m.Reason)
+		require.Equal(t, "dial 10.0.0.2:7443: timeout after 1s, last reached 1m00s ago", m.Reason)
 		require.Equal(t, time.Minute.Milliseconds(), m.ContactMS)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 func functions() template.FuncMap {

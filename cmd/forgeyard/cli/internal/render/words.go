@@ -5,7 +5,7 @@ package render
 import (
 	"strconv"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/units"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // Span writes milliseconds as a duration.

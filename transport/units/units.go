@@ -1,4 +1,4 @@
-// Package units writes durations and sizes in the same way for the command line and the console.
+// Package units writes durations and sizes in the same way for the status, the command line and the console.
 package units
 
 import (
