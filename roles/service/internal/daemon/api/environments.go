@@ -10,7 +10,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -200,14 +199,15 @@ func pageOf(r *http.Request) (limit, before int, err error) {
 	return cmp.Or(limit, 50), before, err
 }
 
-// number reads a query parameter between 0 and most.
+// number reads a parameter as access.QueryInt does, except that these routes accept 0 and refuse with their own code.
 func number(r *http.Request, name string, usual, most int) (int, error) {
-	text := r.URL.Query().Get(name)
-	if text == "" {
-		return usual, nil
+	query := r.URL.Query()
+	text := query.Get(name)
+	if text == "0" {
+		return 0, nil
 	}
-	n, err := strconv.Atoi(text)
-	if err != nil || n < 0 || n > most {
+	n, err := access.QueryInt(query, name, usual, most)
+	if err != nil {
 		return 0, model.ErrInvalid.Because("%s: %.20q is not a number from 0 to %d", name, text, most)
 	}
 	return n, nil
