@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -73,7 +74,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 		defer cancel()
 		out := &streamWriter{ResponseWriter: w, control: http.NewResponseController(w), stopping: s.stopping, events: s.metrics.streams}
 		defer out.leave()
-		if err := errors.Join(out.control.SetReadDeadline(time.Time{}), out.extend()); err != nil {
+		if err := errors.Join(out.control.SetReadDeadline(time.Time{}), out.setDeadline(time.Time{})); err != nil {
 			access.WriteError(w, err)
 			return
 		}
@@ -90,6 +91,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 			}
 		}()
 		next.ServeHTTP(out, r.WithContext(ctx))
+		_ = out.extend() // for the bytes that net/http flushes after the handler
 	})
 }
 
@@ -102,6 +104,8 @@ type streamWriter struct {
 	events   prometheus.Gauge
 	begun    bool
 	counted  bool
+
+	deadlineMu sync.Mutex // keeps a write from replacing the deadline of the server's stop
 }
 
 func (w *streamWriter) begin() {
@@ -126,11 +130,21 @@ func (w *streamWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *streamWriter) extend() error {
+func (w *streamWriter) extend() error { return w.setDeadline(time.Now().Add(StreamTimeout)) }
+
+// clearDeadline follows each write, because under HTTP/2 a deadline ends the request even while nothing is being written.
+func (w *streamWriter) clearDeadline() {
+	_ = w.setDeadline(time.Time{}) // the next write reports a connection that is gone
+}
+
+// setDeadline sets the write deadline, or that of the last write if the server is stopping.
+func (w *streamWriter) setDeadline(at time.Time) error {
+	w.deadlineMu.Lock()
+	defer w.deadlineMu.Unlock()
 	if w.stopping.Err() != nil {
-		return w.control.SetWriteDeadline(time.Now().Add(StreamEnd))
+		at = time.Now().Add(StreamEnd)
 	}
-	return w.control.SetWriteDeadline(time.Now().Add(StreamTimeout))
+	return w.control.SetWriteDeadline(at)
 }
 
 func (w *streamWriter) Write(b []byte) (int, error) {
@@ -138,6 +152,7 @@ func (w *streamWriter) Write(b []byte) (int, error) {
 	if err := w.extend(); err != nil {
 		return 0, err
 	}
+	defer w.clearDeadline()
 	return w.ResponseWriter.Write(b)
 }
 
@@ -147,6 +162,7 @@ func (w *streamWriter) FlushError() error {
 	if err := w.extend(); err != nil {
 		return err
 	}
+	defer w.clearDeadline()
 	return w.control.Flush()
 }
 

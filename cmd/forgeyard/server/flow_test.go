@@ -339,3 +339,34 @@ func TestLargeUploadIsAnsweredLate(t *testing.T) {
 		require.NoError(t, resp.Body.Close())
 	})
 }
+
+// Under HTTP/2 a write deadline ends the request even while nothing is being written.
+func TestStreamMayBeSilentUnderHTTP2(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := New(Config{Admin: &pipeListener{done: make(chan struct{})}})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, s.Close(context.Background())) }()
+		var http2 http.Protocols
+		http2.SetUnencryptedHTTP2(true)
+		tick := make(chan string, 1)
+		web := &http.Server{Handler: s.stream(ticker(tick)), Protocols: &http2, ReadTimeout: ReadTimeout, WriteTimeout: WriteTimeout}
+		defer web.Close()
+		l := &pipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
+		go func() { _ = web.Serve(l) }()
+		client := l.client()
+		client.Transport.(*http.Transport).Protocols = &http2
+
+		silence := time.AfterFunc(time.Hour, func() { tick <- "tick" })
+		resp, err := client.Get("http://pipe/events")
+		require.NoError(t, err)
+		defer resp.Body.Close()
+		silence.Reset(time.Hour)
+		_, err = io.ReadFull(resp.Body, make([]byte, 2*len("tick\n")))
+		require.NoError(t, err)
+
+		tick <- strings.Repeat("x", 8<<20) // more than the client's window
+		<-time.After(2 * StreamTimeout)
+		_, err = io.Copy(io.Discard, resp.Body)
+		require.Error(t, err, "a client that reads nothing is still cut off")
+	})
+}
