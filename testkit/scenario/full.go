@@ -41,9 +41,9 @@ func FillDisk(t testing.TB, w *World) {
 	defer stop()
 
 	successor, after := w.ownerBeside(t, victim, before)
-	stop()
 	require.Greater(t, after, before)
 	eventually(t, victim.Name+" says that its disk fails", func() bool { return logged(t, victim, cluster.ErrStoreFailed.Code) > told })
+	stop() // not earlier, because the disk probe may move the role while the log still has room
 	w.moreLeases(t, 10)
 	state := victim.State()
 	if state == "dead" {

@@ -4,6 +4,7 @@ package scenario
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -18,6 +20,16 @@ import (
 // stopsWithin is how soon an isolated leader has stopped its roles:
 // cluster.ConfirmationBound.
 const stopsWithin = 500 * time.Millisecond
+
+// stopBound is stopsWithin, or the longer time of a daemon that earlier faults have made patient.
+func stopBound(t testing.TB, n *fleet.Node) time.Duration {
+	s, err := n.Status(bounded(t))
+	require.NoError(t, err)
+	if slices.ContainsFunc(s.Findings, func(f health.Finding) bool { return f.Code == health.CodePatient }) {
+		return 2 * time.Second
+	}
+	return stopsWithin
+}
 
 // IsolateOwner cuts the leader, which owns the role, off from all daemons under load, not from
 // PostgreSQL. It stops its role by itself, the majority owns it, and a late write
@@ -30,7 +42,7 @@ func IsolateOwner(t testing.TB, w *World) {
 		func(n *fleet.Node) { require.NoError(t, w.Partition(n.Name, false)) },
 		func(n *fleet.Node) { require.NoError(t, w.Heal(n.Name)) })
 	owner, before := b.owner, b.epoch
-	within(t, stopsWithin, b.at, b.ended.Mono, "isolated "+owner.Name+" stopped")
+	within(t, stopBound(t, owner), b.at, b.ended.Mono, "isolated "+owner.Name+" stopped")
 	successor, after := w.owner(t, before)
 	require.NotEqual(t, owner.Name, successor.Name)
 	require.Greater(t, w.dropped(t), dropped, "nothing was cut")

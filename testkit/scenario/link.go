@@ -15,21 +15,23 @@ import (
 )
 
 // CutOwnersLeaderLink cuts the link between the leader and the follower that owns
-// the role for 1 s. The guard is revoked, one committed command ends its epoch (the
+// the role for at least 1 s. The guard is revoked, one committed command ends its epoch (the
 // owner's bump or release, or the leader's release of a silent owner), and the role is
 // active again under a higher epoch, alone.
 func CutOwnersLeaderLink(t testing.TB, w *World) {
 	ctx := bounded(t)
 	var leader *fleet.Node
+	var owned fsm.Epoch
 	b := w.strike(t,
-		func() (owner *fleet.Node, epoch fsm.Epoch) {
-			owner, leader, epoch = w.followingOwner(t)
-			return owner, epoch
+		func() (owner *fleet.Node, _ fsm.Epoch) {
+			owner, leader, owned = w.followingOwner(t)
+			return owner, owned
 		},
 		func(owner *fleet.Node) {
 			dropped := w.dropped(t)
 			require.NoError(t, w.Cut(owner.Name, leader.Name))
 			elapse(t, time.Second)
+			step(t, owner, owned, trace.Inactive) // a fleet that earlier faults have made patient needs longer
 			require.Greater(t, w.dropped(t), dropped, "nothing was cut")
 			require.NoError(t, w.Mend(owner.Name, leader.Name))
 		},
