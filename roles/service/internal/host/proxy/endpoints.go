@@ -13,6 +13,8 @@ import (
 const (
 	// slowMemory is how long an endpoint counts as slow after a late answer. A stalled database also causes late answers, so it is short.
 	slowMemory = 10 * time.Minute
+	// outlierAfter is the number of quick answers in a row that end slowMemory early. A busy endpoint always has some late answers.
+	outlierAfter = 100
 	// quickAfter is how long an endpoint must have answered without delay to count as quick.
 	quickAfter = 5 * time.Minute
 	// mixedMemory is how long a late answer keeps an endpoint from counting as quick. A long poll answers at once while it has news.
@@ -59,16 +61,21 @@ func endpointOf(req *http.Request) endpoint {
 // endpoints is safe for concurrent use, and its zero value is ready.
 type endpoints struct {
 	mu         sync.Mutex
-	firstQuick sightings
-	lastSlow   sightings
+	firstQuick sightings[time.Time]
+	lastSlow   sightings[lateAnswer]
+}
+
+type lateAnswer struct {
+	at         time.Time
+	quickSince int // answers, up to outlierAfter
 }
 
 // sightings has at most maxEndpoints entries.
-type sightings map[endpoint]time.Time
+type sightings[T any] map[endpoint]T
 
-func (s *sightings) set(e endpoint, at time.Time) {
+func (s *sightings[T]) set(e endpoint, value T) {
 	if *s == nil {
-		*s = sightings{}
+		*s = sightings[T]{}
 	}
 	if len(*s) >= maxEndpoints {
 		for arbitrary := range *s {
@@ -76,15 +83,21 @@ func (s *sightings) set(e endpoint, at time.Time) {
 			break
 		}
 	}
-	(*s)[e] = at
+	(*s)[e] = value
 }
 
 func (h *endpoints) note(e endpoint, p pace, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if p == paceSlow {
-		h.lastSlow.set(e, now)
-	} else if _, known := h.firstQuick[e]; !known {
+		h.lastSlow.set(e, lateAnswer{at: now})
+		return
+	}
+	if late, known := h.lastSlow[e]; known && late.quickSince < outlierAfter {
+		late.quickSince++
+		h.lastSlow[e] = late
+	}
+	if _, known := h.firstQuick[e]; !known {
 		h.firstQuick.set(e, now)
 	}
 }
@@ -94,8 +107,9 @@ func (h *endpoints) paceOf(e endpoint, started, now time.Time) pace {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	first, wasQuick := h.firstQuick[e]
-	switch sinceSlow := now.Sub(h.lastSlow[e]); {
-	case sinceSlow < slowMemory:
+	late := h.lastSlow[e]
+	switch sinceSlow := now.Sub(late.at); {
+	case sinceSlow < slowMemory && late.quickSince < outlierAfter:
 		return paceSlow
 	case sinceSlow < mixedMemory, !wasQuick:
 		return paceUnknown

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -65,6 +66,7 @@ func TestWhichWaitingRequestsAreErrors(t *testing.T) {
 	other := visit{path: "/other", after: 1}
 	const html = "text/html,application/xhtml+xml,*/*"
 	type visits = []visit
+	onceLate := append(visits{{path: "/api", takes: 6}}, slices.Repeat(visits{{path: "/api", after: 7}}, outlierAfter)...)
 	for name, c := range map[string]struct {
 		oldVersion, newVersion visits
 		failsAt                time.Duration // in seconds; 0: never
@@ -79,6 +81,8 @@ func TestWhichWaitingRequestsAreErrors(t *testing.T) {
 		"a hang after an upload":        {nil, visits{{path: "/", uploads: 30, takes: forever, leaves: 40}}, 40},
 		"a second version that hangs":   {visits{{path: "/", takes: forever}}, visits{{path: "/", takes: forever, leaves: 15}}, 15},
 		"a slow page begins to hang":    {visits{{path: "/", takes: 8}}, visits{{path: "/", accept: html, takes: forever}, other}, 30},
+		"a busy API was late once":      {onceLate, visits{{path: "/api", takes: forever, leaves: 15}}, 15},
+		"a busy poll becomes quiet":     {onceLate, visits{{path: "/api", takes: 60}}, 0},
 		"a page stays slow":             {visits{{path: "/", takes: 20}}, visits{{path: "/", accept: html, takes: 20}}, 0},
 		"a visitor leaves early":        {visits{{path: "/"}}, visits{{path: "/", takes: 4, leaves: 3}}, 0},
 		"nothing but long polls":        {nil, visits{{path: "/poll", takes: 60}}, 0},
