@@ -23,7 +23,7 @@ type RequestCount struct {
 // RequestCountsSQL selects the columns of RequestCount for the present minute and the 59 before it. More conditions may follow.
 const RequestCountsSQL = `
 SELECT environment, minute, requests, errors, seconds, within FROM forge.request_counts
- WHERE minute > (SELECT coordination.clock()) - interval '1 hour' `
+ WHERE minute > (SELECT coordination.clock()) - interval '1 hour' AND minute <= (SELECT coordination.clock()) `
 
 // ErringCountsSQL leaves out the environments without an error, whose counts change no judgement of health.
 const ErringCountsSQL = RequestCountsSQL + `AND environment IN (SELECT environment FROM forge.request_counts WHERE errors > 0) ORDER BY minute`
