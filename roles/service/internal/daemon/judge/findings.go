@@ -93,6 +93,15 @@ func (s Summary) Counts() map[string]int {
 	return counts
 }
 
+func (s Summary) down() (environments int) {
+	for _, p := range s {
+		if p.Down {
+			environments++
+		}
+	}
+	return environments
+}
+
 // Findings returns one finding for each code that has a case. Its evidence and its fix are those of the most urgent case.
 func (s Summary) Findings() (found []health.Finding) {
 	unreported := s.Counts()
@@ -105,6 +114,7 @@ func (s Summary) Findings() (found []health.Finding) {
 		f := kinds[rank(p.Code)]
 		if p.Down {
 			f.Summary = "environments that are down"
+			cases = s.down() // the code also covers environments that lack only a worker
 		} else if p.Recovered {
 			f.Severity = warning
 			f.Summary = "services that were restarted, and are healthy again"

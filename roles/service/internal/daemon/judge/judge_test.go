@@ -119,6 +119,11 @@ func TestDoctorWaitsForAHostThatMayBeReconnecting(t *testing.T) {
 	require.Equal(t, "environments that are down: 1", Summarize(p.Snapshot, nil).Findings()[0].Summary)
 }
 
+func TestMissingWorkerIsNotCountedAsDown(t *testing.T) {
+	both := Summary{{Code: CodeDown, Down: true}, {Code: CodeDown}}
+	require.Equal(t, "environments that are down: 1", both.Findings()[0].Summary)
+}
+
 func TestWhenAServiceFailsAndRecovers(t *testing.T) {
 	minute := func(ago time.Duration, requests, errors int64) record.RequestCount {
 		return record.RequestCount{Minute: now.Truncate(time.Minute).Add(-ago * time.Minute), Requests: requests, Errors: errors}
