@@ -23,6 +23,11 @@ type Locations struct {
 	Store         string // the server of the share or of the bucket
 }
 
+// hasServer reports whether PostgreSQL or the store is known under this address.
+func (l Locations) hasServer(address string) bool {
+	return address != "" && (address == l.Primary || address == l.Store || slices.Contains(l.PostgresHosts, address))
+}
+
 // amazonS3 is the location of a bucket without an endpoint.
 const amazonS3 = "Amazon S3"
 

@@ -75,13 +75,18 @@ func (m machines) has(name, address string) bool {
 // Lose says what would happen if the named machines stopped now. A daemon and a host with one name or address are one machine.
 func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, error) {
 	var lost machines
-	var daemons, hosts []string
+	var daemons, hosts, servers []string
 	for _, ref := range refs {
 		if address, isHost := s.Services.Hosts[ref]; isHost {
 			lost.add(ref, address)
 			continue
 		}
 		m, err := membership.Resolve(v, ref)
+		if err != nil && s.hasServer(ref) {
+			lost.add(ref, ref)
+			servers = append(servers, ref)
+			continue
+		}
 		if err != nil {
 			return diagnosis.WhatIf{}, err
 		}
@@ -98,7 +103,7 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 		runsHere := func(host string) bool {
 			return host == membership.Name(m) || lost.has("", addressOf(m)) && s.Services.Hosts[host] == addressOf(m)
 		}
-		if slices.ContainsFunc(hosts, runsHere) {
+		if slices.ContainsFunc(hosts, runsHere) || slices.Contains(servers, addressOf(m)) {
 			lost.add(membership.Name(m), addressOf(m))
 			daemons = append(daemons, m.Node.String())
 		}
@@ -107,9 +112,9 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 	if err != nil {
 		return w, err
 	}
-	for _, host := range hosts {
-		if !slices.Contains(w.Lose, host) {
-			w.Lose = append(w.Lose, host)
+	for _, name := range slices.Concat(hosts, servers) {
+		if !slices.Contains(w.Lose, name) {
+			w.Lose = append(w.Lose, name)
 		}
 	}
 	isLost := func(location string) bool { return s.isOn(lost, location, v) }

@@ -40,6 +40,8 @@ func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
 		"its standbys are dead":        {Locations{all, all[0], 0, amazonS3}, "a", "down none 2", 1},
 		"a standby":                    {Locations{all, all[0], 2, amazonS3}, "b", "degraded none 2", 0},
 		"behind a local proxy":         {Locations{[]string{""}, "", 1, ""}, "a", "unknown unknown 2", 0},
+		"PostgreSQL's own machine":     {Locations{[]string{"db"}, "10.0.0.8", 0, amazonS3}, "10.0.0.8", "down none 3", 1},
+		"by PostgreSQL's address":      {Locations{all[:1], all[0], 0, "a"}, all[0], "down down 2", 2},
 		"a host without a daemon":      {Locations{all, all[0], 2, "10.0.0.9"}, "web9", "none down 3", 0},
 		"a host at a daemon's address": {Locations{all[:1], all[0], 0, "a"}, "web1", "down down 2", 2},
 	} {

@@ -74,7 +74,7 @@ func (a *app) whatIfCommand() *cobra.Command {
 			}})
 		},
 	}
-	c.Flags().StringSliceVar(&lose, "lose", nil, "`machines` that are lost: daemons by name or id, or hosts")
+	c.Flags().StringSliceVar(&lose, "lose", nil, "`machines` that are lost: daemons by name or id, hosts, or the address of PostgreSQL or the store")
 	return c
 }
 
