@@ -38,6 +38,8 @@ type Finding struct {
 	Expires time.Time `json:"expires,omitzero"`
 	// Down says that an application is down, which people should read before anything else.
 	Down bool `json:"down,omitempty"`
+	// Affected is the number of subjects, such as repositories, that the finding sums up. A rise is announced again.
+	Affected int `json:"affected,omitempty"`
 }
 
 // The codes of the findings that a status alone shows.

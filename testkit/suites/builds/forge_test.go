@@ -74,7 +74,9 @@ func TestForgeIsDown(t *testing.T) {
 		<-time.After(92 * time.Second)
 		var codes []string
 		for _, f := range w.via.Await("there are findings", func(s health.ClusterStatus) bool { return len(s.Findings) > 2 }).Findings {
-			codes = append(codes, f.Code)
+			if f.Affected == 1 {
+				codes = append(codes, f.Code)
+			}
 		}
 		require.Subset(t, codes, []string{"FY-SRC-020", "FY-SRC-021"})
 

@@ -48,8 +48,15 @@ func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 // change is a difference between what doctor finds and what people were told.
 type change struct {
 	alarmKey
-	told  health.Severity // "" for a new finding
-	ended bool
+	told     health.Severity // "" for a new finding
+	affected int             // as people were told
+	ended    bool
+}
+
+// isWorse reports whether a finding is more severe than the one that people were told of, or has spread. An alarm that an
+// earlier release has stored has no count to compare.
+func isWorse(f, told health.Finding) bool {
+	return f.Severity.Rank() > told.Severity.Rank() || told.Affected > 0 && f.Affected > told.Affected
 }
 
 // pending remembers when each change was first seen. A successor begins anew, which only delays a message.
@@ -73,8 +80,8 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 		last := inactive[keyOf(f)]
 		delete(inactive, keyOf(f))
 		due := reminderDue(f, last.ToldAt, now)
-		if newOrWorse := f.Severity.Rank() > last.Finding.Severity.Rank(); newOrWorse {
-			due = hasLasted(change{keyOf(f), last.Finding.Severity, false})
+		if isWorse(f, last.Finding) {
+			due = hasLasted(change{alarmKey: keyOf(f), told: last.Finding.Severity, affected: last.Finding.Affected})
 		}
 		if due {
 			news.raised = append(news.raised, f)
@@ -90,7 +97,7 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 	}
 	for key, a := range inactive {
 		switch ended := found.Ended(a.Finding); {
-		case ended && hasLasted(change{key, a.Finding.Severity, true}):
+		case ended && hasLasted(change{alarmKey: key, told: a.Finding.Severity, ended: true}):
 			news.ended = append(news.ended, a.Finding)
 		case !ended && now.Sub(a.ToldAt) > forgetAfter:
 			news.forgotten = append(news.forgotten, a.Finding)

@@ -19,10 +19,13 @@ import (
 var start = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // examination is what doctor finds: w is a warning, F a failure, . nothing, and ? a subject that cannot be examined.
+// A digit is a failure of so many repositories.
 func examination(state rune, expires time.Time) diagnosis.Alarms {
 	found := diagnosis.Alarms{Ended: func(health.Finding) bool { return state == '.' }}
 	if severity, ok := map[rune]health.Severity{'w': health.SeverityWarning, 'F': health.SeverityFailure}[state]; ok {
 		found.Active = []health.Finding{{Code: "FY-X", Severity: severity, Expires: expires}}
+	} else if '1' <= state && state <= '9' {
+		found.Active = []health.Finding{{Code: "FY-X", Severity: health.SeverityFailure, Affected: int(state - '0')}}
 	}
 	return found
 }
@@ -38,6 +41,8 @@ func TestWhenAFindingIsNews(t *testing.T) {
 		"a fault and its end":  {half, time.Time{}, "FFFF....", "--!---+-"},
 		"a short recovery":     {half, time.Time{}, "FFF..FFF", "--!-----"},
 		"worse, then better":   {half, time.Time{}, "wwwFFFwwwFFF", "--!--!------"},
+		"a fault spreads":      {half, time.Time{}, "111222333111333", "--!--!--!------"},
+		"an upgrade":           {half, time.Time{}, "FFF222", "--!---"},
 		"an unknown state":     {half, time.Time{}, "www????...", "--!------+"},
 		"a busy machine":       {half, time.Time{}, "F?F?.?.", "--!---+"},
 		"weekly":               {day, time.Time{}, "FFFFFFFFFF", "-!------!-"},

@@ -5,6 +5,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -30,21 +31,31 @@ const (
 type problem struct {
 	Code, Repository, Detail string
 	Count                    int
+	Repositories             []string // all that are affected
 }
 
 // One failed poll or request is routine, so each kind counts only once it has lasted.
 const problemsSQL = `
-SELECT DISTINCT ON (code) code, name, detail, count(*) OVER (PARTITION BY code) FROM (
+SELECT code, (array_agg(name ORDER BY since, name))[1], (array_agg(detail ORDER BY since, name))[1], count(*), array_agg(DISTINCT name) FROM (
   SELECT '` + CodeUnreadable + `' AS code, name, error AS detail, failing_since AS since FROM forge.repositories
    WHERE removed_at IS NULL AND failing_since < coordination.clock() - interval '90 s'
   UNION ALL
   SELECT '` + CodeUndelivered + `', r.name, s.error, s.changed_at FROM forge.statuses s JOIN forge.repositories r ON r.id = s.repository_id
    WHERE r.removed_at IS NULL AND s.due_at IS NOT NULL AND s.sent <> s.version AND s.error <> '' AND s.changed_at < coordination.clock() - interval '90 s'
   UNION ALL
-  SELECT '` + CodeStuck + `', r.name, 'build ' || b.number || ':
-  	' || b.reason, b.created_at FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
+  SELECT '` + CodeStuck + `', r.name, 'build ' || b.number || ': ' || b.reason, b.created_at
+    FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
    WHERE b.finished_at IS NULL AND b.state = 'pending' AND b.reason <> '' AND b.created_at < coordination.clock() - interval '5 min') p
- ORDER BY code, since`
+ GROUP BY code ORDER BY code`
+
+// evidence describes the oldest case. It names the other repositories first, because a chat shortens the text.
+func (p problem) evidence() string {
+	oldest := fmt.Sprintf("%s: %.300s", p.Repository, p.Detail)
+	if len(p.Repositories) == 1 {
+		return oldest
+	}
+	return fmt.Sprintf("it affects %.200s; %s", strings.Join(p.Repositories, ", "), oldest)
+}
 
 func (a API) problems(ctx context.Context) (problems []problem, repositories int, err error) {
 	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 { // the first has a finding of its own
@@ -75,8 +86,9 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 		})
 	}
 	for _, p := range problems {
-		evidence := fmt.Sprintf("%s: %.300s", p.Repository, p.Detail)
-		f := health.Finding{Code: p.Code, Severity: health.SeverityFailure, Evidence: evidence, Fix: "forgeyard build why " + p.Repository}
+		f := health.Finding{
+			Code: p.Code, Severity: health.SeverityFailure, Affected: len(p.Repositories), Evidence: p.evidence(), Fix: "forgeyard build why " + p.Repository,
+		}
 		switch p.Code {
 		case CodeUnreadable:
 			f.Summary = fmt.Sprintf("repositories that cannot be read: %d", p.Count)
