@@ -46,7 +46,7 @@ type Added struct {
 
 // ErrUnsafe is the error of a change that a safety check refused. Its message has the arithmetic.
 var ErrUnsafe = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-QUORUM-002", Message: "the change is not safe",
-	Hint: "bring the missing voters back, undrain drained ones, or remove lost ones with: forgeyard cluster remove --force"}
+	Hint: "bring the missing voters back, undrain drained ones, or remove lost ones; for the commands, run: forgeyard cluster doctor"}
 
 // Quorum is the arithmetic of one set of voters.
 type Quorum struct {
