@@ -51,7 +51,7 @@ func NewRaft(b Coordination, now func() time.Time) prometheus.Collector {
 		term:      desc("raft_term", "The current Raft term."),
 		applied:   desc("raft_applied_index", "The last log entry that this node applied."),
 		committed: desc("raft_commit_index", "The last log entry that this node knows to be committed."),
-		age:       desc("view_age_seconds", "How long ago this node's view was last proved current; guards refuse above half a second, or later on slow machines."),
+		age:       desc("view_age_seconds", "How long ago this node's view was last proved current; guards refuse above 500 ms, or later on slow machines."),
 		lag:       desc("raft_replication_lag_entries", "Entries that a member is behind the leader; shown by the leader.", "peer"),
 		contact:   desc("raft_last_contact_seconds", "How long ago a member last answered; shown by the leader.", "peer"),
 	}
