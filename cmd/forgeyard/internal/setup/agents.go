@@ -14,11 +14,20 @@ import (
 // agentFlag returns the last value that a host's agent has for a flag, and whether it has the flag at all.
 func (h HostFiles) agentFlag(host, name string) (value string, given bool) {
 	args := slices.Concat(h.fleet.agentFlags["all"], h.fleet.agentFlags[host])
-	if unit := filepath.Join(h.fleet.HostDir(host), string(AgentUnit)); slices.Contains(h.Overrides(host), unit) {
-		text, _ := os.ReadFile(unit) // Overrides has read it
+	if text, edited := h.editedAgentUnit(host); edited {
 		args = strings.Fields(strings.ReplaceAll(string(text), `"`, ""))
 	}
 	return lastFlag(args, name)
+}
+
+// editedAgentUnit returns the unit of a host's agent, and whether it is one of Overrides.
+func (h HostFiles) editedAgentUnit(host string) (text []byte, edited bool) {
+	if !h.fleet.Has(host, Agent) {
+		return nil, false
+	}
+	dir := h.fleet.HostDir(host)
+	text, err := os.ReadFile(filepath.Join(dir, string(AgentUnit)))
+	return text, err == nil && Digest(text) != readDigests(filepath.Join(dir, generatedFile))[string(AgentUnit)]
 }
 
 func lastFlag(args []string, name string) (value string, given bool) {

@@ -171,8 +171,11 @@ func (h HostFiles) Released(host string) Digests {
 func (h HostFiles) Overrides(host string) (paths []string) {
 	generated := readDigests(filepath.Join(h.fleet.HostDir(host), generatedFile))
 	for _, file := range h.standardFiles(host) {
+		if file.Unit == NoUnit {
+			continue
+		}
 		path := filepath.Join(h.fleet.HostDir(host), file.Source)
-		if text, err := os.ReadFile(path); err == nil && file.Unit != NoUnit && Digest(text) != generated[file.Source] {
+		if text, err := os.ReadFile(path); err == nil && Digest(text) != generated[file.Source] {
 			paths = append(paths, path)
 		}
 	}
