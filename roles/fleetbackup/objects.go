@@ -1,5 +1,8 @@
 // Which objects of the database are the fleet's: those of the role that owns the schema forge. The owner may be unable to read
 // what a provider or an administrator has added, and a new server may be unable to create it.
+//
+// A migration that ran under another login has left that login as the owner of its objects, and of its table of versions. What
+// such a migrator owns in the schemas forge and coordination is the fleet's too.
 
 package fleetbackup
 
@@ -9,16 +12,19 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 )
 
 const foreignObjectsSQL = `
-WITH fleet AS (SELECT nspowner AS owner FROM pg_namespace WHERE nspname = 'forge')
+WITH fleet AS (SELECT nspowner AS owner FROM pg_namespace WHERE nspname = 'forge'),
+     migrators AS (SELECT relowner FROM pg_class WHERE relnamespace = 'coordination'::regnamespace AND relname ~ '^schema_version')
 SELECT ARRAY(
   SELECT format('--exclude-schema=%I', nspname) FROM pg_namespace, fleet WHERE nspowner <> owner AND nspname !~ '^(pg_|public$|information_schema$)'
   UNION ALL
   SELECT format('--exclude-table=%I.%I', nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace, fleet
-   WHERE relowner <> owner AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND (nspowner = owner OR nspname = 'public'))`
+   WHERE relowner <> owner AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND (nspowner = owner OR nspname = 'public')
+     AND NOT (nspname IN ('forge', 'coordination') AND relowner IN (TABLE migrators)))`
 
 // foreignObjects returns the options with which pg_dump leaves out the objects of other roles.
 func (s *service) foreignObjects(ctx context.Context) (options []string, err error) {
@@ -29,9 +35,11 @@ func (s *service) foreignObjects(ctx context.Context) (options []string, err err
 
 // These match lines of pg_restore --list, which end with the object's owner.
 var (
-	forgeEntry  = regexp.MustCompile(`(?m)^\d+; \d+ \d+ SCHEMA - forge( .+\n)`)
-	grantEntry  = regexp.MustCompile(`^\d+; \d+ \d+ (DEFAULT )?ACL `)
-	serverEntry = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
+	forgeEntry     = regexp.MustCompile(`(?m)^\d+; \d+ \d+ SCHEMA - forge( .+\n)`)
+	versionsEntry  = regexp.MustCompile(`(?m)^\d+; \d+ \d+ TABLE coordination schema_version\w*( .+\n)`)
+	ownSchemaEntry = regexp.MustCompile(`^\d+; \d+ \d+ [A-Z ]+ (forge|coordination) `)
+	grantEntry     = regexp.MustCompile(`^\d+; \d+ \d+ (DEFAULT )?ACL `)
+	serverEntry    = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
 )
 
 // ownEntries selects the fleet's part of a dump's table of contents. Dumps of earlier releases have the objects of all roles.
@@ -40,9 +48,12 @@ func ownEntries(contents string) (objects, grants []byte, err error) {
 	if owner == nil {
 		return nil, nil, errors.New("pg_restore does not find the schema forge in the dump")
 	}
+	migrators := versionsEntry.FindAllStringSubmatch(contents, -1)
 	for entry := range strings.Lines(contents) {
+		ownedBy := func(match []string) bool { return strings.HasSuffix(entry, match[1]) }
+		own := ownedBy(owner) || ownSchemaEntry.MatchString(entry) && slices.ContainsFunc(migrators, ownedBy)
 		switch {
-		case !strings.HasSuffix(entry, owner[1]), serverEntry.MatchString(entry):
+		case !own, serverEntry.MatchString(entry):
 		case grantEntry.MatchString(entry):
 			grants = append(grants, entry...)
 		default:

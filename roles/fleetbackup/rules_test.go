@@ -226,3 +226,15 @@ func TestOnlyTheOwnersObjectsAreLoaded(t *testing.T) {
 	_, _, err = ownEntries(foreign)
 	require.Error(t, err)
 }
+
+func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
+	const (
+		own = "6; 2615 1 SCHEMA - forge first\n7; 1259 2 TABLE coordination schema_version_homes second\n" +
+			"8; 1259 3 TABLE forge homes second\n9; 0 3 TABLE DATA forge homes second\n"
+		grant   = "10; 0 0 ACL forge TABLE homes second\n"
+		foreign = "11; 1259 4 TABLE public notes second\n12; 1259 5 VIEW forge slow monitor\n"
+	)
+	objects, grants, err := ownEntries(own + grant + foreign)
+	require.NoError(t, err)
+	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
+}
