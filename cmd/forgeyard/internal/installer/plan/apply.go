@@ -145,8 +145,24 @@ func (f Facts) freeUID() int {
 }
 
 // Move is Apply for a folder in which some machines have new addresses. Their keepers restart if their private addresses change.
+// It leaves out other machines that do not answer, because the fleet may be unable to remove them until it has moved.
 func Move(f Facts, moved []string, overwrite bool) Plan {
+	var present []Machine
+	var leftOut []string
+	for _, m := range f.Machines {
+		if m.reached() || slices.Contains(moved, m.Host) {
+			present = append(present, m)
+		} else {
+			leftOut = append(leftOut, fmt.Sprintf("warning: %s is left out (%s); when it answers, run: forgeyard fleet apply", m.Host, m.Unreachable))
+		}
+	}
+	f.Machines = present
 	p := Apply(f, overwrite)
+	p.Remarks = append(p.Remarks, leftOut...)
+	stays := func(m Machine) bool { return m.reached() && !slices.Contains(moved, m.Host) }
+	if len(f.Daemons) > 1 && !slices.ContainsFunc(f.Daemons, stays) {
+		p.Remarks = append(p.Remarks, noDaemonStays)
+	}
 	for _, host := range moved {
 		h := p.Host(host)
 		if h.machine.reached() && !h.machine.isOurs() {
@@ -160,6 +176,10 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	}
 	return p
 }
+
+// noDaemonStays is no refusal, because the recovery needs the files that the move installs.
+const noDaemonStays = "warning: no daemon answers at its old address, so the daemons cannot find each other. If they stay without a quorum, " +
+	"stop them, run forgeyard cluster recover quorum on one and start it, and then remove and add the others with forgeyard fleet"
 
 // UpgradeRequest describes the binary of an upgrade.
 type UpgradeRequest struct {
