@@ -82,7 +82,11 @@ func (s backupSite) guide(page, heading string) string {
 	return strings.ReplaceAll(manualPage(s.t, page, heading), "s3:https://s3.example.org/backups/fleet", s.repository)
 }
 
-func (s backupSite) setUpBackup() string { return s.run(s.guide("recovery", "Back up the fleet")) }
+func (s backupSite) setUpBackup() string {
+	out := s.run(s.guide("recovery", "Back up the fleet"))
+	s.cheapenKey()
+	return out
+}
 
 // backUp returns the id of a new snapshot.
 func (s backupSite) backUp(flags string) string {

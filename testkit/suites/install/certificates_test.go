@@ -47,6 +47,7 @@ func (s *site) requireLongCertificates() {
 }
 
 func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	require.NotContains(t, s.run("forgeyard"+initThree+" --chat-url http://127.0.0.1:1/SECRET --heartbeat-url http://127.0.0.1:1/SECRET; forgeyard fleet apply"), "SECRET")
 	s.requireLongCertificates()
@@ -72,6 +73,7 @@ func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
 }
 
 func TestUpgradeRenewsAgedCertificatesAndDeletesNoRelease(t *testing.T) {
+	t.Parallel()
 	s, previous := newSite(t), released.Binary(t)
 	s.run(previous + initThree + "; sed -i /retention:/d fleet/settings.ron; " + previous + " fleet apply") // as in a fleet from before 0.7.0
 	s.run(". fleet/env; for v in 1 2 3; do echo $v >file; forgeyard release create shop $v --file file; done")

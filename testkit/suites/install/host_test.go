@@ -17,6 +17,7 @@ func TestDeployHost(t *testing.T) {
 	if os.Geteuid() != 0 {
 		sample.Unavailable(t, "the keeper's unit runs as root")
 	}
+	t.Parallel()
 	s := newSite(t)
 	s.run("forgeyard init --host 10.0.0.11 --deploy-host 10.0.0.31 --cas file:///mnt/shared/forgeyard" + adminURL)
 	// The site creates no accounts.
@@ -34,6 +35,7 @@ func TestDeployHost(t *testing.T) {
 }
 
 func TestStandaloneIsAHost(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"1:7480")
 	standalone := s.start(s.command(t.Context(), "exec forgeyard standalone --host"+adminURL))

@@ -20,6 +20,7 @@ const (
 )
 
 func TestFleet(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	page := manual(t, "A fleet")
 	require.LessOrEqual(t, strings.Count(strings.ReplaceAll(page, "\\\n", ""), "\n"), 8, "commands")
@@ -77,6 +78,7 @@ func TestFleet(t *testing.T) {
 }
 
 func TestStandaloneGrowsIntoAFleet(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"1:7480")
 	standalone := s.start(s.command(t.Context(), "exec "+manual(t, "One machine")))
@@ -100,6 +102,7 @@ func TestStandaloneGrowsIntoAFleet(t *testing.T) {
 }
 
 func TestDBARunsThePrintedSQL(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	const init = "forgeyard init --host ci-1.example.org,fd00::12 --agent ci-1.example.org --database 'ci db' --postgres postgres://db.example.org"
 	statements := s.run(init + " --print-sql")
@@ -115,6 +118,7 @@ func TestDBARunsThePrintedSQL(t *testing.T) {
 }
 
 func TestLogsAreLiveBehindNginx(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"2:7480")
 	s.start(s.command(t.Context(), "exec "+manual(t, "One machine")))

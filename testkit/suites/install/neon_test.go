@@ -64,6 +64,7 @@ func (s *site) refuseHashes(refused *atomic.Int32) string {
 }
 
 func TestInitWhereHashesAreRefused(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	var refused atomic.Int32
 	init := "forgeyard init --host ci-1.example.org --postgres 'postgres://admin:PASSWORD@" + s.refuseHashes(&refused) + "/postgres?sslmode=disable'"

@@ -1,0 +1,59 @@
+//go:build e2e
+
+// A key file that restic opens at once. restic tunes its own to cost half a second of CPU in each of a test's many calls, and has no option for less.
+
+package install
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/stretchr/testify/require"
+	//lint:ignore SA1019 restic's format uses it
+	"golang.org/x/crypto/poly1305"
+	"golang.org/x/crypto/scrypt"
+)
+
+// cheapenKey replaces the repository's key file by one with the same password and master key. No backup may be running.
+func (s backupSite) cheapenKey() {
+	const cost = 2
+	password, master, _ := strings.Cut(s.restic(`echo "$RESTIC_PASSWORD"; restic cat masterkey --no-lock --quiet`), "\n")
+	salt := make([]byte, 64)
+	key, err := scrypt.Key([]byte(password), salt, cost, 1, 1, 64)
+	require.NoError(s.t, err)
+	file, err := json.Marshal(map[string]any{"kdf": "scrypt", "N": cost, "r": 1, "p": 1, "salt": salt, "data": s.encrypt(key, []byte(master))})
+	require.NoError(s.t, err)
+
+	ctx, client := s.t.Context(), s.bucket.Client
+	for old := range client.ListObjects(ctx, s.bucket.Name, minio.ListObjectsOptions{Prefix: "fleet/keys/"}) {
+		require.NoError(s.t, client.RemoveObject(ctx, s.bucket.Name, old.Key, minio.RemoveObjectOptions{}))
+	}
+	name := fmt.Sprintf("fleet/keys/%x", sha256.Sum256(file))
+	_, err = client.PutObject(ctx, s.bucket.Name, name, bytes.NewReader(file), int64(len(file)), minio.PutObjectOptions{SendContentMd5: true})
+	require.NoError(s.t, err)
+}
+
+// encrypt returns a nonce, the text under AES-256 in counter mode, and its Poly1305-AES, as restic stores them.
+func (s backupSite) encrypt(key, text []byte) []byte {
+	nonce := bytes.Repeat([]byte{1}, aes.BlockSize)
+	block, err := aes.NewCipher(key[:32])
+	require.NoError(s.t, err)
+	encrypted := make([]byte, len(text))
+	cipher.NewCTR(block, nonce).XORKeyStream(encrypted, text)
+
+	block, err = aes.NewCipher(key[32:48])
+	require.NoError(s.t, err)
+	var macKey [32]byte
+	copy(macKey[:16], key[48:])
+	block.Encrypt(macKey[16:], nonce)
+	var mac [poly1305.TagSize]byte
+	poly1305.Sum(&mac, encrypted, &macKey)
+	return slices.Concat(nonce, encrypted, mac[:])
+}
