@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -112,7 +113,10 @@ func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, addr
 }
 
 const sharedPasswordWarning = "warning: the fleet's backup uses the RESTIC_PASSWORD of %s. If an application's backup has the same password, " +
-	"its hosts can read all of the fleet's secrets; then repeat --init with a new repository and a password that nothing else uses"
+	"its hosts can read all of the fleet's secrets; then repeat --init with a new repository, and with a new RESTIC_PASSWORD in --secrets"
+
+// generatedPassword matches a result of rand.Text.
+var generatedPassword = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 
 // setUpBackup sets the backup up, or without a repository only changes its keys.
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
@@ -158,7 +162,10 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	}
 	if r.Password() == givenPassword {
 		f.Note(sharedPasswordWarning, s.secrets)
-	} else if givenPassword != "" {
+	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) { // also after an --init that has failed
+		f.Note(sharedPasswordWarning, "an earlier --init")
+	}
+	if givenPassword != "" && givenPassword != r.Password() {
 		f.Note("the fleet's backup keeps its own password, and ignores the RESTIC_PASSWORD of %s", s.secrets)
 	}
 	if err := r.Write(file); err != nil {
@@ -169,6 +176,9 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 }
 
 func (f *fleetApp) switchBackupOff(ctx context.Context, backups installer.Backups) error {
+	if err := backups.CheckFolder(ctx); err != nil {
+		return err
+	}
 	state, err := backups.SwitchOff(ctx)
 	if err != nil {
 		return err

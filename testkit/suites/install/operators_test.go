@@ -25,9 +25,11 @@ func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
 	s.init("--daemon 10.0.0.11")
 	s.run("forgeyard fleet apply")
 	setUp := "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository
+	const sharedPassword = "its hosts can read all of the fleet's secrets"
 	s.hook("restic", "[ $1 != init ] || sleep 11") // longer than a stream may be silent
-	require.Contains(t, s.run(setUp+" --keep-all"), "its hosts can read all of the fleet's secrets")
+	require.Contains(t, s.run(setUp+" --keep-all"), sharedPassword)
 	s.hook("restic", "")
+	s.cheapenKey()
 	s.run("mkdir colleague; cp -a fleet shop.recovery colleague")
 
 	catchUp := manual(t, "Several operators")
@@ -36,6 +38,7 @@ func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
 	s.refuses("cd colleague; "+second, "FY-FLEET-007")
 	s.run("cd colleague; " + catchUp + second + "; forgeyard fleet backup")
 	s.refuses("forgeyard fleet renew", "FY-FLEET-007")
+	s.refuses("forgeyard fleet backup --off", "FY-FLEET-007")
 	s.run(catchUp + "forgeyard fleet apply")
 	require.Regexp(t, "(?s)8760h.*Warn", s.run("cat 10.0.0.11/etc/forgeyard/forgeyard.ron"))
 
@@ -44,7 +47,9 @@ func TestTwoOperatorsTakeTurnsAndChangeTheBackup(t *testing.T) {
 	require.Contains(t, s.run(s.guide("reference/recovery", "Change the backup")+"cmp before shop.recovery"), "keeps its own password")
 	s.run("forgeyard fleet backup --off")
 	s.refuses("forgeyard fleet backup", "has no backup")
-	require.Contains(t, s.run(setUp+" -o json; cmp before shop.recovery"), `"keep_all": true`)
+	out := s.run(setUp + " -o json; cmp before shop.recovery")
+	require.Contains(t, out, `"keep_all": true`)
+	require.Contains(t, out, sharedPassword, "the password that is kept came from backup.env")
 }
 
 // addForeignObjects does what providers and monitoring tools do to a database.
@@ -62,6 +67,7 @@ func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
 		seq 1000 >file; forgeyard release create shop 1 --file file; echo hidden | forgeyard secret set WORD --env shop/production`)
 	s.addForeignObjects("forgeyard")
 	s.run(asPrevious + "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
+	s.cheapenKey()
 	s.lose(11)
 	s.sql(postgres.Superuser, "DROP ROLE monitor")
 	s.run("rm -r 10.0.0.11")
@@ -94,10 +100,14 @@ func TestFleetInAProvidersDatabaseIsRestored(t *testing.T) {
 	s.run("forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + provide("first") + `; forgeyard fleet apply; . fleet/env
 		echo 1 >file; forgeyard release create shop 1 --file file`)
 	s.addForeignObjects("first")
+	// This is the state after the owner's login was replaced, and an upgrade has added tables.
+	s.sqlIn("first", `CREATE ROLE later LOGIN PASSWORD 'owner' IN ROLE first;
+		ALTER TABLE coordination.schema_version_snapshots OWNER TO later; ALTER TABLE forge.releases OWNER TO later; GRANT ALL ON forge.releases TO first`)
+	s.run("sed -i 's|//first:|//later:|' fleet/postgres/owner.url; forgeyard fleet apply")
 	s.setUpBackup()
 	s.kill(11)
 	s.sql(postgres.Superuser, "DROP DATABASE first WITH (FORCE)")
-	s.sql(postgres.Superuser, "DROP ROLE first, monitor")
+	s.sql(postgres.Superuser, "DROP ROLE first, later, monitor")
 	s.run("rm -r fleet 10.0.0.11; forgeyard fleet restore shop.recovery --confirm shop" + provide("second"))
 	require.NotContains(t, s.run(asAdmin+"forgeyard release show shop 1; forgeyard fleet backup"), "another copy")
 }
