@@ -48,7 +48,11 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
 	var places ron.Places
-	if err = cmp.Or(prepare(&v), loosenService("", &v)); err == nil {
+	err = prepare(&v)
+	if err == nil {
+		err = loosenService("", &v)
+	}
+	if err == nil {
 		places, err = ron.Decode(v, &out)
 	}
 	if located := (*ron.Error)(nil); errors.As(err, &located) {

@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -118,7 +117,10 @@ func (a API) certificateName(r *http.Request) (string, error) {
 		return "", model.ErrInvalid.Because("%v", err)
 	}
 	access.Describe(r.Context(), "domain/"+name, "")
-	return name, cmp.Or(cluster.RequireFeature(a.View().View, fsm.Feature4, "a certificate"), a.haveKey())
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a certificate"); err != nil {
+		return name, err
+	}
+	return name, a.haveKey()
 }
 
 func (a API) setCertificate(w http.ResponseWriter, r *http.Request) (_ int, list model.DomainList, err error) {

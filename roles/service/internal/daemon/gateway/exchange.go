@@ -3,7 +3,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -61,7 +60,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		} else {
 			x.saveCounts(ctx)
 			busy = x.forgetDeleted(ctx) || busy
-			actors.Report(ctx, cmp.Or(x.refused, x.withheld, x.unsavedCounts, x.staleCounts))
+			actors.Report(ctx, x.gravestFailure())
 		}
 		entry.Idle()
 		timer.Stop()
@@ -75,6 +74,19 @@ func (g *Gateway) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 	}
+}
+
+// gravestFailure chooses the failure to report, because the status shows one line for each actor.
+func (x *exchanger) gravestFailure() error {
+	switch {
+	case x.refused != nil:
+		return x.refused
+	case x.withheld != nil:
+		return x.withheld
+	case x.unsavedCounts != nil:
+		return x.unsavedCounts
+	}
+	return x.staleCounts
 }
 
 func (x *exchanger) dropLinksInOutage() {
