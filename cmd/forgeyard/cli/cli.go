@@ -64,7 +64,11 @@ func (a *app) tree(deps Deps) *cobra.Command {
 		Use:   "forgeyard",
 		Short: "Take a git push to a running application on your own machines",
 		Long: "Forgeyard takes a git push to a running application on your own machines. " +
-			"It builds and tests the code, keeps releases, rolls them out to hosts, and backs up their data.",
+			"It builds and tests the code, keeps releases, rolls them out to hosts, and backs up their data.\n\n" +
+			"To install a fleet, begin with forgeyard init --help.",
+	}
+	if deps.Dev != nil {
+		root.Long += " To try Forgeyard on this machine, run forgeyard dev --example."
 	}
 	root.Version = versionLine(BuildVersion(deps.Version))
 	root.SetVersionTemplate("{{.Version}}\n")
@@ -76,15 +80,15 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	root.SetErr(a.IO.Err)
 	root.SetFlagErrorFunc(shell.FlagError)
 	a.Globals(root)
-	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
-	shell.Add(root, "Use the fleet:", a.loginCommand(), a.logoutCommand(), servicecmd.ShipCommand(a.App), deliverycmd.RepoCommand(a.App),
-		deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App), servicecmd.EnvCommand(a.App), secretcmd.Command(a.App),
-		servicecmd.DomainCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App), runcmd.EventsCommand(a.App))
+	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), servicecmd.EnvCommand(a.App), secretcmd.Command(a.App), servicecmd.DomainCommand(a.App),
+		deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App),
+		clustercmd.ConsoleCommand(a.App), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),
 		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser), clustercmd.ActorsCommand(a.App),
-		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), clustercmd.ConsoleCommand(a.App),
-		a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
+		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App),
+		runcmd.EventsCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
 	shell.Add(root, "Set up:", a.initCommand(), a.fleetCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
+	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
 	shell.Add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	acceptUsualForms(root)
 	fitHelp(root, a.IO.Width)

@@ -49,7 +49,7 @@ type fleetChangeDocument struct {
 func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
-		Use: "fleet", Short: "Install, change, upgrade and remove the machines of a fleet",
+		Use: "fleet", Short: "Install, change, upgrade, back up and restore a fleet",
 		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"A command that was interrupted goes on when you repeat it.",

@@ -28,7 +28,7 @@ var errBuild = &access.Fault{Code: "FY-DEPLOY-012", Message: "the modules cannot
 
 func (a *app) deployCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
-		Use: "deploy", Short: "Change the fleet's policy modules, or its binary node by node",
+		Use: "deploy", Short: "Change the fleet's policy modules or binary; not for applications",
 		Long: "To deploy your own application, use forgeyard ship or forgeyard env deploy.\n\n" +
 			"Policy modules are WebAssembly functions that admit runs and promotions, and turn webhooks into runs. " +
 			"A deployment makes one set of them live on every daemon, or on none, without a restart. " +

@@ -22,7 +22,7 @@ import (
 
 func (a *app) envCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
-		Use: "env", Short: "Deploy your own services to your hosts",
+		Use: "env", Short: "Deploy your applications, and back up and restore their data",
 		Long: "An environment is one project's service on the hosts that carry its labels.\nENV is PROJECT/NAME, such as shop/production.",
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envDeleteCommand())
