@@ -68,9 +68,9 @@ func TestGrowAndShrinkWithProcesses(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// runbook returns the first block of commands under a heading of docs/reference/operations.md.
+// runbook returns the first block of commands under a heading of docs/operations.md.
 func runbook(t *testing.T, heading string) (commands [][]string) {
-	text, err := os.ReadFile("../../../docs/reference/operations.md")
+	text, err := os.ReadFile("../../../docs/operations.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(text), "\n## "+heading+"\n")
 	require.True(t, found, heading)

@@ -76,7 +76,7 @@ func commandTree() *cobra.Command {
 func writeCommands(t *testing.T, p *page) {
 	tree := commandTree()
 	p.line("# Commands\n\nEvery command of `forgeyard` with its flags. `forgeyard COMMAND --help` adds details and examples.")
-	p.line("A flag that is marked *as above* has the meaning of the nearest row above that describes it.\n\n## Exit codes")
+	p.line("A flag that is marked *as above* has the meaning of the nearest entry above that describes it.\n\n## Exit codes")
 	p.table("code", "meaning")
 	source, err := os.ReadFile(filepath.Join(root, "cmd/forgeyard/cli/internal/shell/exit.go"))
 	require.NoError(t, err)
@@ -88,8 +88,8 @@ func writeCommands(t *testing.T, p *page) {
 	}
 	p.line("\n`run exec` exits with its job's status. A daemon stops itself with 74 when its Raft store fails or hangs,")
 	p.line("and with 70 when another part of it hangs or fails for good, or a second process has taken its node id.\n\n## Flags of every command")
-	p.table("flag", "meaning")
-	writeFlags(p, tree.PersistentFlags(), describedFlags{})
+	p.line("")
+	writeFlags(p, "- ", tree.PersistentFlags(), describedFlags{})
 	for _, c := range tree.Commands() {
 		if !c.IsAvailableCommand() {
 			continue
@@ -98,19 +98,20 @@ func writeCommands(t *testing.T, p *page) {
 		if c.Name() == "daemon" {
 			p.line("\nEach [setting](settings.md) is a flag too.")
 		}
-		p.table("command or flag", "meaning")
+		p.line("")
 		writeCommand(p, c, describedFlags{})
 	}
 }
 
-// describedFlags holds the last description of each flag in one table, by the flag's name.
+// describedFlags holds the last description of each flag in one section, by the flag's name.
 type describedFlags map[string]string
 
 func writeCommand(p *page, c *cobra.Command, above describedFlags) {
 	// A group without flags only lists its commands.
 	if !c.HasAvailableSubCommands() || c.LocalFlags().HasAvailableFlags() {
-		p.row("**"+code(c.Parent().CommandPath()+" "+c.Use)+"**", plain(c.Short))
-		writeFlags(p, c.LocalFlags(), above)
+		usage := strings.TrimPrefix(c.Parent().CommandPath()+" "+c.Use, "forgeyard ")
+		p.line("- **" + code(usage) + "**: " + plain(c.Short))
+		writeFlags(p, "  - ", c.LocalFlags(), above)
 	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
@@ -119,8 +120,8 @@ func writeCommand(p *page, c *cobra.Command, above describedFlags) {
 	}
 }
 
-// writeFlags writes a row for each flag, and one row for all those that the table has described already.
-func writeFlags(p *page, flags *pflag.FlagSet, above describedFlags) {
+// writeFlags writes an entry for each flag, and one for all those that the section has described already.
+func writeFlags(p *page, bullet string, flags *pflag.FlagSet, above describedFlags) {
 	var repeated []string
 	settings := config.Settings()
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -141,10 +142,10 @@ func writeFlags(p *page, flags *pflag.FlagSet, above describedFlags) {
 			return
 		}
 		above[f.Name] = name + usage
-		p.row(code(name), plain(usage))
+		p.line(bullet + code(name) + ": " + plain(usage))
 	})
 	if len(repeated) > 0 {
-		p.row(strings.Join(repeated, ", "), "as above")
+		p.line(bullet + strings.Join(repeated, ", ") + ": as above")
 	}
 }
 
@@ -154,19 +155,26 @@ func writeSettings(t *testing.T, p *page) {
 	introduction, err := os.ReadFile("testdata/settings-introduction.txt")
 	require.NoError(t, err)
 	p.WriteString(string(introduction))
-	p.table("setting", "default", "variable", "meaning")
+	p.table("setting", "default", "meaning")
 	for _, s := range config.Settings() {
 		require.NotEmpty(t, s.Doc, s.Path)
-		p.row(code(s.Path), code(s.Value(defaults.Config)), code(s.Env), plain(s.Doc))
+		require.Equal(t, "FORGEYARD_"+strings.ToUpper(strings.ReplaceAll(s.Path, ".", "_")), s.Env, "the introduction states this rule")
+		p.row(code(s.Path), code(s.Value(defaults.Config)), plain(s.Doc))
 	}
 }
+
+// protocolAreas are the areas of codes that the parts of a fleet exchange with each other.
+var protocolAreas = []string{"FY-CMD", "FY-EXCL", "FY-LOG", "FY-NET", "FY-RAFT", "FY-ROLE"}
 
 func writeErrors(t *testing.T, p *page) {
 	all, err := codes.All()
 	require.NoError(t, err)
-	p.line("# Error codes\n\nEvery code of an error or a finding. `forgeyard explain CODE` prints a code's cause and remedy, and needs no fleet.")
+	p.line("# Error codes\n\nThe codes of errors and findings. `forgeyard explain CODE` prints a code's cause and remedy, and needs no fleet.")
+	p.line("`forgeyard explain --list` also has the codes of the fleet's internal protocols: " + code(strings.Join(protocolAreas, "`, `")) + ".")
 	p.table("code", "meaning")
 	for _, e := range all {
-		p.row(code(e.Code), plain(e.Title))
+		if area := strings.TrimRight(e.Code, "-0123456789"); !slices.Contains(protocolAreas, area) {
+			p.row(code(e.Code), plain(e.Title))
+		}
 	}
 }
