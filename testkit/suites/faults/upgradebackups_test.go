@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of the sixth release is upgraded while it has a home and snapshots.
+// A fleet of an earlier release is upgraded while it has a home and snapshots.
 
 package faults
 
@@ -22,14 +22,20 @@ import (
 )
 
 func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
+	t.Cleanup(miniotest.Stop)
+	t.Run("sixth release", func(t *testing.T) { upgradeHome(t, released.BinaryOf(t, released.Sixth), `"here":true`) })
+	t.Run("last release", func(t *testing.T) { upgradeHome(t, released.Binary(t), `"files"`) })
+}
+
+// upgradeHome begins with a binary whose home.json is complete once it has the text recorded.
+func upgradeHome(t *testing.T, binary, recorded string) {
 	const name = "notes/production"
-	o := startReleased(t, released.BinaryOf(t, released.Sixth), fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
+	o := startReleased(t, binary, fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
 	old, h, dir := o.oldCLI(), o.Hosts()[0], t.TempDir()
 	write := func(name, text string) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		return filepath.Join(dir, name)
 	}
-	t.Cleanup(miniotest.Stop)
 	bucket := miniotest.New(t, nil)
 	address, err := url.Parse(bucket.URL)
 	require.NoError(t, err)
@@ -41,7 +47,7 @@ func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	old.run("release", "create", "notes", "1", "--file", write("service.yaml", "run: [sleep, '600']\nvolumes: {files: files}\nhealth: {steady: 100ms}"))
 	old.run("env", "deploy", name, "1", "--wait")
 	backUp := func(note string, flags ...string) (snapshots []string) {
-		old.run("env", "exec", name, "--", "sh", "-c", "echo "+note+" >files/note")
+		old.insist("env", "exec", name, "--", "sh", "-c", "echo "+note+" >files/note")
 		old.run(append([]string{"env", "backup", name}, flags...)...)
 		return strings.Fields(old.run("env", "backup", name, "--list", "-o", "name"))
 	}
@@ -55,21 +61,25 @@ func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	}
 	backUp("first", "--init")
 	before, stored := backUp("second"), record()
-	require.Contains(t, stored, `"here":true`)
+	require.Contains(t, stored, recorded)
 
 	o.replace(o.Nodes()[0], o.current)
 	require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
 	o.await("the new keeper has connected", func() bool {
 		hosts, _ := o.try("host", "list", "-o", "json")
-		return strings.Contains(hosts, `"verified-backups"`)
+		log, _ := os.ReadFile(h.Keeper.LogFile())
+		return strings.Contains(string(log), "took over from the last binary") && strings.Contains(hosts, `"verified-backups"`)
 	})
 	require.Equal(t, before, backUp("third")[1:])
 	require.Equal(t, stored, record(), "nothing new is stored before the activation")
+	history := filepath.Join(h.Dir(), "environments", name, "history.json")
+	require.NoFileExists(t, history)
 
 	o.activate(o.Nodes()[0])
 	o.await("the home knows its volume", func() bool { return strings.Contains(record(), `"files"`) })
 	restores("first", before[1])
 	restores("third")
-	require.Equal(t, before[:1], backUp("fourth")[2:], "the snapshots of the sixth release count as the fleet's own")
+	require.Equal(t, before[:1], backUp("fourth")[2:], "the snapshots of the earlier release count as the fleet's own")
 	restores("fourth")
+	require.FileExists(t, history)
 }
