@@ -35,6 +35,10 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() { // one seed does not draw every fault
 		return
 	}
+	// Amid other faults the timers may be as quick as an early election, so the leader is also killed on its own.
+	t.Run("only-the-leader-is-killed", func(t *testing.T) {
+		Run(t, Schedule{Seed: 1, Length: briefly, Steps: []Step{{At: 2 * time.Second, Kind: Kill, Who: Leader, Lasts: 3 * time.Second}}}, total)
+	})
 	t.Logf("what happened:\n%s", total)
 	for _, kind := range slices.Concat(Kinds(), often()) {
 		require.NotZero(t, total.Counts()[kind], "%s never happened", kind)
