@@ -86,7 +86,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
 		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
-	cfg.ConnConfig.DialFunc = s.sockets.track(cfg.ConnConfig.DialFunc)
+	cfg.ConnConfig.DialFunc = s.sockets.track(cfg.ConnConfig.DialFunc, several(cfg.ConnConfig))
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
@@ -97,6 +97,9 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	// With several hosts in the DSN this is what finds the writable one; with
 	// one it keeps a demoted server's sessions out of the pool.
 	cfg.ConnConfig.ValidateConnect = s.validate
+	if several(cfg.ConnConfig) {
+		s.order.watch(cfg.ConnConfig)
+	}
 	if ownBound && several(cfg.ConnConfig) {
 		(&patience{}).of(cfg)
 	}
@@ -104,6 +107,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	mayPool := dsn != s.cfg.Direct
 	before := cfg.BeforeConnect
 	cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+		s.order.sort(c)
 		if mayPool && s.behindPooler.Load() {
 			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // unnamed statements, which need no session
 		}

@@ -133,6 +133,9 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	if err := writable(ctx, c); err != nil {
 		return err
 	}
+	if tracked := socketOf(c.Conn()); tracked != nil {
+		tracked.mayBeStandby.Store(false)
+	}
 	if s.cfg.Witness == nil {
 		s.sockets.addSession(c.Conn(), "")
 		return nil

@@ -1,10 +1,14 @@
-// Several hosts in one DSN: one that is paused is passed over, one that is slow is waited for.
+// Several hosts in one DSN: the last primary is tried first, one that is paused is passed over, and one that is slow is waited for.
 
 package store
 
 import (
+	"cmp"
 	"context"
+	"net"
 	"slices"
+	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
@@ -46,4 +50,75 @@ func (p *patience) of(cfg *pgxpool.Config) {
 		}
 		return err
 	}
+}
+
+// hostOrder puts the host that was accepted last before the other hosts of a DSN. Otherwise every new session would wait for
+// a dead machine that the DSN lists before the primary. The zero value is ready, and safe for concurrent use.
+type hostOrder struct {
+	mu       sync.Mutex
+	names    map[string]string // the DSN's name for each IP address
+	accepted map[string]int    // for each NAME:PORT, the value of sessions when that host was last accepted
+	sessions int
+}
+
+// watch lets o learn from the sessions of a configuration, whose ValidateConnect must be set.
+func (o *hostOrder) watch(c *pgx.ConnConfig) {
+	lookup, validate := c.LookupFunc, c.ValidateConnect
+	c.LookupFunc = func(ctx context.Context, name string) ([]string, error) {
+		ips, err := lookup(ctx, name)
+		o.resolved(name, ips)
+		return ips, err
+	}
+	c.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		err := validate(ctx, conn)
+		if tracked := socketOf(conn.Conn()); err == nil && tracked != nil {
+			o.accept(tracked.address)
+		}
+		return err
+	}
+}
+
+func (o *hostOrder) resolved(name string, ips []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.names == nil {
+		o.names = map[string]string{}
+	}
+	for _, ip := range ips {
+		o.names[ip] = name
+	}
+}
+
+func (o *hostOrder) accept(address string) {
+	ip, port, err := net.SplitHostPort(address)
+	if err != nil { // a Unix socket
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.accepted == nil {
+		o.accepted = map[string]int{}
+	}
+	o.sessions++
+	o.accepted[net.JoinHostPort(o.names[ip], port)] = o.sessions
+}
+
+// sort reorders the hosts of c. The attempts with and without TLS on one host keep their order.
+func (o *hostOrder) sort(c *pgx.ConnConfig) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	rank := func(h *pgconn.FallbackConfig) int {
+		return o.accepted[net.JoinHostPort(h.Host, strconv.Itoa(int(h.Port)))]
+	}
+	hosts := append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+	slices.SortStableFunc(hosts, func(a, b *pgconn.FallbackConfig) int { return cmp.Compare(rank(b), rank(a)) })
+	c.Host, c.Port, c.TLSConfig = hosts[0].Host, hosts[0].Port, hosts[0].TLSConfig
+	c.Fallbacks = hosts[1:]
+}
+
+// directConfig returns the configuration of a session on the direct DSN that belongs to no pool.
+func (s *Store) directConfig() *pgx.ConnConfig {
+	cfg := s.reserved.Config().ConnConfig
+	s.order.sort(cfg)
+	return cfg
 }

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,4 +58,40 @@ func TestSlowHostAmongSeveral(t *testing.T) {
 		_, err := s.Exec(t.Context(), "SELECT 1")
 		return err == nil
 	}, 5*beginTimeout, pollEvery)
+}
+
+func TestNewSessionsDoNotWaitForADeadFirstHost(t *testing.T) {
+	t.Parallel()
+	type counter struct{}
+	db := newDatabase(t)
+	var triedDead atomic.Bool
+	s := open(t, db, func(c *Config) {
+		c.App = fmt.Sprintf("host=127.0.0.1,localhost port=1,%d user=forgeyard_app dbname=%s", newCutter(t, db).addr.Port, db.Name)
+		c.Direct = c.App
+		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr != "127.0.0.1:1" {
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			}
+			triedDead.Store(true)
+			if waits, counted := ctx.Value(counter{}).(*atomic.Int32); counted {
+				waits.Add(1)
+			}
+			return nil, errors.New("no route to host")
+		}
+	})
+	_, err := s.Exec(t.Context(), "SELECT 1")
+	require.NoError(t, err)
+	require.True(t, triedDead.Load())
+
+	var waits atomic.Int32
+	ctx := context.WithValue(t.Context(), counter{}, &waits)
+	for range 3 { // more than the pool has idle
+		c, err := s.app.Acquire(ctx)
+		require.NoError(t, err)
+		defer c.Release()
+	}
+	listening, err := s.Session(ctx)
+	require.NoError(t, err)
+	require.NoError(t, listening.Close(ctx))
+	require.Zero(t, waits.Load())
 }

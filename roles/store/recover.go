@@ -31,7 +31,7 @@ var errPassedOver = errors.New("another host has more of the cluster's commits")
 // furthest returns a check that passes only the writable host with the most of the cluster's history. An old primary
 // that still runs may come first in the DSN, and recovering it would give up everything since the failover.
 func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
-	cfg := s.reserved.Config().ConnConfig
+	cfg := s.directConfig()
 	if !several(cfg) {
 		return writable
 	}
@@ -73,7 +73,7 @@ func (sv server) ahead(other server) bool {
 
 // unchecked runs f on a session of the first server that passes choose, whatever the witness says of it.
 func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
-	cfg := s.reserved.Config().ConnConfig
+	cfg := s.directConfig()
 	cfg.ValidateConnect = choose
 	c, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // Session opens a session on the direct DSN, past any pooler, and admits it
 // like those of the pools. The caller closes it; nothing here bounds its life.
 func (s *Store) Session(ctx context.Context) (*pgx.Conn, error) {
-	c, err := pgx.ConnectConfig(ctx, s.reserved.Config().ConnConfig)
+	c, err := pgx.ConnectConfig(ctx, s.directConfig())
 	if err != nil {
 		return nil, explain(err)
 	}

@@ -38,12 +38,24 @@ func newSockets() *sockets { return &sockets{created: time.Now(), sessions: map[
 
 type socket struct {
 	net.Conn
-	of *sockets
+	of      *sockets
+	address string
+	// mayBeStandby is set until one of several hosts has proved writable. A standby's answers must not hide the primary's silence.
+	mayBeStandby atomic.Bool
+}
+
+// socketOf returns the socket below a connection of the driver, or nil if the connection is not tracked.
+func socketOf(conn net.Conn) *socket {
+	if encrypted, ok := conn.(*tls.Conn); ok {
+		conn = encrypted.NetConn()
+	}
+	tracked, _ := conn.(*socket)
+	return tracked
 }
 
 func (c *socket) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if n > 0 {
+	if n > 0 && !c.mayBeStandby.Load() {
 		c.of.heard.Store(int64(time.Since(c.of.created)))
 		c.of.silent.Store(false)
 	}
@@ -58,13 +70,15 @@ func (c *socket) Close() error {
 }
 
 // track returns a dialer whose sockets are tracked.
-func (s *sockets) track(dial Dial) Dial {
+func (s *sockets) track(dial Dial, severalHosts bool) Dial {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
-		return &socket{Conn: conn, of: s}, nil
+		tracked := &socket{Conn: conn, of: s, address: addr}
+		tracked.mayBeStandby.Store(severalHosts)
+		return tracked, nil
 	}
 }
 
@@ -75,9 +89,6 @@ func (s *sockets) silence() time.Duration {
 // addSession records that a socket leads to an accepted server. If that server has replaced another one, addSession closes
 // the sessions on the other one and returns true. An empty instance is unknown, and replaces nothing.
 func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
-	if encrypted, ok := conn.(*tls.Conn); ok {
-		conn = encrypted.NetConn()
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if instance != "" {
@@ -87,7 +98,7 @@ func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	if replaced {
 		s.closeSessionsLocked()
 	}
-	if tracked, ok := conn.(*socket); ok {
+	if tracked := socketOf(conn); tracked != nil {
 		s.sessions[tracked] = struct{}{}
 	}
 	return replaced

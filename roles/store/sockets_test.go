@@ -81,7 +81,7 @@ func TestOnlyAnotherServerEndsTheSessions(t *testing.T) {
 		conn, err := s.track(func(context.Context, string, string) (net.Conn, error) {
 			near, _ := net.Pipe()
 			return near, nil
-		})(t.Context(), "", "")
+		}, false)(t.Context(), "", "")
 		require.NoError(t, err)
 		s.addSession(conn, instance)
 		return conn
@@ -95,4 +95,22 @@ func TestOnlyAnotherServerEndsTheSessions(t *testing.T) {
 	require.NoError(t, last.SetDeadline(time.Time{}))
 	require.NoError(t, last.Close())
 	require.Empty(t, s.sessions)
+}
+
+func TestAStandbyDoesNotEndThePrimarysSilence(t *testing.T) {
+	s := newSockets()
+	near, far := net.Pipe()
+	defer far.Close()
+	conn, err := s.track(func(context.Context, string, string) (net.Conn, error) { return near, nil }, true)(t.Context(), "", "")
+	require.NoError(t, err)
+	go func() { _, _ = far.Write([]byte("ab")) }()
+	s.silent.Store(true)
+	for _, writable := range []bool{false, true} {
+		if writable {
+			socketOf(conn).mayBeStandby.Store(false)
+		}
+		_, err = conn.Read(make([]byte, 1))
+		require.NoError(t, err)
+		require.Equal(t, !writable, s.silent.Load())
+	}
 }

@@ -75,6 +75,7 @@ type Store struct {
 	appProbe *pgxpool.Pool // probes the way of the app DSN; nil where that is the direct one
 	probe    *prober
 	sockets  *sockets
+	order    hostOrder
 	opened   atomic.Bool // all pools exist
 	shares   *shares     // of fenced
 
