@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"regexp"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -47,7 +46,7 @@ func (s *service) routes() []access.Route {
 		{
 			// Whoever chooses the repository gets all of the fleet's data.
 			Method: http.MethodPost, Pattern: path + "/settings", Permission: access.ClusterRecover, StepUp: true, Audit: "fleet.backup_settings",
-			LargeBody: maxFolderRequest, Stream: true, Handler: patiently(changing(s, s.setUp)),
+			LargeBody: maxFolderRequest, Stream: true, Handler: changing(s, s.setUp),
 			Doc: &access.Doc{Summary: "Set up the fleet's own backup", Request: access.JSONOf[model.FleetBackupSettings](), Response: state},
 		},
 		{
@@ -71,15 +70,6 @@ func (s *service) routes() []access.Route {
 			Doc: &access.Doc{Summary: "List the releases of which the artifact store lacks a file", Response: access.JSONOf[model.LostReleases]()},
 		},
 	}
-}
-
-// patiently lets a handler be silent for longer than a stream may. Under HTTP/2 the deadline would end the request even though
-// nothing is being written.
-func patiently(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the first write sets a new one
-		next.ServeHTTP(w, r)
-	})
 }
 
 // changing serves a request after which a backup is due.
