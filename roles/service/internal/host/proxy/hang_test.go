@@ -3,9 +3,11 @@
 package proxy
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -27,12 +29,33 @@ func (delayed) RoundTrip(req *http.Request) (*http.Response, error) {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
 	takes, _ := time.ParseDuration(req.Header.Get("Takes"))
+	if req.Header.Get("Upgrade") != "" { // the socket is silent for that time, and then ends
+		return &http.Response{StatusCode: http.StatusSwitchingProtocols, Header: req.Header, Body: silentSocket(takes)}, nil
+	}
 	select {
 	case <-time.After(takes):
 		return httptest.NewRecorder().Result(), nil
 	case <-req.Context().Done():
 		return nil, req.Context().Err()
 	}
+}
+
+func silentSocket(life time.Duration) net.Conn {
+	near, far := net.Pipe()
+	_ = far.SetDeadline(time.Now().Add(life))
+	go func() {
+		defer far.Close()
+		_, _ = io.Copy(io.Discard, far)
+	}()
+	return near
+}
+
+// upgradable is a visitor who keeps a WebSocket open.
+type upgradable struct{ *httptest.ResponseRecorder }
+
+func (upgradable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn := silentSocket(time.Hour)
+	return conn, bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn)), nil
 }
 
 type slowBody time.Duration
@@ -46,6 +69,7 @@ func (b slowBody) Read([]byte) (int, error) {
 type visit struct {
 	path, accept                  string
 	after, uploads, takes, leaves time.Duration
+	socket                        bool
 }
 
 func (v visit) send(r *Router) {
@@ -58,7 +82,11 @@ func (v visit) send(r *Router) {
 	}
 	req.Header.Set("Accept", v.accept)
 	req.Header.Set("Takes", (v.takes * time.Second).String())
-	r.ServeHTTP(httptest.NewRecorder(), req)
+	if v.socket {
+		req.Header.Set("Connection", "Upgrade")
+		req.Header.Set("Upgrade", "websocket")
+	}
+	r.ServeHTTP(upgradable{httptest.NewRecorder()}, req)
 }
 
 func TestWhichWaitingRequestsAreErrors(t *testing.T) {
@@ -91,6 +119,7 @@ func TestWhichWaitingRequestsAreErrors(t *testing.T) {
 		"a known poll is abandoned":     {visits{{path: "/poll"}, {path: "/poll", takes: 25}}, visits{{path: "/poll", takes: 25, leaves: 15}}, 0},
 		"a parameter makes a poll":      {visits{{path: "/jobs"}}, visits{{path: "/jobs?wait=30", takes: 30}}, 0},
 		"events without a header":       {nil, visits{{path: "/", accept: "text/event-stream", takes: forever}}, 0},
+		"a silent WebSocket":            {visits{{path: "/"}}, visits{{path: "/", socket: true, takes: 200}}, 0},
 		"a slow upload":                 {visits{{path: "/", uploads: 1}}, visits{{path: "/", uploads: 200, takes: 2}}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
