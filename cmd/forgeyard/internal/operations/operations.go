@@ -83,6 +83,7 @@ func (n *Node) followTrust(ctx context.Context) error {
 	defer stop()
 	tick := tasks.NewTicker(time.Second)
 	defer tick.Stop()
+	var verified verification
 	for removed := 0; ; {
 		v := n.host.Coordination.View()
 		n.cfg.Identity.SetRevoked(v.Revoked)
@@ -100,9 +101,26 @@ func (n *Node) followTrust(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-tick.C:
-			n.checkOwnCertificate()
+			now, revision := n.host.Now(), n.cfg.Identity.Revision()
+			if n.distrust.Load() != nil || !verified.holds(revision, now) {
+				n.checkOwnCertificate()
+				verified = verification{revision: revision, at: now, expires: n.cfg.Identity.Leaf().NotAfter}
+			}
 		}
 	}
+}
+
+// verification is the last check of this node's certificate. Verifying a signature each second is a visible share of an idle daemon's work.
+type verification struct {
+	revision    pki.Revision
+	at, expires time.Time
+}
+
+// reverifyAfter bounds how late the expiry of an authority is noticed.
+const reverifyAfter = 15 * time.Second
+
+func (v verification) holds(revision pki.Revision, now time.Time) bool {
+	return revision == v.revision && now.Before(v.expires) && now.Round(0).Sub(v.at).Abs() < reverifyAfter
 }
 
 func (n *Node) checkOwnCertificate() {
