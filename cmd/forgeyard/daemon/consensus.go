@@ -127,7 +127,12 @@ func openNode(p *process, nodes *transport.Endpoint, directory *membership.Direc
 	dir := filepath.Join(p.cfg.DataDir, "raft")
 	probe := p.out.Disk.Probe
 	if probe == nil {
-		probe = func() error { return doctor.ProbeDisk(dir) }
+		disk := &doctor.DiskProbe{Dir: dir}
+		probe = disk.Run
+		p.life.onStop("the disk probe", func(context.Context) error {
+			disk.Close()
+			return nil
+		})
 	}
 	node, err := raftnode.Open(raftnode.Config{
 		Self: p.self, Member: p.member(), Dir: dir, IdentityDir: p.cfg.IdentityDir(), ProbeDisk: probe,

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"hash/crc64"
 	"os"
@@ -64,22 +63,12 @@ func measureDisk(m *diagnosis.MachineFacts) error {
 		return fmt.Errorf("%s: %w", m.DataDir, err)
 	}
 	m.DiskFree = fs.Bavail * uint64(fs.Bsize)
+	probe := DiskProbe{Dir: m.DataDir}
+	defer probe.Close()
 	began := time.Now()
-	err := ProbeDisk(m.DataDir)
+	err := probe.Run()
 	m.Fsync = time.Since(began)
 	return err
-}
-
-// ProbeDisk writes and syncs one block in a directory. It uses a new file, so it fails on a full disk as a vote would.
-func ProbeDisk(dir string) error {
-	f, err := os.CreateTemp(dir, ".doctor-*")
-	if err != nil {
-		return err
-	}
-	if err = os.Remove(f.Name()); err == nil { // first, so that a killed process leaves nothing
-		_, err = f.Write(make([]byte, 4096))
-	}
-	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // newestSnapshot reads the newest snapshot of hashicorp/raft's file store and verifies its checksum.

@@ -1,0 +1,62 @@
+// Testing whether a disk stores a block.
+
+package doctor
+
+import (
+	"errors"
+	"os"
+	"sync/atomic"
+)
+
+// blocksPerFile bounds the size of a probe's file. A new file costs as much processor time as the write, so it serves many probes.
+const blocksPerFile = 30
+
+// DiskProbe writes to a file without a name, so a killed process leaves nothing. Only one goroutine may call Run.
+type DiskProbe struct {
+	Dir string
+
+	file   atomic.Pointer[os.File]
+	blocks int
+}
+
+// Run writes and syncs a new block, so it fails on a full disk as a vote would.
+func (p *DiskProbe) Run() error {
+	f := p.file.Load()
+	if f == nil || p.blocks >= blocksPerFile {
+		return p.beginFile()
+	}
+	p.blocks++
+	return appendBlock(f)
+}
+
+// beginFile frees the last file only afterwards, because its blocks would hide a full disk.
+func (p *DiskProbe) beginFile() error {
+	f, err := os.CreateTemp(p.Dir, ".doctor-*")
+	if err != nil {
+		return err
+	}
+	if err = os.Remove(f.Name()); err == nil {
+		err = appendBlock(f)
+	}
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	p.Close()
+	p.file.Store(f)
+	p.blocks = 1
+	return nil
+}
+
+func appendBlock(f *os.File) error {
+	if _, err := f.Write(make([]byte, 4096)); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+// Close frees the file. It does not wait for a Run that hangs.
+func (p *DiskProbe) Close() {
+	if f := p.file.Swap(nil); f != nil {
+		_ = f.Close() // its content does not matter
+	}
+}
