@@ -31,6 +31,8 @@ type Deps struct {
 	HostKeep, HostRun *cobra.Command
 	// HostUser changes the user of an environment on its host.
 	HostUser *cobra.Command
+	// HostAddress changes the private address of a running keeper.
+	HostAddress *cobra.Command
 	// Version is the build's version. When it is empty, see BuildVersion.
 	Version string
 	// Transport carries the calls of the API in place of the network, and sees to TLS and credentials itself. It may be nil.
@@ -84,7 +86,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 		deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App),
 		clustercmd.ConsoleCommand(a.App), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),
-		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser), clustercmd.ActorsCommand(a.App),
+		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser, deps.HostAddress), clustercmd.ActorsCommand(a.App),
 		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App),
 		runcmd.EventsCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
 	shell.Add(root, "Set up:", a.initCommand(), a.fleetCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())

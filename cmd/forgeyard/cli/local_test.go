@@ -183,7 +183,7 @@ func stubs() Deps {
 		return &cobra.Command{Use: use, Short: use, RunE: func(*cobra.Command, []string) error { return nil }}
 	}
 	return Deps{Daemon: stub("daemon"), Agent: stub("agent"), Dev: stub("dev"), Demo: stub("demo"), HostKeep: host.KeepCommand(), HostRun: host.RunCommand(""),
-		HostUser: host.UserCommand()}
+		HostUser: host.UserCommand(), HostAddress: host.AddressCommand()}
 }
 
 // Whatever a help text, a hint, a message or the catalogue tells people to type must exist.

@@ -114,6 +114,26 @@ func UserCommand() *cobra.Command {
 	return cmd
 }
 
+// AddressCommand returns `forgeyard host address`.
+func AddressCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use: "address IP", Short: "Give the running keeper another private address", Args: cobra.ExactArgs(1),
+		Long: "Run it as the keeper's user, and also change the keeper's --private-address for its next start; forgeyard fleet apply does both. " +
+			"No service is interrupted, because the ports stay open on the former address until that start.",
+		Example: "  forgeyard host address 10.0.0.31",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := host.ChangeAddress(cmd.Context(), dir, args[0]); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "the keeper has the private address %s\n", args[0])
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&dir, "dir", defaultDir, "the keeper's `directory`")
+	return cmd
+}
+
 // idle is how long a daemon may be silent before the link tries another one. It is twice an agent's, because a host
 // that changes its daemon is absent for a moment.
 const idle = 3 * time.Second

@@ -50,7 +50,7 @@ func run(opts Options, modules []module.New) int {
 	}
 	return cli.Run(ctx, cli.System(), cli.Deps{
 		Daemon: daemon.CommandWithOutside(build, adjust), Agent: agent.Command(build.Version), TrustedAgent: agent.Command(build.Version),
-		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version), HostUser: host.UserCommand(),
+		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version), HostUser: host.UserCommand(), HostAddress: host.AddressCommand(),
 		Dev: opts.Dev, Demo: opts.Demo, Version: opts.Version,
 	}, os.Args[1:])
 }

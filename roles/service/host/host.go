@@ -190,12 +190,14 @@ type LinkConfig struct {
 func Link(ctx context.Context, cfg LinkConfig) {
 	link.Run(ctx, link.Config{
 		Endpoint: cfg.Endpoint, Daemons: cfg.Daemons, Build: cfg.Build, Logger: cfg.Logger,
-		DialKeeper: func(ctx context.Context) (conn net.Conn, err error) {
-			err = atSocket(cfg.Dir, func(path string) error {
-				conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
-				return err
-			})
-			return conn, err
-		},
+		DialKeeper: func(ctx context.Context) (net.Conn, error) { return dialKeeper(ctx, cfg.Dir) },
 	})
+}
+
+func dialKeeper(ctx context.Context, dir string) (conn net.Conn, err error) {
+	err = atSocket(dir, func(path string) error {
+		conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
+		return err
+	})
+	return conn, err
 }

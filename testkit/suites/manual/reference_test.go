@@ -69,7 +69,7 @@ func commandTree() *cobra.Command {
 	build := cli.BuildVersion("")
 	return cli.New(cli.Deps{
 		Daemon: daemon.Command(build), Agent: agent.Command(build.Version), Dev: dev.Command(), Demo: dev.DemoCommand(),
-		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version), HostUser: host.UserCommand(),
+		HostKeep: host.KeepCommand(), HostRun: host.RunCommand(build.Version), HostUser: host.UserCommand(), HostAddress: host.AddressCommand(),
 	})
 }
 

@@ -41,6 +41,16 @@ func (p page) PrivateAddress() string { return p.privateAddress(p.Host) }
 // HasLocalAddress reports whether the keeper's unit must create its private address.
 func (p page) HasLocalAddress() bool { return p.PrivateAddress() == services.LocalAddress }
 
+// TellsKeeperItsAddress reports whether install.sh can pass the private address to a running keeper. Only the keeper's start
+// creates the local address.
+func (p page) TellsKeeperItsAddress() bool {
+	return p.DeployHost && p.PrivateAddress() != "" && !p.HasLocalAddress() && !p.hasAddressFlag()
+}
+
+func (f Fleet) hasAddressFlag() bool {
+	return slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
+}
+
 // giveLocalAddress lets the only host of a new fleet use `listen: private:` although it is in no private network.
 func (f Fleet) giveLocalAddress() error {
 	if len(f.DeployHosts) != 1 || f.privateAddress(f.DeployHosts[0]) != "" {
@@ -72,8 +82,7 @@ func (d description) checkPrivateAddresses() error {
 
 // AddressNotes warns of a flag that gives several hosts the same private address.
 func (f Fleet) AddressNotes() []string {
-	shared := slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
-	if !shared || len(f.DeployHosts) < 2 {
+	if !f.hasAddressFlag() || len(f.DeployHosts) < 2 {
 		return nil
 	}
 	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}

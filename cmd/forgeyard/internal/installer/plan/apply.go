@@ -169,8 +169,9 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
-		if slices.Contains(h.Notes, keeperWaits) {
-			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+keeperWaits })
+		// The old address is gone, so a restart costs little, and it also works for the keeper of an earlier release.
+		if i := slices.IndexFunc(h.Notes, func(note string) bool { return note == keeperWaits || note == keeperReaddressed }); i >= 0 {
+			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+h.Notes[i] })
 			p.add(RestartKeeper, host, "")
 		}
 	}

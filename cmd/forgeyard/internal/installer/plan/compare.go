@@ -214,11 +214,36 @@ func (m Machine) actionFor(path string, overwrite bool) Action {
 const keeperWaits = "the keeper gets its change at its next start; that restarts the services, " +
 	"so it is left to you: forgeyard fleet upgrade BINARY --restart-keepers"
 
+const keeperReaddressed = "the keeper takes its new private address without a restart"
+
+// onlyReaddresses reports whether the keeper's unit only gets a private address, which install.sh passes to the running keeper.
+func (h *HostPlan) onlyReaddresses() bool {
+	i := slices.IndexFunc(h.Changes, func(c Change) bool { return strings.HasSuffix(c.Path, "/"+string(setup.KeeperUnit)) })
+	if i < 0 || h.machine.State.Units[setup.KeeperUnit].Outdated {
+		return false
+	}
+	const variable = "Environment=FORGEYARD_PRIVATE_ADDRESS="
+	getsAddress := false
+	for _, line := range h.Changes[i].Lines {
+		dropsLocalAddress := strings.HasPrefix(line, "- ") && strings.HasSuffix(line, " dev lo scope host")
+		switch {
+		case strings.HasPrefix(line, "+ "+variable):
+			getsAddress = true
+		case strings.HasPrefix(line, "- "+variable), strings.HasPrefix(line, "+ #"), dropsLocalAddress:
+		default:
+			return false
+		}
+	}
+	return getsAddress
+}
+
 func (h *HostPlan) planUnits(units []setup.Unit, changed map[setup.Unit]bool) {
 	for _, unit := range units {
 		switch outdated := changed[unit] || h.machine.State.Units[unit].Outdated; {
 		case !h.machine.State.Runs(unit):
 			h.Start = append(h.Start, unit)
+		case outdated && unit == setup.KeeperUnit && h.onlyReaddresses():
+			h.Notes = append(h.Notes, keeperReaddressed)
 		case outdated && unit == setup.KeeperUnit:
 			h.Notes = append(h.Notes, keeperWaits)
 		case outdated:

@@ -54,6 +54,14 @@ func (m *Machine) wipe()           { m.State = machine.State{} }
 func (m *Machine) changeInFolder() { m.Files[0].Content = []byte("b") }
 func (m *Machine) cutOff()         { m.wipe(); m.Unreachable = "no route" }
 
+const newAddress = "Environment=FORGEYARD_PRIVATE_ADDRESS=10.0.0.1"
+
+func (m *Machine) changeKeeperUnit(text string) {
+	const path = "/etc/systemd/system/" + string(setup.KeeperUnit)
+	m.Files = append(m.Files, File{setup.File{Path: path, Unit: setup.KeeperUnit}, []byte(text)})
+	m.State.Texts[path] = "Environment=FORGEYARD_PRIVATE_ADDRESS=198.18.0.1\nExecStartPre=ip address replace 198.18.0.1/32 dev lo scope host"
+}
+
 func TestPlans(t *testing.T) {
 	apply := func(f Facts) Plan { return Apply(f, false) }
 	overwrite := func(f Facts) Plan { return Apply(f, true) }
@@ -81,17 +89,19 @@ func TestPlans(t *testing.T) {
 			f.Admissions = map[string]setup.Admission{"a": setup.Joins, "b": setup.Founds}
 		},
 			"write-tickets, install b, await b daemons, install a, await a daemons"},
-		"a new host":          {apply, func(f *fleet) { f.h.wipe() }, "fetch-image a, .*install h, await h"},
-		"a wiped member":      {apply, func(f *fleet) { f.b.wipe() }, "^b has been a member.*fleet restore"},
-		"no database":         {apply, func(f *fleet) { f.b.wipe(); f.NoAdmissions = errors.New("refused") }, "^refused$"},
-		"an edit":             {apply, func(f *fleet) { f.b.State.Files[settings] = "x" }, "^trust a.*b: keeping"},
-		"a conflict":          {apply, func(f *fleet) { f.b.State.Files[settings] = "x"; f.b.changeInFolder() }, "--overwrite$"},
-		"an overwritten edit": {overwrite, func(f *fleet) { f.b.State.Files[settings] = "x" }, "install b"},
-		"unknown keys":        {overwrite, func(f *fleet) { f.b.ForeignKeys = true }, "^no machine was changed: b: it has keys"},
-		"another name":        {apply, func(f *fleet) { f.h.State.Owner = "old"; f.Dropped = []string{"old"} }, "lost a role.*fleet move OLD=h"},
-		"nothing answers":     {apply, func(f *fleet) { f.a.cutOff(); f.b.cutOff(); f.h.cutOff() }, "^if the fleet is lost"},
-		"no restic":           {apply, func(f *fleet) { f.b.State.Lacks = []string{"restic"} }, "install restic$"},
-		"a keeper's change":   {apply, func(f *fleet) { f.h.changeInFolder() }, "install h, check-ready.*--restart-keepers$"},
+		"a new host":            {apply, func(f *fleet) { f.h.wipe() }, "fetch-image a, .*install h, await h"},
+		"a wiped member":        {apply, func(f *fleet) { f.b.wipe() }, "^b has been a member.*fleet restore"},
+		"no database":           {apply, func(f *fleet) { f.b.wipe(); f.NoAdmissions = errors.New("refused") }, "^refused$"},
+		"an edit":               {apply, func(f *fleet) { f.b.State.Files[settings] = "x" }, "^trust a.*b: keeping"},
+		"a conflict":            {apply, func(f *fleet) { f.b.State.Files[settings] = "x"; f.b.changeInFolder() }, "--overwrite$"},
+		"an overwritten edit":   {overwrite, func(f *fleet) { f.b.State.Files[settings] = "x" }, "install b"},
+		"unknown keys":          {overwrite, func(f *fleet) { f.b.ForeignKeys = true }, "^no machine was changed: b: it has keys"},
+		"another name":          {apply, func(f *fleet) { f.h.State.Owner = "old"; f.Dropped = []string{"old"} }, "lost a role.*fleet move OLD=h"},
+		"nothing answers":       {apply, func(f *fleet) { f.a.cutOff(); f.b.cutOff(); f.h.cutOff() }, "^if the fleet is lost"},
+		"no restic":             {apply, func(f *fleet) { f.b.State.Lacks = []string{"restic"} }, "install restic$"},
+		"a keeper's change":     {apply, func(f *fleet) { f.h.changeInFolder() }, "install h, check-ready.*--restart-keepers$"},
+		"a private address":     {apply, func(f *fleet) { f.h.changeKeeperUnit(newAddress) }, "install h, .*without a restart$"},
+		"an address and a flag": {apply, func(f *fleet) { f.h.changeKeeperUnit(newAddress + "\nExecStart=x") }, "--restart-keepers$"},
 		"due certificates": {apply, func(f *fleet) { f.Admin.Due = true; f.h.Certificates[0].Due = true },
 			"renew-certificates, renew-certificates h, install-certificates h, trust a"},
 		"a colleague's change":         {apply, func(f *fleet) { f.h.State.Version.ID = "x" }, "^this folder lacks a change that h.*--use-this-folder$"},
@@ -101,6 +111,7 @@ func TestPlans(t *testing.T) {
 		"a move beside a dead machine": {move, func(f *fleet) { f.h.changeInFolder(); f.b.cutOff() }, "restart-keeper h, warning: b is left out"},
 		"a move to a silent address":   {move, func(f *fleet) { f.h.cutOff() }, "^h: cannot be inspected"},
 		"a move of all daemons":        {func(f Facts) Plan { return Move(f, []string{"a", "b"}, false) }, unchanged, "cluster recover quorum"},
+		"a move of a private address":  {move, func(f *fleet) { f.h.changeKeeperUnit(newAddress) }, "restart-keeper h$"},
 		"an upgrade": {upgrade(UpgradeRequest{Digest: "new"}), unchanged,
 			"^switch-image b daemons, switch-image a daemons, restart a trusted_agents, switch-image h deploy_hosts, keep-image, replace-keeper h$"},
 		"a repeated upgrade": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.b.State.Units[setup.DaemonUnit] = machine.Process{OtherImage: true} },

@@ -62,6 +62,17 @@ record() { # PATH [DIGEST]
 }
 # A unit needs a restart for as long as the process lives that was started before the change.
 outdate() { [ "$1" = - ] || systemctl show --property InvocationID --value "$1" >"$home/outdated/$1"; }
+{{- if .TellsKeeperItsAddress}}
+# A running keeper takes a new private address at once. This succeeds if nothing else in its unit changes.
+readdress() { # FILE PATH
+	[ "$1" = forgeyard-keeper.service ] && [ -z "$root" ] && [ -e "$2" ] && systemctl --quiet is-active "$1" || return 1
+	address=$(sed -n 's/^Environment=FORGEYARD_PRIVATE_ADDRESS=//p' "$1")
+	[ -n "$address" ] && ! grep -qxF "Environment=FORGEYARD_PRIVATE_ADDRESS=$address" "$2" || return 1
+	"$home/current" host address "$address" 2>&1 </dev/null || { echo "the keeper gets its private address only at its next start"; return 1; }
+	rest() { grep -v -e '^#' -e FORGEYARD_PRIVATE_ADDRESS -e ' dev lo scope host$' "$1"; }
+	[ "$(rest "$1")" = "$(rest "$2")" ]
+}
+{{- end}}
 
 # A machine is one host of one fleet. A second folder would replace or delete the keys of the first.
 [ ! -e "$home/owner" ] || [ "$(cat "$home/owner")" = "$(cat owner)" ] || fail "this machine is installed already, as $(cat "$home/owner"); nothing was changed"
@@ -200,7 +211,7 @@ while read -r owner mode unit file path; do
 		esac
 	fi
 	directory "$owner" "$(dirname "$root$path")"
-	outdate "$unit"
+	{{if .TellsKeeperItsAddress}}readdress "$file" "$path" || {{end}}outdate "$unit"
 	put "$owner" "$mode" "$file" "$root$path"
 	record "$path" "$new"
 done <manifest

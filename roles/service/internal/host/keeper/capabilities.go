@@ -10,7 +10,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // lookForResticEvery is how soon the fleet learns that an operator has installed restic.
@@ -18,8 +17,8 @@ const lookForResticEvery = 5 * time.Second
 
 func (h *host) capabilities() []wire.Capability {
 	all := append(wire.Capabilities(), h.Ports.Capabilities()...)
-	if h.Private != "" {
-		all = append(all, wire.PrivateAddress(h.Private))
+	if private := h.ports.Private(); len(private) > 0 {
+		all = append(all, wire.PrivateAddress(private[0]))
 	}
 	if version, err := h.Machine.ResticVersion(); err == nil {
 		all = append(all, wire.HasRestic)
@@ -31,7 +30,13 @@ func (h *host) capabilities() []wire.Capability {
 
 // sendNewCapabilities reports each change until ctx ends. sent is what the session began with.
 func (h *host) sendNewCapabilities(ctx context.Context, session *uplink.Session, sent []wire.Capability) {
-	for backoff.Sleep(ctx, lookForResticEvery) == nil {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(lookForResticEvery):
+		case <-h.addresses.changed:
+		}
 		if now := h.capabilities(); !slices.Equal(now, sent) {
 			sent = now
 			h.link.Send(session, wire.FromHost{Keeper: &wire.Keeper{Capabilities: now}})

@@ -71,6 +71,7 @@ type host struct {
 	Config
 	link      *uplink.Link
 	ports     *ports.Host
+	addresses *addresses
 	listeners *domains.Listeners
 	inherited *process.Inherited // nil unless this binary has replaced another
 }

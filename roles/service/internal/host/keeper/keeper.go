@@ -27,12 +27,13 @@ import (
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	cfg.Ports, cfg.Proxy = cmp.Or(cfg.Ports, wire.UsualPorts()), cmp.Or(cfg.Proxy, proxy.NewHub(proxy.Trust{}, nil))
 	h := &host{
-		Config: cfg, link: uplink.New(), ports: &ports.Host{Network: cfg.Machine, Bind: cfg.Bind, Private: cfg.Private},
+		Config: cfg, link: uplink.New(), ports: &ports.Host{Network: cfg.Machine, Bind: cfg.Bind},
 		listeners: &domains.Listeners{Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports},
 	}
 	if s := cfg.Succession; s != nil && s.Inherited() != nil {
 		h.inherited = process.NewInherited(s.Inherited(), s)
 	}
+	h.addresses = newAddresses(h)
 	ctx, cancel := context.WithCancel(ctx)
 	all := &environments{life: ctx, host: h, byName: map[string]*environment{}}
 	var work sync.WaitGroup

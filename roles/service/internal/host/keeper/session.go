@@ -41,6 +41,8 @@ func (s server) serve(ctx context.Context, raw net.Conn) {
 	case err == nil && opening.Revoked:
 		s.environments.dismiss(true)
 		_ = conn.Close()
+	case err == nil && opening.PrivateAddress != "":
+		s.serveAddress(conn, opening.PrivateAddress)
 	case err == nil && opening.Transfer != nil:
 		s.serveTransfer(ctx, conn, opening.Transfer)
 	case err != nil || opening.Download == nil || !s.link.Deliver(*opening.Download, conn):

@@ -30,6 +30,13 @@ type Opening struct {
 	Transfer json.RawMessage `json:"transfer,omitempty"`
 	// Revoked says that a daemon has refused the host's certificate as revoked. Nothing follows.
 	Revoked bool `json:"revoked,omitempty"`
+	// PrivateAddress is the host's new private address. It comes from `forgeyard host address`, and gets an AddressAnswer.
+	PrivateAddress string `json:"private_address,omitempty"`
+}
+
+// AddressAnswer says whether the keeper has taken a private address.
+type AddressAnswer struct {
+	Error string `json:"error,omitempty"`
 }
 
 // Download precedes the bytes of a file.

@@ -10,12 +10,12 @@ import (
 
 // Check returns the error that Open would return once the environment has closed its other ports. It leaves no port open.
 func (s *Set) Check(listen string) error {
-	if _, open := s.open[listen]; open {
+	address := s.address(listen)
+	if _, open := s.open[portKey{listen, address}]; open {
 		return nil
 	}
-	address := s.address(listen)
 	for own := range s.open {
-		if host, _, err := net.SplitHostPort(address); err == nil && wire.PortsClash(s.address(own), address) {
+		if host, _, err := net.SplitHostPort(address); err == nil && wire.PortsClash(own.address, address) {
 			address = net.JoinHostPort(host, "0") // the environment holds the port itself, so only the IP address is in doubt
 		}
 	}

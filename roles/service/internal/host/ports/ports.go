@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
@@ -33,10 +34,22 @@ type Port interface {
 type Host struct {
 	Network Network
 	Bind    string // the IP address of a `listen` that names none
-	Private string // the host's private IP address; "": it has none
 
 	mu      sync.Mutex
-	awaited map[*Set]string // for every set, the address that it is waiting for, or ""
+	private atomic.Pointer[[]string] // see SetPrivate
+	awaited map[*Set]string          // for every set, the address that it is waiting for, or ""
+}
+
+// SetPrivate sets the host's private IP addresses. The first one is current. Ports also stay open on the others, which running
+// processes may still use. Each set follows at its next Open.
+func (h *Host) SetPrivate(addresses []string) { h.private.Store(&addresses) }
+
+// Private returns what SetPrivate was given. The caller must not change it.
+func (h *Host) Private() []string {
+	if addresses := h.private.Load(); addresses != nil {
+		return *addresses
+	}
+	return nil
 }
 
 // Set is the open ports of one environment. Only the environment's loop calls its methods.
@@ -45,9 +58,12 @@ type Set struct {
 	environment string
 	loop        *eventloop.Loop
 	handler     http.Handler
-	open        map[string]openPort // by `listen`
+	open        map[portKey]openPort
 	move        *Move
 }
+
+// portKey is a `listen`, and one of the addresses for which it stands.
+type portKey struct{ listen, address string }
 
 type openPort struct {
 	Port
@@ -62,7 +78,7 @@ type Move struct {
 
 // NewSet returns a set without open ports, which the caller must close.
 func (h *Host) NewSet(environment string, loop *eventloop.Loop, handler http.Handler) *Set {
-	s := &Set{host: h, environment: environment, loop: loop, handler: handler, open: map[string]openPort{}}
+	s := &Set{host: h, environment: environment, loop: loop, handler: handler, open: map[portKey]openPort{}}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.awaited == nil {
@@ -76,9 +92,9 @@ func (h *Host) NewSet(environment string, loop *eventloop.Loop, handler http.Han
 func (s *Set) Retain(needed map[string]bool, move *Move) {
 	s.move = move
 	s.announce()
-	for listen, p := range s.open {
-		if !needed[listen] || s.mustYield(listen) {
-			delete(s.open, listen)
+	for key, p := range s.open {
+		if !needed[key.listen] || s.mustYield(key.listen) {
+			delete(s.open, key)
 			p.Close()
 			s.loop.Go(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), p.drain)
@@ -91,15 +107,24 @@ func (s *Set) Retain(needed map[string]bool, move *Move) {
 
 // Open opens a port unless it is open. When the port is closed, its connections may go on for drain.
 func (s *Set) Open(listen string, drain time.Duration) error {
-	if _, open := s.open[listen]; open {
+	if host, port, _ := net.SplitHostPort(listen); host == model.PrivateAddress && len(s.host.Private()) > 1 {
+		for _, former := range s.host.Private()[1:] {
+			_ = s.openAt(portKey{listen, net.JoinHostPort(former, port)}, drain) // the machine may no longer have that address
+		}
+	}
+	return s.openAt(portKey{listen, s.address(listen)}, drain)
+}
+
+func (s *Set) openAt(key portKey, drain time.Duration) error {
+	if _, open := s.open[key]; open {
 		return nil
 	}
-	if s.mustYield(listen) {
+	if s.mustYield(key.listen) {
 		return errors.New("it belongs to another environment now")
 	}
-	p, err := s.listen(s.address(listen))
+	p, err := s.listen(key.address)
 	if err == nil {
-		s.open[listen] = openPort{Port: p, drain: drain}
+		s.open[key] = openPort{Port: p, drain: drain}
 	}
 	return err
 }
@@ -148,8 +173,8 @@ func (s *Set) address(listen string) string {
 	switch host, port, err := net.SplitHostPort(listen); {
 	case err == nil && host == "":
 		return net.JoinHostPort(s.host.Bind, port)
-	case host == model.PrivateAddress && s.host.Private != "":
-		return net.JoinHostPort(s.host.Private, port)
+	case host == model.PrivateAddress && len(s.host.Private()) > 0:
+		return net.JoinHostPort(s.host.Private()[0], port)
 	}
 	return listen
 }

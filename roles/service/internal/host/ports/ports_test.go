@@ -54,3 +54,22 @@ func TestAPortIsYieldedOnlyByAnOutdatedInstance(t *testing.T) {
 		require.Equal(t, c.want, n["10.0.0.1:80"], name)
 	}
 }
+
+func TestAPortStaysOpenOnTheFormerPrivateAddress(t *testing.T) {
+	n := network{}
+	h := &Host{Network: n}
+	db := h.NewSet("db", eventloop.New(t.Context()), nil)
+	require.ErrorContains(t, db.Open("private:5432", 0), "no private address")
+	h.SetPrivate([]string{"198.18.0.1"})
+	require.NoError(t, db.Open("private:5432", 0))
+
+	h.SetPrivate([]string{"10.0.0.1", "198.18.0.1"})
+	for range 2 { // the second round is a restart of the database
+		require.NoError(t, db.Open("private:5432", 0))
+		require.Equal(t, network{"10.0.0.1:5432": "db", "198.18.0.1:5432": "db"}, n)
+		db.Retain(nil, nil)
+		require.Empty(t, n)
+	}
+	n["198.18.0.1:5432"] = "another program"
+	require.NoError(t, db.Open("private:5432", 0), "only the current address is needed")
+}

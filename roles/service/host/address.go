@@ -1,0 +1,45 @@
+// Giving a running keeper another private address.
+
+package host
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+)
+
+// ChangeAddress gives the keeper that runs in dir a new KeeperConfig.PrivateAddress, and restarts no service. The change lasts
+// until the keeper's process ends. Until then its ports stay open on the former address too.
+func ChangeAddress(ctx context.Context, dir, address string) error {
+	ip := net.ParseIP(address)
+	if ip == nil || ip.IsUnspecified() {
+		return errSetup.Because("%q is not an IP address of one interface", address).Hinted("give one without a port, such as 10.0.0.31")
+	}
+	probe, err := net.ListenTCP("tcp", &net.TCPAddr{IP: ip})
+	if err != nil {
+		return errSetup.Wrap(err, "no port can be opened on %s", ip).Hinted("choose one of the addresses that `ip address` lists")
+	}
+	defer probe.Close()
+	raw, err := dialKeeper(ctx, dir)
+	if err != nil {
+		return errSetup.Wrap(err, "no keeper answers in %s", dir).Hinted("run the command as the keeper's user, with its --dir")
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = raw.Close() })
+
+	conn := local.NewConn(raw)
+	var answer local.AddressAnswer
+	if err = local.Send(conn, local.Opening{PrivateAddress: ip.String()}); err == nil {
+		answer, err = local.Receive[local.AddressAnswer](conn)
+	}
+	switch {
+	case err != nil:
+		return errSetup.Wrap(err, "the keeper has not confirmed the address").Hinted("upgrade a keeper of an earlier release first, or restart it")
+	case answer.Error != "":
+		return errSetup.Because("the keeper has refused the address: %s", answer.Error).Hinted("fix the cause, and repeat the command")
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+// Changing the host's private address while its services run.
+
+package keeper
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// addresses keeps the private addresses that the host has had since the keeper's process started.
+type addresses struct {
+	ports   *ports.Host
+	file    string        // has them for the next binary of this process, which gets the old flags
+	changed chan struct{} // wakes the session that reports the capabilities
+
+	mu sync.Mutex // held during a change
+}
+
+func newAddresses(h *host) *addresses {
+	a := &addresses{ports: h.ports, file: filepath.Join(h.Dir, "private-addresses"), changed: make(chan struct{}, 1)}
+	list := h.Private
+	if h.inherited == nil {
+		_ = os.Remove(a.file) // it exists only after a change
+	} else if stored, err := os.ReadFile(a.file); err == nil {
+		list = string(stored)
+	}
+	a.ports.SetPrivate(strings.Fields(list))
+	return a
+}
+
+// change makes an address the current one, and returns when the environments have opened their ports there.
+func (a *addresses) change(address string, all []*environment) error {
+	if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {
+		return fmt.Errorf("%.60q is not an IP address of one interface", address)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	former := slices.DeleteFunc(slices.Clone(a.ports.Private()), func(other string) bool { return other == address })
+	list := append([]string{address}, former...)
+	if err := atomicfile.Write(a.file, []byte(strings.Join(list, "\n")+"\n"), 0o600); err != nil {
+		return err
+	}
+	a.ports.SetPrivate(list)
+	for _, e := range all {
+		e.loop.Post(func() {})                  // the loop opens its ports after each event
+		e.loop.Ask(func() bool { return true }) // and has done so when it takes the next one
+	}
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+func (s server) serveAddress(conn *local.Conn, address string) {
+	defer conn.Close()
+	var answer local.AddressAnswer
+	if err := s.addresses.change(address, s.environments.all()); err != nil {
+		answer.Error = err.Error()
+	} else {
+		s.Logger.Info("the private address has changed", "address", address)
+	}
+	_ = local.Send(conn, answer) // the caller reports a missing answer
+}
