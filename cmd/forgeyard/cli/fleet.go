@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	fleetplan "github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const (
@@ -187,11 +188,12 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 			"The next machine is changed only when this one is ready. A new machine gets the binary that the daemons run. " +
 			"Certificates that are past half of their life are renewed.",
 		Example: "  forgeyard fleet apply\n  forgeyard fleet apply 10.0.0.21",
-		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named, setup.Fleet{}) },
+		RunE:    func(c *cobra.Command, named []string) error { return f.apply(c.Context(), named, setup.Fleet{}, nil) },
 	})
 }
 
-func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet) error {
+// apply also adds the machines of more, and gives labels to its deploy hosts.
+func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, labels []string) error {
 	in, hosts, err := f.open(named)
 	if err != nil {
 		return err
@@ -200,6 +202,13 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet) 
 		err = in.Apply(ctx, hosts)
 	} else {
 		hosts, err = in.ApplyAll(ctx, more)
+	}
+	if err == nil && len(labels) > 0 {
+		var notes []string
+		notes, err = installer.Label(ctx, in, more.DeployHosts, labels)
+		for _, note := range notes {
+			f.Note("note: %s", note)
+		}
 	}
 	if err != nil {
 		return err
@@ -210,6 +219,7 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet) 
 func (f *fleetApp) addCommand() *cobra.Command {
 	kinds := []string{"daemon", "agent", "deploy-host"}
 	var trusted bool
+	var labels []string
 	c := &cobra.Command{
 		Use: "add daemon|agent|deploy-host MACHINE…", Short: "Add machines to fleet.yaml, and apply it",
 		Args: shell.Args(2, -1, "daemon|agent|deploy-host MACHINE…"),
@@ -239,9 +249,16 @@ func (f *fleetApp) addCommand() *cobra.Command {
 					return err
 				}
 			}
-			return f.apply(c.Context(), nil, more)
+			if labels != nil && more.DeployHosts == nil {
+				return shell.Usagef("an agent's labels are among its flags in fleet.yaml", "--label is for deploy hosts")
+			}
+			if err := runs.ValidateLabels(labels); err != nil {
+				return shell.Usagef("for example --label env=production", "%s", err.Error())
+			}
+			return f.apply(c.Context(), nil, more, labels)
 		},
 	}
+	c.Flags().StringSliceVar(&labels, "label", nil, "give the new deploy hosts these `labels`, such as env=production")
 	c.Flags().BoolVar(&trusted, "trusted", false, "also run a second agent there, under a user of its own, which gets stored secrets")
 	return c
 }
