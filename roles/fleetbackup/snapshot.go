@@ -149,6 +149,9 @@ func verifyFile(path, digest string) error {
 	return nil
 }
 
+// HasStore reports whether the snapshot includes the artifact store, which it does if that store was a directory.
+func (s Snapshot) HasStore() bool { return s.manifest.Store != nil }
+
 // FetchStore reads the artifact store, and returns its folder, or "" if the snapshot has no store. restic verifies what it has
 // stored. With rehash each blob is also compared with its name, which finds damage from before the backup.
 func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err error) {

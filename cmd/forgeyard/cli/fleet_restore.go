@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -71,6 +72,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	name := flags.Lookup("database")
 	o.Database.Name, name.DefValue, name.Usage = "", "", name.Usage+" (default: its old name)"
 	flags.StringArrayVar(&o.replace, "replace", nil, "give a machine another name or address, as `OLD=NEW`; OLD= leaves it out")
+	flags.StringVar(&o.Store, "cas", "", "new `URL` of the artifact store, into which the snapshot's files are copied")
 	flags.StringVar(&o.Snapshot, "snapshot", "", "`id` of the snapshot (default: the newest)")
 	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
@@ -79,6 +81,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
 	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
+	c.MarkFlagsMutuallyExclusive("cas", "folder-only")
 	return f.overwriteFlag(c)
 }
 
@@ -88,6 +91,9 @@ func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file strin
 	}
 	if o.Replace, err = parseReplacements(o.replace); err != nil {
 		return shell.Usagef("for example --replace 10.0.0.11=10.0.0.14", "--replace: %s", err.Error())
+	}
+	if _, err := config.Load(config.Options{Flags: map[string]string{"cas.url": o.Store}}); err != nil {
+		return err
 	}
 	if o.Binary != "" {
 		_, err = readImage(o.Binary)

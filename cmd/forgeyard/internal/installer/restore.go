@@ -19,7 +19,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -55,8 +54,10 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 	switch s.Kind {
 	case plan.ReadStore:
-		r.store, err = r.fetchStore(ctx, false)
-		return err
+		if r.store, err = r.fetchStore(ctx, false); err != nil || r.store == "" || !r.hasBucket() {
+			return err
+		}
+		return r.fillBucket(ctx, r.store) // before the first change, so that the old fleet can go on if the bucket refuses
 	case plan.PlaceFolder:
 		if err := r.in.Folder.Backup().SaveProgress(r.progress); err != nil {
 			return err
@@ -118,7 +119,11 @@ func (r *Restore) resume(ctx context.Context) error {
 	if err := r.reopen(r.dir); err != nil {
 		return err
 	}
-	return r.fetch(ctx, id)
+	if err := r.fetch(ctx, id); err != nil {
+		return err
+	}
+	_, err := r.moveStore(ctx)
+	return err
 }
 
 func (r *Restore) acceptAgain(db setup.Target) error {
@@ -184,9 +189,10 @@ func (r *Restore) loadDatabase(ctx context.Context) error {
 // copyStore brings the store's files to the first daemon's machine. It needs no second copy of them if that is this machine.
 func (r *Restore) copyStore(ctx context.Context, from string) error {
 	host, store := r.in.Folder.Hosts[0], r.in.Folder.Store()
-	if from == "" {
+	switch {
+	case from == "", r.hasBucket():
 		return nil
-	} else if store == "" {
+	case store == "":
 		return plan.ErrRestore.Because("the snapshot has an artifact store, but settings.ron names no directory for it").
 			Hinted("set cas.url, and repeat the command")
 	}
@@ -276,9 +282,9 @@ func (r *Restore) succeed(ctx context.Context, host string) error {
 	}
 	old, err := r.in.link(ctx, setup.Label(former))
 	if name != "" && len(old.Labels) > 0 {
-		_, err = call(ctx, r.in, r.in.Folder.Hosts, func(c API, ctx context.Context) (service.Host, error) {
-			return c.LabelHost(ctx, r.in.label(name), service.LabelRequest{Add: old.Labels})
-		})
+		if _, err := Label(ctx, r.in, []string{name}, old.Labels); err != nil { // listLosses says what the notes would
+			return err
+		}
 	}
 	if err != nil {
 		return plan.ErrRestore.Wrap(err, "%s has not got the labels of %s", name, host)

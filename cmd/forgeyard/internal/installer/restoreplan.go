@@ -33,6 +33,7 @@ type RestoreOptions struct {
 	OtherPassword string // is tried if the recovery file's does not open the repository
 	Snapshot      string // "": the newest
 	Database      setup.Database
+	Store         string            // the new cas.url; "": that of the snapshot
 	Replace       map[string]string // see setup.Progress
 	Binary        string            // "": that of the snapshot
 }
@@ -101,7 +102,7 @@ func (r *Restore) fetch(ctx context.Context, id string) (err error) {
 }
 
 func (r *Restore) fetchStore(ctx context.Context, rehash bool) (string, error) {
-	if r.in.Folder.Store() != "" {
+	if r.snapshot.HasStore() {
 		r.in.Note("reading the artifact store")
 	}
 	dir, err := r.in.Snapshots.FetchStore(ctx, r.snapshot, rehash)
@@ -215,6 +216,11 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Names: map[string]string{}, Ticket: &firststart.Restoring{
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
+	notes, err := r.moveStore(ctx)
+	if err != nil {
+		return p, err
+	}
+	p.Notes = append(p.Notes, notes...)
 	facts, err := r.observe(ctx, &p)
 	if err != nil {
 		return p, err

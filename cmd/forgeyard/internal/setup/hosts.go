@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -125,7 +124,7 @@ func isLocal(host string) bool {
 func settingsFile(dir string) string { return filepath.Join(dir, "settings.ron") }
 
 // settingsOf fills in settings.ron for a daemon, and checks the result. An error has the line of settings.ron.
-func (h HostFiles) settingsOf(p page) (text []byte, store string, err error) {
+func (h HostFiles) settingsOf(p page) (text []byte, storeURL string, err error) {
 	if text, err = os.ReadFile(settingsFile(h.fleet.Dir)); err != nil {
 		return nil, "", errFolder.Wrap(err, "")
 	}
@@ -147,10 +146,7 @@ func (h HostFiles) settingsOf(p page) (text []byte, store string, err error) {
 		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(h.fleet.Dir))).
 			Hinted("correct settings.ron; no machine was changed")
 	}
-	if u, err := url.Parse(loaded.CAS.URL); err == nil && u.Scheme == "file" && len(u.Path) > 1 {
-		store = filepath.Clean(u.Path)
-	}
-	return []byte(filled), store, nil
+	return []byte(filled), loaded.CAS.URL, nil
 }
 
 // writeHosts brings every host's folder, and the operator's list of endpoints, up to date.
@@ -223,9 +219,11 @@ func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
 
 // addDaemonFiles adds the configuration and the database's logins, and notes the store in the page.
 func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) {
-	if files["forgeyard.ron"], p.Store, err = h.settingsOf(*p); err != nil {
+	var storeURL string
+	if files["forgeyard.ron"], storeURL, err = h.settingsOf(*p); err != nil {
 		return err
 	}
+	p.Store = directoryOf(storeURL)
 	if files["environment"] == nil {
 		files["environment"] = render("environment", *p)
 	}
@@ -306,10 +304,4 @@ func (h HostFiles) linkBinary(hostDir string) error {
 		return err
 	}
 	return replace(own, content, 0o700)
-}
-
-// Store is the directory of the daemons' artifact store; "" if they have a bucket or none.
-func (f Fleet) Store() string {
-	_, store, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
-	return store
 }

@@ -59,6 +59,24 @@ func writeNote[T record | question | answer](ctx context.Context, notes artifact
 	return notes.WriteNote(ctx, name, append(text, '\n'))
 }
 
+// CopyName gives the copy of a store the site that its source names, so that a recovery can take the copy over as it would take
+// the source. A copy that names a site already stays as it is.
+func CopyName(ctx context.Context, to, from artifact.Store) error {
+	source, unknownSource := artifact.NotesIn(from)
+	target, unknownTarget := artifact.NotesIn(to)
+	if err := errors.Join(unknownSource, unknownTarget); err != nil {
+		return err
+	}
+	var named record
+	if err := readNote(ctx, target, siteNote, &named); err != nil || named.Generation != 0 {
+		return err
+	}
+	if err := readNote(ctx, source, siteNote, &named); err != nil {
+		return err
+	}
+	return writeNote(ctx, target, siteNote, named)
+}
+
 // Keeper is the artifact.Site of a daemon.
 type Keeper struct {
 	DB   *store.Store

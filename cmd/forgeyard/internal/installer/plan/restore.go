@@ -96,6 +96,9 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	switch cause, _ := m.obstacle(); {
 	case !m.reached() && !m.Has(setup.Daemon) && !isSuccessor:
 		r.Machines[m.Host] = "does not answer, and is left out"
+	case cause != "" && isSuccessor && m.State.Owner != "":
+		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause).
+			Hinted("name an empty machine; if this is a host at a new address, restore without this --replace, and then run forgeyard fleet move")
 	case cause != "" && isSuccessor:
 		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause)
 	case cause != "" && f.Drill:

@@ -1,0 +1,93 @@
+// The artifact store that a folder names, and the keys with which its daemons reach a bucket.
+
+package setup
+
+import (
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// StoreURL returns the daemons' setting cas.url.
+func StoreURL(f Fleet) string {
+	_, address, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
+	return address
+}
+
+// MoveStore changes cas.url in settings.ron, and keeps the rest of that file as it is.
+func MoveStore(f Fleet, address string) error {
+	if StoreURL(f) == address {
+		return nil
+	}
+	old := strconv.Quote(StoreURL(f))
+	for _, host := range f.Hosts {
+		for _, file := range f.HostFiles().Overrides(host) {
+			if err := replaceText(file, old, strconv.Quote(address)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := replaceText(settingsFile(f.Dir), old, strconv.Quote(address)); err != nil {
+		return err
+	}
+	if StoreURL(f) != address {
+		return errFolder.Because("cas.url cannot be changed, because settings.ron does not have the text %s exactly once", old).
+			Hinted("write the setting in that form, and take a new backup")
+	}
+	return nil
+}
+
+// replaceText changes a file that has the old text exactly once.
+func replaceText(file, old, text string) error {
+	raw, err := os.ReadFile(file)
+	content := string(userinput.Text(raw))
+	if err != nil || strings.Count(content, old) != 1 {
+		return err
+	}
+	return replace(file, []byte(strings.Replace(content, old, text, 1)), 0o600)
+}
+
+func environmentFile(f Fleet) string { return filepath.Join(f.Dir, "files", "daemon", "environment") }
+
+// DaemonVariables returns the variables of files/daemon/environment whose values stand on one line.
+func DaemonVariables(f Fleet) map[string]string {
+	text, _ := os.ReadFile(environmentFile(f)) // the file is optional, and Open has read it
+	variables := map[string]string{}
+	for line := range strings.Lines(string(userinput.Text(text))) {
+		if name, value, found := strings.Cut(line, "="); found {
+			variables[strings.TrimSpace(name)] = strings.Trim(strings.TrimSpace(value), `"'`)
+		}
+	}
+	return variables
+}
+
+// ShareBackupKeys gives the daemons the S3 keys of the fleet's backup, unless they have keys. It reports whether it has done so.
+func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
+	have := DaemonVariables(f)
+	if have["AWS_ACCESS_KEY_ID"] != "" || r.Secrets["AWS_ACCESS_KEY_ID"] == "" {
+		return false, nil
+	}
+	text, _ := os.ReadFile(environmentFile(f)) // as above
+	text = append(userinput.Text(text), "\n# The keys of the artifact store. forgeyard fleet restore has copied them from the fleet's backup.\n"...)
+	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"} {
+		if value := r.Secrets[name]; value != "" && have[name] == "" {
+			text = fmt.Appendf(text, "%s='%s'\n", name, value)
+		}
+	}
+	return true, replace(environmentFile(f), text, 0o600)
+}
+
+// Store is the directory of the daemons' artifact store; "" if they have a bucket or none.
+func (f Fleet) Store() string { return directoryOf(StoreURL(f)) }
+
+func directoryOf(storeURL string) string {
+	if u, err := url.Parse(storeURL); err == nil && u.Scheme == "file" && len(u.Path) > 1 {
+		return filepath.Clean(u.Path)
+	}
+	return ""
+}

@@ -1,0 +1,74 @@
+// Copying one store into another.
+
+package artifact
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// copiesAtOnce hides the round trips to a bucket, of which each blob needs several.
+const copiesAtOnce = 8
+
+// Copy adds the blobs of one store to another, those of the kept area included. Both must come from Open, and no daemon may use
+// the source. Copy can be repeated, and skips what it has copied. It leaves out damaged blobs, and returns their number.
+func Copy(ctx context.Context, to, from Store) (damaged int, err error) {
+	keptTo, err := keptArea(to)
+	if err != nil {
+		return 0, err
+	}
+	keptFrom, err := keptArea(from)
+	if err != nil {
+		return 0, err
+	}
+	var skipped atomic.Int64
+	if err := copyArea(ctx, keptTo, keptFrom, &skipped); err != nil {
+		return 0, err
+	}
+	err = copyArea(ctx, to, from, &skipped)
+	return int(skipped.Load()), err
+}
+
+func copyArea(ctx context.Context, to, from Store, damaged *atomic.Int64) error {
+	if _, err := from.Tidy(ctx, time.Time{}); err != nil { // List omits the blobs of an interrupted Delete
+		return err
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var copies tasks.Children
+	room := make(chan struct{}, copiesAtOnce)
+	err := from.List(ctx, Digest{}, func(b Blob) error {
+		room <- struct{}{}
+		copies.Go(func() {
+			defer func() { <-room }()
+			if err := copyBlob(ctx, to, from, b); errors.Is(err, ErrCorrupt) {
+				damaged.Add(1)
+			} else if err != nil {
+				fail(err)
+			}
+		})
+		return ctx.Err()
+	})
+	if err != nil {
+		fail(err)
+	}
+	copies.Wait()
+	return context.Cause(ctx)
+}
+
+func copyBlob(ctx context.Context, to, from Store, b Blob) error {
+	if have, err := to.Stat(ctx, b.Digest); err == nil && have.Size == b.Size {
+		return nil
+	}
+	content, _, err := from.Get(ctx, b.Digest)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	_, err = to.Put(ctx, content, Want{Digest: b.Digest})
+	return err
+}
