@@ -130,6 +130,7 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 			continue
 		}
 		volumes := strings.Join(e.Served.Revision.Service.VolumeNames(), ", ")
+		cacheOnEachHost := e.Settings.HomeIsOff() && e.Served.Revision.Service.IsDatabase()
 		switch gained := now.Carries(labels); {
 		case gained && e.Waits(now.Name):
 			notes = append(notes, p.judged().WaitingNote(now))
@@ -137,7 +138,7 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it. "+
 				"Give the labels back first if you want to %s",
 				now.Name, e.Name, e.ChangeHome("HOST")))
-		case e.HasHome() || volumes == "" || e.Settings.HomeIsOff():
+		case e.HasHome() || volumes == "" || cacheOnEachHost:
 		case gained:
 			notes = append(notes, fmt.Sprintf("%s runs %s on volumes of its own (%s), which lack the files of other hosts", now.Name, e.Name, volumes))
 		default:
