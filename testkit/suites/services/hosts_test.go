@@ -60,6 +60,36 @@ func TestHostsReturnJoinAndLeave(t *testing.T) {
 	})
 }
 
+func TestHostThatGoesSilentDuringAShipmentIsLeftOut(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		w.set(func(s *model.Settings) {
+			s.Rollout = model.Policy{Absent: 1, Watch: new(model.Duration(5 * time.Second))}
+		})
+		lost := w.Hosts[0]
+		r, resume := w.holdAt(model.Prepare, w.release("before: [true]\n"+good))
+		w.Net.Isolate(lost.Address())
+		resume()
+		require.Equal(t, []string{"web1"}, w.ends(r, model.Live).Absent)
+		w.Heal()
+		w.serve(r.Version, w.Hosts...)
+		require.Empty(t, lost.Ran())
+		require.Len(t, w.Hosts[1].Ran(), 1, "the next host has run the migration")
+
+		ci := w.withToken("ci", "--ship", production)
+		ci.answered = func(*http.Request) error {
+			if h := w.environment().Hosts[0]; h.Watching && h.Version != r.Version {
+				ci.answered = nil
+				w.Net.Isolate(lost.Address())
+			}
+			return nil
+		}
+		ci.exits(0, "left out of the watch, as rollout.absent allows: web1 is absent", w.shipping(good)...)
+		w.Heal()
+	})
+}
+
 // The order comes from a row, as one would that a daemon read before a failover and sent long after.
 func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 	sample.Long(t)

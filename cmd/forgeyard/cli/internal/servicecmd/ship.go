@@ -95,6 +95,9 @@ func (a *app) shipCommand() *cobra.Command {
 func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	ctx := c.Context()
 	e, err := s.readEnvironment(ctx)
+	if shell.WorthWaiting(err) { // daemons whose PostgreSQL has just gone silent need a few seconds before they can say so
+		e, err = s.readEnvironment(ctx)
+	}
 	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 { // an endpoint that does not answer at all is more likely a mistake
 		err = s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err })
 	}

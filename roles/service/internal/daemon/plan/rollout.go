@@ -74,6 +74,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	case r.Progress.Epoch != p.term.Epoch: // time without a coordinator does not count towards a timeout
 		p.enter(r, r.Progress.Phase)
 		return
+	case p.leaveOutSilent(r):
+		return
 	case behind != nil && waited > limit:
 		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):

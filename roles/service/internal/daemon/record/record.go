@@ -66,7 +66,7 @@ type Progress struct {
 	Generation uint64             `json:"generation,omitempty"`
 	Epoch      uint64             `json:"epoch,omitempty"`
 	Prior      string             `json:"prior,omitempty"`    // the rollout that was live at the claim
-	Hosts      []string           `json:"hosts,omitempty"`    // fixed at the claim, the canaries first
+	Hosts      []string           `json:"hosts,omitempty"`    // chosen at the claim, the canaries first; none is added
 	Absent     []string           `json:"absent,omitempty"`   // left out
 	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
 	Reason     string             `json:"reason,omitempty"`
