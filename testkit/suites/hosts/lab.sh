@@ -139,6 +139,7 @@ hub)
 	;;
 off) # off N: a power cut, or the end of a host that has shut down
 	[ -e "$LAB/run/$2.pid" ] || exit 0
+	hub ip link set "v$2" down 2>/dev/null || true # first, or the kernel would tell the peers that the connections have ended
 	if pid=$(init_of "$2"); then kill -9 "$pid"; fi
 	await remove_cgroup "$cgroups/$2"
 	rm "$LAB/run/$2.pid"

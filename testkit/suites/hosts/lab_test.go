@@ -44,11 +44,18 @@ const (
 // so the tests run in parallel.
 func newLab(t *testing.T, packages ...string) *lab {
 	t.Parallel()
+	l := newBareLab(t, operator, packages...)
+	l.startPostgres()
+	return l
+}
+
+// newBareLab makes a lab that has only the host of the operator's shell.
+func newBareLab(t *testing.T, shell int, packages ...string) *lab {
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o755))
-	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...)), operator}
+	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...)), shell}
 	l.must(l.script("net"))
 	t.Cleanup(func() {
 		out, err := l.script("end")
@@ -56,9 +63,8 @@ func newLab(t *testing.T, packages ...string) *lab {
 			assert.NoError(t, os.RemoveAll(dir))
 		}
 	})
-	l.boot(operator)
+	l.boot(shell)
 	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
-	l.startPostgres()
 	return l
 }
 
@@ -170,19 +176,33 @@ func (l *lab) refuses(script, want string) string {
 	return out
 }
 
-// await repeats a command of the operator for up to a minute, until it succeeds.
+// await repeats a command of the operator for up to two minutes, until it succeeds.
 func (l *lab) await(command string) {
 	l.t.Helper()
-	l.run("for _ in $(seq 120); do { " + command + "; } >/dev/null 2>&1 && exit; sleep .5; done; " + command)
+	l.awaitFor(2*time.Minute, command)
+}
+
+func (l *lab) awaitFor(limit time.Duration, command string) {
+	l.t.Helper()
+	l.run(fmt.Sprintf("while ((SECONDS < %.0f)); do { %s; } >/dev/null 2>&1 && exit; sleep .5; done; %[2]s", limit.Seconds(), command))
+}
+
+func (l *lab) page(name string) string {
+	text, err := os.ReadFile("../../../docs/" + name + ".md")
+	require.NoError(l.t, err)
+	return string(text)
 }
 
 // manual returns the first block in a language under a heading of a page.
 func (l *lab) manual(page, heading, language string) string {
-	text, err := os.ReadFile("../../../docs/" + page + ".md")
-	require.NoError(l.t, err)
-	m := regexp.MustCompile("(?s)## " + heading + "\n.*?```" + language + "\n(.*?)```").FindSubmatch(text)
-	require.NotNil(l.t, m, heading)
-	return string(m[1])
+	return l.blockAfter(page, "## "+heading+"\n", language)
+}
+
+// blockAfter returns the first block in a language after some text of a page.
+func (l *lab) blockAfter(page, text, language string) string {
+	m := regexp.MustCompile("(?s)" + text + ".*?```" + language + "\n(.*?)```").FindStringSubmatch(l.page(page))
+	require.NotNil(l.t, m, text)
+	return m[1]
 }
 
 // process identifies the process of a unit, and the binary that it runs.

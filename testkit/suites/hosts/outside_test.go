@@ -42,7 +42,7 @@ systemd-run busybox httpd -f -p 10.0.0.21:8000 -h /srv/www`)
 func (l *lab) pointDNS(name string, server int, hosts ...int) {
 	for _, host := range hosts {
 		l.root(host, fmt.Sprintf(`sed -i /example.org/d /etc/hosts; echo '10.0.0.%d %s shop.example.org' >>/etc/hosts
-printf '10.0.0.%%s.example.org\n' '11 db' '12 second' '13 third' >>/etc/hosts
+printf '10.0.0.%%s.example.org\n' '12 second' '13 third' >>/etc/hosts
 sed -i 's/^10.0.0.\* /10.0.0.*,*.example.org /' /etc/ssh/ssh_known_hosts`, server, name))
 	}
 }

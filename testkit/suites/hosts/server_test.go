@@ -1,5 +1,5 @@
 // The guides "One server in production" and "Deploy from your own CI": from an empty server to HTTPS, through two losses of that
-// server, and on to three daemons.
+// server, and on to a second host.
 
 //go:build hosts
 
@@ -25,11 +25,7 @@ const (
 	// buildShop stands for a job's docker build. The image answers /up with the given word.
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' \
     -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p $PORT -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
-	// keepOrdering lists the acknowledged orders in the file placed, until the file stop is there.
-	keepOrdering = `rm -f stop; : >placed
-for n in $(seq %d000 %[1]d999); do
-  [ ! -e stop ] || break; if ` + visit + `/cgi-bin/order?$n | grep -q stored; then echo $n >>placed; fi; sleep .3
-done >/dev/null 2>&1 &`
+	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
 	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
 )
 
@@ -40,10 +36,12 @@ type oneServer struct {
 	outside *lab
 	inLab   *strings.Replacer
 	saved   []string // the orders that were acknowledged before a backup
+
+	withoutVolume bool
 }
 
 func TestOneServerByTheGuide(t *testing.T) {
-	s := newOneServer(t)
+	s := newOneServer(newLab(t, serverPackages))
 	s.install()
 	s.refuses("forgeyard env backup db/production --timeout 2m", "there is no repository") // not even its bucket
 	s.run(s.guide("Back up") + "sudo install -m 644 shop.recovery /srv/share")
@@ -94,23 +92,22 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.run(strings.Join(printed, " --yes\n") + " --yes")
 	s.requireApplication("third", certificate)
 	s.requireWatched()
-	s.growToThreeDaemons()
+	s.addSecondHost()
 }
 
 // newOneServer prepares the first server. The lab has no way out, so the guide's packages are installed already, and its
-// addresses and the image of PostgreSQL are replaced by the lab's.
-func newOneServer(t *testing.T) *oneServer {
-	l := newLab(t, serverPackages)
+// addresses and the image of PostgreSQL are replaced by the lab's. replacements has further pairs of texts, which take precedence.
+func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.boot(outside)
 	l.startOutside()
-	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(
+	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(append(replacements,
 		"https://s3.example.org", l.startMinIO(), "KEY-ID", "key-of-the-lab", "SECRET-KEY", "only-for-the-bucket",
 		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:18", "postgres.tar",
-		"forgeyard fleet apply", `sed -i '/acme:/s|https://[^"]*|`+acmeDirectory+`|' fleet/settings.ron; forgeyard fleet apply`,
+		"forgeyard fleet apply", useLabAuthority+"forgeyard fleet apply",
 		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
 		"hosts: [env=production]\n", "hosts: [env=production]\nrollout: {watch: 2s}\n",
-	)}
-	s.outside.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
+	)...)}
+	s.outside.copy(scenario.Binary(l.t), "/usr/local/bin/forgeyard")
 	l.root(outside, "("+packApplication+") >/srv/share/tree.tar\n"+labPodman+"\n"+fmt.Sprintf(buildShop, "first")+
 		`podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/postgres
 cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o postgres.tar localhost/postgres; chmod 644 *.tar`)
@@ -119,7 +116,11 @@ cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o p
 }
 
 func (s *oneServer) guide(heading string) string {
-	return s.inLab.Replace(s.manual("server", heading, "sh"))
+	script := s.manual("server", heading, "sh")
+	if s.withoutVolume {
+		script = regexp.MustCompile(`.*# volume\n`).ReplaceAllString(script, "")
+	}
+	return s.inLab.Replace(script)
 }
 
 // prepare also stops sshd, which the installer must not need.
@@ -130,13 +131,19 @@ systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.c
 	s.run(s.guide("Prepare the server"))
 }
 
-func (s *oneServer) install() {
-	s.run(s.guide("Install"))
-	page, err := os.ReadFile("../../../docs/server.md")
-	require.NoError(s.t, err)
-	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\n.*?)```").FindAllStringSubmatch(string(page), -1) {
+// writeFiles writes the files that a page shows, each of which begins with its name in a comment.
+func (s *oneServer) writeFiles(page string) {
+	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\\s.*?)```").FindAllStringSubmatch(s.page(page), -1) {
 		s.run("cat >" + file[2] + " <<'E'\n" + s.inLab.Replace(file[1]) + "E")
 	}
+	if s.withoutVolume && page == "server" {
+		s.run("sed -i /^volumes:/d service.yaml; sed -i '/^backup:/,$d' production.yaml")
+	}
+}
+
+func (s *oneServer) install() {
+	s.run(s.guide("Install"))
+	s.writeFiles("server")
 	s.run("cp /srv/share/{shop,postgres}.tar .\n" + s.guide("Deploy") + s.manual("database", "Connect to it", "sh"))
 	s.outside.await(visit + "/up")
 	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
@@ -146,7 +153,13 @@ func (s *oneServer) install() {
 // drill checks that the copy has production's data, and that a write to the copy stays there.
 func (s *oneServer) drill() {
 	s.run(s.guide("Drill"))
+	if s.withoutVolume {
+		s.run("forgeyard ship shop/drill")
+	}
 	copied := strings.Fields(s.run("curl -sSf 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders"))
+	if s.withoutVolume { // the page of orders lists only those with an upload
+		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
+	}
 	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
 	require.Equal(s.t, "0\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM orders WHERE id = 2' 2>/dev/null"))
 	s.run(s.guide("End the drill"))
@@ -154,17 +167,13 @@ func (s *oneServer) drill() {
 
 // destroyUnderWrites first backs up the data, so that its newest snapshots are unknown to the fleet's last backup.
 func (s *oneServer) destroyUnderWrites() {
-	awaitMoreOrders := func() {
-		s.outside.await(fmt.Sprintf("test $(wc -l <placed) -gt $((%s + 3))", strings.TrimSpace(s.outside.run("wc -l <placed"))))
-	}
-	s.outside.run(fmt.Sprintf(keepOrdering, s.shell))
-	awaitMoreOrders()
-	s.saved = append(s.saved, strings.Fields(s.outside.run("cat placed"))...)
+	visitors := s.startVisitors(s.shell * 10_000)
+	s.saved = append(s.saved, acknowledged(visitors.awaitMore())...)
 	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
-	awaitMoreOrders()
+	visitors.awaitMore()
 	s.powerOff(s.shell)
 	require.NoError(s.t, os.RemoveAll(filepath.Join(s.dir, "hosts", fmt.Sprint(s.shell))))
-	s.outside.run("touch stop")
+	visitors.stop()
 }
 
 // replaceServer prepares a new server, which gets the binary and the first server's recovery file.
@@ -216,22 +225,34 @@ func (s *oneServer) gitlabJob() string {
 
 // runJob ships a version with the token and the authority that the first server has handed out.
 func (s *oneServer) runJob(version, script string, daemons ...string) {
-	s.t.Log(s.root(outside, fmt.Sprintf(buildShop, version)+`cd $(mktemp -d); cp /srv/share/service.yaml .
-export FORGEYARD_ENDPOINTS=https://`+strings.Join(daemons, ":7480,https://")+`:7480
-export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_BASE64=$(base64 -w0 /srv/share/api-ca.crt)
-`+script))
+	s.root(outside, fmt.Sprintf(buildShop, version))
+	s.ship(script, daemons...)
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
 }
 
-func (s *oneServer) growToThreeDaemons() {
-	s.t.Log("three daemons ship and back up without the first server's daemon")
-	s.boot(11, 12, 13)
-	s.pointDNS(s.name, s.shell, 12, 13)
-	s.root(11, `cd /etc/postgresql/*/main; echo "listen_addresses = '*'" >>postgresql.conf; echo 'host all all samenet scram-sha-256' >>pg_hba.conf
-systemctl restart postgresql; until pg_isready -q -h 10.0.0.11; do sleep .2; done`)
-	s.run(s.manual("ci", "Grow to three daemons", "sh"))
-	s.await(healthy)
-	s.root(s.shell, "systemctl stop forgeyard")
-	s.runJob("grown", s.githubJob(), s.name, "second.example.org", "third.example.org")
-	s.run("forgeyard fleet backup")
+// ship runs a job whose image is built.
+func (s *oneServer) ship(script string, daemons ...string) {
+	s.t.Log(s.root(outside, `cd $(mktemp -d); cp /srv/share/service.yaml .
+export FORGEYARD_ENDPOINTS=https://`+strings.Join(daemons, ":7480,https://")+`:7480
+export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_BASE64=$(base64 -w0 /srv/share/api-ca.crt)
+`+script))
+}
+
+// addSecondHost gives the server a private address in place of its local one, so that another host reaches the database.
+func (s *oneServer) addSecondHost() {
+	s.t.Log("a second host costs no request")
+	s.boot(12)
+	s.pointDNS(s.name, s.shell, 12)
+	s.root(12, labPodman)
+	keeper, _ := s.process(s.shell, "forgeyard-keeper")
+	visitors := s.startVisitors(100_000)
+	said := s.run(fmt.Sprintf("sed -i -E 's/(%s): local/\\1: 10.0.0.%d/' fleet/fleet.yaml\n", s.name, s.shell) +
+		"forgeyard fleet add deploy-host second.example.org --label env=copy; forgeyard fleet plan")
+	require.Contains(s.t, said, "the keeper has the private address")
+	require.NotContains(s.t, said, "next start")
+	s.await(fmt.Sprintf("forgeyard env exec shop/production -- grep -w 10.0.0.%d /etc/hosts | grep -w db", s.shell))
+	s.root(12, fmt.Sprintf("pg_isready -h 10.0.0.%d", s.shell))
+	require.Empty(s.t, failed(visitors.stop()))
+	sameKeeper, _ := s.process(s.shell, "forgeyard-keeper")
+	require.Equal(s.t, keeper, sameKeeper)
 }

@@ -1,0 +1,305 @@
+// The guide "Three machines, of which any may fail", with Debian's Patroni and etcd.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	patroniPackages = "patroni etcd-server etcd-client python3-etcd " + serverPackages
+	patronictl      = "timeout 60 patronictl -c /etc/patroni/config.yml "
+	labWatch        = 2 * time.Second
+	// tickTask reports each of its starts to the outside, so that a start counts even while PostgreSQL is away.
+	tickTask = `tasks: {tick: {run: "wget -qO- --post-data $FORGEYARD_HOST ` + receivers + `/tick", cron: "* * * * *", timeout: 10s}}` + "\ndrain: 5s\n"
+)
+
+var (
+	allMachines  = []int{11, 12, 13}
+	machineNames = map[int]string{11: serverName, 12: "second.example.org", 13: "third.example.org"}
+)
+
+// threeMachines has the first operator's shell on the first server, and the second operator's outside.
+type threeMachines struct {
+	*oneServer
+	variables string // the guide's assignments and functions, which each later script needs
+	visitors  visitors
+}
+
+// The test runs alone, because it reports times.
+func TestAnyOfThreeMachinesMayFail(t *testing.T) {
+	m := newThreeMachines(newBareLab(t, 11, patroniPackages))
+	m.install()
+	m.run(m.guide("Back up") + "echo MAIL_KEY=for-tests >drill.env")
+	m.drill()
+	m.run(m.manual("ci", "A token for the job", "sh"))
+
+	m.visitors = m.startVisitors(1000)
+	m.setUpPatroni()
+	m.grow()
+	m.follow("Backups")
+	m.run("cat >>service.yaml <<'E'\n" + tickTask + "E\n" +
+		"sudo install -m 644 shop-ci.token fleet/pki/api-ca.crt service.yaml shop.recovery patroni.{sh,pem} /srv/share")
+	m.lab = m.outside
+	m.run("cp /srv/share/{shop.recovery,patroni.sh,patroni.pem} .")
+	m.follow("A second operator")
+	m.requireNoSinglePoint()
+	m.runJob("grown", m.githubJob(), m.endpoints()...)
+
+	t.Log("the first server is Raft's leader and PostgreSQL's primary, and the first in every list")
+	m.place(11, 11)
+	m.cutPower(11)
+	t.Log("the second machine is only Raft's leader")
+	m.place(12, 11)
+	m.cutPower(12)
+	t.Log("the third machine is only PostgreSQL's primary, after a planned switchover")
+	m.place(11, 13)
+	m.cutPower(13)
+
+	m.replaceFirstServer()
+	m.requireRows(m.visitors.stop())
+	m.requireTicksOnce()
+	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | grep -x 1001"), "1001")
+}
+
+// The lab's own PostgreSQL stands for a managed one.
+func TestStartWithThreeMachines(t *testing.T) {
+	m := newThreeMachines(newLab(t, patroniPackages))
+	m.writeFiles("server")
+	m.writeFiles("availability")
+	m.variables = m.commands("A managed service")
+	m.pointDNS(serverName, 11, m.shell, outside)
+	for _, host := range allMachines {
+		m.prepareMachine(host)
+	}
+	for _, host := range append([]int{m.shell}, allMachines...) {
+		m.root(host, "echo 10.0.0.1 db.example.org >>/etc/hosts")
+	}
+	m.follow("The application's database")
+	m.run(m.variables + `cp /srv/share/shop.tar .; psql "$shop" -c 'CREATE TABLE orders (id bigint)'`)
+	m.follow("Start with three")
+	m.run(m.inLab.Replace(m.manual("recovery", "Back up the fleet", "sh")))
+	m.requireServing("first", allMachines...)
+	require.Equal(t, "stored\n", m.outside.run(visit+"/cgi-bin/order?1"))
+}
+
+// newThreeMachines has an application with a further secret and without a volume, and the guide's bucket.
+func newThreeMachines(l *lab) *threeMachines {
+	s := newOneServer(l,
+		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
+		"grep AWS_", useLabAuthority+"grep AWS_",
+		"secrets: [DATABASE_URL] ", "secrets: [DATABASE_URL, MAIL_KEY] ",
+		"forgeyard ship shop/production\n", "echo for-customers | forgeyard secret set MAIL_KEY --env shop/production; forgeyard ship shop/production\n",
+		"hosts: [env=production]\ndomains: [shop.example.org]\nhome", "hosts: [env=production]\ndomains: [shop.example.org]\nhome", // it has a rollout
+		"{absent: 1}", fmt.Sprintf("{absent: 1, watch: %s}", labWatch),
+		"{name: shop/drill, ", "{name: shop/drill, rollout: {watch: 0s}, ",
+	)
+	s.withoutVolume = true
+	s.root(outside, "systemctl stop etcd postgresql; cp /srv/www/cgi-bin/{hook,tick}")
+	s.run("curl -sSf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u key-of-the-lab:only-for-the-bucket http://10.0.0.1:9000/store")
+	return &threeMachines{oneServer: s}
+}
+
+func (m *threeMachines) commands(heading string) string {
+	return m.inLab.Replace(m.manual("availability", heading, "sh"))
+}
+
+func (m *threeMachines) follow(heading string) string {
+	return m.run(m.variables + m.commands(heading))
+}
+
+func (m *threeMachines) endpoints() []string {
+	return []string{machineNames[11], machineNames[12], machineNames[13]}
+}
+
+func (m *threeMachines) prepareMachine(host int) {
+	m.boot(host)
+	m.pointDNS(serverName, 11, host)
+	m.root(host, labPodman+"\ncat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt")
+}
+
+func (m *threeMachines) setUpPatroni() {
+	m.root(11, "systemctl start ssh")
+	m.prepareMachine(12)
+	m.prepareMachine(13)
+	m.writeFiles("availability")
+	m.follow("Or Patroni")
+	m.variables = strings.Join(regexp.MustCompile(`(?m)^\w+(=|\(\)).*\n`).FindAllString(m.commands("Or Patroni"), -1), "")
+	m.awaitStandbys()
+	m.follow("The application's database")
+}
+
+func (m *threeMachines) awaitStandbys() {
+	m.awaitFor(3*time.Minute, "ssh 10.0.0.12 sudo "+patronictl+"list | tee /dev/stderr | grep -c 'Quorum Standby.*streaming' | grep -x 2")
+}
+
+func (m *threeMachines) grow() {
+	all := m.commands("Move the application's data") + m.commands("Move the fleet") + m.commands("Add two machines")
+	require.LessOrEqual(m.t, strings.Count(all, "\n"), 12, "commands")
+	require.NotContains(m.t, all, "sed ")
+
+	began := time.Now()
+	m.follow("Move the application's data")
+	copied := time.Now()
+	m.run(m.variables + regexp.MustCompile(`forgeyard fleet restore.*`).FindString(m.commands("Move the fleet")) + " --dry-run")
+	m.refuses(m.variables+"forgeyard fleet restore shop.recovery --dry-run --cas 's3://typo?endpoint=10.0.0.1:9000&insecure=true'", "create the bucket")
+	m.follow("Move the fleet")
+	m.root(11, "systemctl stop postgresql@17-main; rm -r /var/lib/forgeyard-store") // the new hosts must get the release from the bucket
+	m.follow("Add two machines")
+	m.requireServing("first", allMachines...)
+	m.visitors.sendTo(allMachines...)
+	m.run("forgeyard gc run; forgeyard env delete db/production --yes")
+
+	orders := m.visitors.awaitMore()
+	m.requireRows(orders)
+	for _, o := range failed(orders) {
+		require.True(m.t, o.ended.After(began) && o.began.Before(copied), "%+v has failed outside the copy from %s to %s", o, began, copied)
+	}
+	m.t.Logf("figure: the step that copies the application's data took %.1f s", copied.Sub(began).Seconds())
+}
+
+func (m *threeMachines) requireNoSinglePoint() {
+	m.awaitFor(3*time.Minute, "forgeyard cluster doctor")
+	assert.NotRegexp(m.t, "FY-CHECK-070|FY-SVC-03[34]", m.follow("Drill"))
+}
+
+func (m *threeMachines) query(sql string) string {
+	return strings.TrimSpace(m.root(outside, m.variables+`psql "$shop" -Atc "`+sql+`"`))
+}
+
+func (m *threeMachines) primary() int {
+	host, err := strconv.Atoi(m.query("SELECT split_part(host(inet_server_addr()), '.', 4)"))
+	require.NoError(m.t, err)
+	return host
+}
+
+// place chooses Raft's leader and PostgreSQL's primary.
+func (m *threeMachines) place(leader, primary int) {
+	if m.primary() != primary {
+		m.t.Log(m.root(primary, fmt.Sprintf("%s switchover --force --candidate 10.0.0.%d", patronictl, primary)))
+		m.runJob(fmt.Sprint("switched-", time.Now().Unix()), m.githubJob(), m.endpoints()...)
+		m.awaitStandbys()
+	}
+	leads := "forgeyard cluster status | grep -E '^ *leader +" + machineNames[leader] + "'"
+	m.await(leads + " || { forgeyard cluster transfer-leader " + machineNames[leader] + " --yes; false; }")
+	m.await(healthy)
+	m.visitors.awaitMore()
+	m.run(leads)
+	require.Equal(m.t, primary, m.primary())
+}
+
+// cutPower starts the CI job at the moment of the cut. No command of an operator changes anything before the machine is back.
+func (m *threeMachines) cutPower(host int) {
+	others := slices.DeleteFunc(slices.Clone(allMachines), func(other int) bool { return other == host })
+	version, before := fmt.Sprint("without-", host), strings.TrimSpace(m.run(visit+"/up"))
+	wasPrimary := m.primary() == host
+	m.root(outside, fmt.Sprintf(buildShop, version)+": >/srv/hook")
+
+	cut := time.Now()
+	m.powerOff(host)
+	m.visitors.sendTo(others...)
+	for _, other := range others {
+		require.Equal(m.t, before+"\n", m.run(visitAt(other)))
+	}
+	m.ship(m.githubJob(), m.endpoints()...)
+	shipped, failover := time.Since(cut), time.Duration(0)
+	if wasPrimary {
+		failover = m.promotedAt().Sub(cut)
+		require.Positive(m.t, failover)
+	}
+	m.t.Logf("figure: without %s, the job has shipped %.1f s after the cut, which is %.1f s beyond the watch and Patroni's failover of %.1f s",
+		machineNames[host], shipped.Seconds(), (shipped - failover - labWatch).Seconds(), failover.Seconds())
+
+	m.requireServing(version, others...)
+	m.requireRows(m.visitors.awaitMore())
+	ticks := m.ticks()
+	m.run("forgeyard fleet backup; forgeyard env tasks dumps/production --run dump --wait")
+	m.awaitFor(3*time.Minute, fmt.Sprintf("test $(wc -l </srv/tick) -gt %d", ticks))
+	m.awaitFor(3*time.Minute, "sed 's/\u2060//g; s|https://[^ ]*||g' /srv/hook | grep -F "+machineNames[host])
+	m.run("cat /srv/hook; forgeyard cluster status || true; forgeyard cluster doctor || true")
+
+	m.boot(host)
+	m.root(host, labProc)
+	m.requireBack(version)
+}
+
+// promotedAt returns when the present primary began to accept writes.
+func (m *threeMachines) promotedAt() time.Time {
+	line := m.root(m.primary(), "journalctl -b -u patroni -o short-unix | grep 'is ready to accept connections' | tail -n 1")
+	var seconds float64
+	_, err := fmt.Sscan(line, &seconds)
+	require.NoError(m.t, err, line)
+	return time.UnixMilli(int64(seconds * 1000))
+}
+
+func (m *threeMachines) requireBack(version string) {
+	m.requireServing(version, allMachines...)
+	m.awaitStandbys()
+	m.await(healthy)
+	m.visitors.sendTo(allMachines...)
+	m.visitors.awaitMore()
+}
+
+func visitAt(host int) string {
+	return fmt.Sprintf("%s/up --resolve shop.example.org:443:10.0.0.%d", visit, host)
+}
+
+func (m *threeMachines) requireServing(version string, hosts ...int) {
+	for _, host := range hosts {
+		m.outside.await(visitAt(host) + " | grep -x " + version)
+	}
+}
+
+func (m *threeMachines) requireRows(orders []order) {
+	require.Subset(m.t, strings.Fields(m.query("SELECT id FROM orders")), append(acknowledged(orders), m.saved...))
+}
+
+func (m *threeMachines) replaceFirstServer() {
+	m.t.Log("the first server is lost for good, and with it the first operator's folder")
+	m.visitors.sendTo(12, 13)
+	m.powerOff(11)
+	require.NoError(m.t, os.RemoveAll(filepath.Join(m.dir, "hosts", "11")))
+	m.prepareMachine(11)
+	m.visitors.awaitMore()
+	m.await("forgeyard host list | grep " + serverName + " | grep absent")
+	m.follow("Replace a machine")
+	m.run(m.variables + m.blockAfter("availability", "replace the member of etcd", "sh"))
+	m.requireBack("without-13")
+	m.runJob("replaced", m.gitlabJob(), m.endpoints()...)
+	m.requireNoSinglePoint()
+}
+
+func (m *threeMachines) ticks() int {
+	return strings.Count(m.root(outside, "touch /srv/tick; cat /srv/tick"), "\n")
+}
+
+// requireTicksOnce compares the starts that the outside has seen with the due times that the fleet has given to a host.
+func (m *threeMachines) requireTicksOnce() {
+	seen := m.ticks()
+	var list model.CommandList
+	require.NoError(m.t, json.Unmarshal([]byte(m.run("forgeyard env tasks shop/production tick --limit 200 -o json")), &list))
+	started := map[int64]bool{}
+	for _, start := range list.Commands {
+		if start.Host != "" {
+			require.False(m.t, started[start.DueAt.Unix()], "two starts for %s", start.DueAt)
+			started[start.DueAt.Unix()] = true
+		}
+	}
+	require.LessOrEqual(m.t, seen, len(started))
+}

@@ -1,0 +1,79 @@
+// Visitors who place orders steadily.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// keepOrdering takes the first order's number. Like a balancer with health checks, it takes turns among the hosts in the file targets.
+const keepOrdering = `rm -f stop stopped; : >orders; n=%d
+(until [ -e stop ]; do
+  set -- $(cat targets); shift $((++n %% $#)); began=$(date +%%s%%3N) stored=false
+  if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then stored=true; fi
+  echo $n $1 $began $(date +%%s%%3N) $stored >>orders; sleep .2
+done; touch stopped) >/dev/null 2>&1 &`
+
+type visitors struct{ outside *lab }
+
+type order struct {
+	id           string
+	host         int
+	began, ended time.Time
+	stored       bool
+}
+
+func (s *oneServer) startVisitors(firstID int) visitors {
+	v := visitors{s.outside}
+	v.sendTo(s.shell)
+	v.outside.run(fmt.Sprintf(keepOrdering, firstID))
+	v.awaitMore()
+	return v
+}
+
+func (v visitors) sendTo(hosts ...int) {
+	v.outside.run("echo " + strings.Trim(fmt.Sprint(hosts), "[]") + " >targets.new; mv targets.new targets")
+}
+
+// awaitMore returns all orders, once the next four in a row have been stored.
+func (v visitors) awaitMore() []order {
+	v.outside.await(fmt.Sprintf("test $(tail -n +%d orders | tail -n 4 | grep -c true) = 4", len(v.orders())+2))
+	return v.orders()
+}
+
+func (v visitors) stop() []order {
+	v.outside.await("touch stop; test -e stopped")
+	return v.orders()
+}
+
+func (v visitors) orders() (all []order) {
+	for line := range strings.Lines(v.outside.root(outside, "cat ~installer/orders")) {
+		var o order
+		var began, ended int64
+		_, err := fmt.Sscan(line, &o.id, &o.host, &began, &ended, &o.stored)
+		require.NoError(v.outside.t, err, line)
+		o.began, o.ended = time.UnixMilli(began), time.UnixMilli(ended)
+		all = append(all, o)
+	}
+	return all
+}
+
+func failed(orders []order) []order {
+	return slices.DeleteFunc(slices.Clone(orders), func(o order) bool { return o.stored })
+}
+
+func acknowledged(orders []order) (ids []string) {
+	for _, o := range orders {
+		if o.stored {
+			ids = append(ids, o.id)
+		}
+	}
+	return ids
+}
