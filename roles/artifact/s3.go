@@ -160,6 +160,9 @@ func (s *s3Store) hold(in *intake) (held, error) {
 	} else if err != nil {
 		return nil, unmark(err)
 	}
+	if err := os.MkdirAll(s.spool, 0o700); err != nil {
+		return nil, explainFile(err)
+	}
 	f, err := os.CreateTemp(s.spool, "forgeyard-upload-*")
 	if err != nil {
 		return nil, explainFile(err)

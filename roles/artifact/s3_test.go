@@ -220,3 +220,11 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 	require.True(t, used.Load())
 	require.NoError(t, s.Close())
 }
+
+// A new daemon's data directory has no folder for the spool.
+func TestLargeUploadCreatesTheSpool(t *testing.T) {
+	s, large := newS3Rig(t), content(1, 2*spoolAbove)
+	s.s3().spool += "/cache"
+	put(t, s, large)
+	holds(t, s, large)
+}
