@@ -4,16 +4,11 @@ package setup
 
 import (
 	"context"
-	"crypto/hmac"
-	"crypto/pbkdf2"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -21,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -156,7 +152,7 @@ func (db *database) statements() ([]statement, error) {
 	}
 	role := func(name, dsn string) statement {
 		return statement{
-			"CREATE ROLE " + name + " LOGIN PASSWORD '" + scramVerifier(passwordOf(dsn)) + "'",
+			"CREATE ROLE " + name + " LOGIN PASSWORD '" + pglogin.ScramVerifier(passwordOf(dsn)) + "'",
 			"SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = '" + name + "')",
 			"CREATE ROLE " + name + " LOGIN PASSWORD E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(passwordOf(dsn)) + "'",
 		}
@@ -171,20 +167,6 @@ func (db *database) statements() ([]statement, error) {
 		// The server's default encoding may be another one, and only template0 can be copied into any encoding.
 		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner + " ENCODING 'UTF8' TEMPLATE template0", done: created},
 	}, nil
-}
-
-// scramVerifier is what PostgreSQL stores of a password (RFC 5803), so that neither a DBA nor the server's log sees it.
-func scramVerifier(password string) string {
-	const rounds = 4096
-	salt := []byte(rand.Text()[:16])
-	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size) // fails only for sizes other than these
-	key := func(name string) []byte {
-		h := hmac.New(sha256.New, salted)
-		h.Write([]byte(name))
-		return h.Sum(nil)
-	}
-	stored, text := sha256.Sum256(key("Client Key")), base64.StdEncoding.EncodeToString
-	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", rounds, text(salt), text(stored[:]), text(key("Server Key")))
 }
 
 // SQL saves the roles' passwords in dir and returns the statements that a DBA must run. It connects to nothing.
@@ -276,7 +258,7 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 	for _, s := range all {
 		var done bool
 		if err = admin.QueryRow(ctx, s.done).Scan(&done); err == nil && !done {
-			if _, err = admin.Exec(ctx, s.sql); s.plain != "" && refusesHashes(err) {
+			if _, err = admin.Exec(ctx, s.sql); s.plain != "" && pglogin.RefusesHashes(err) {
 				_, err = admin.Exec(ctx, s.plain)
 			}
 			if strings.HasPrefix(s.sql, "CREATE DATABASE") && sqlState(err) == "22023" { // the server's locale demands another encoding
@@ -290,15 +272,6 @@ func (db *database) administer(ctx context.Context, adminURL string) error {
 	}
 	return nil
 }
-
-// refusesHashes reports whether a server wants a password as it is. Neon hands it to its control plane, and a server
-// that checks the strength of passwords cannot judge a hash. Neither has an error code for that.
-func refusesHashes(err error) bool {
-	var e *pgconn.PgError
-	return errors.As(err, &e) && plainPassword.MatchString(e.Message+" "+e.Detail)
-}
-
-var plainPassword = regexp.MustCompile(`(?i)plain[ -]?text|(hashed|encrypted) password`)
 
 func sqlState(err error) string {
 	if e := (*pgconn.PgError)(nil); errors.As(err, &e) {

@@ -3,39 +3,15 @@
 package setup
 
 import (
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
 )
-
-var fileOption = regexp.MustCompile(`([?&\s]|^)(sslrootcert|sslcert|sslkey)\s*=\s*('[^']*'|[^\s&]+)`)
-
-// moveFiles returns the connection string with the path that move gives for each of its files.
-func moveFiles(dsn string, move func(option, path string) (string, error)) (moved string, err error) {
-	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
-	moved = fileOption.ReplaceAllStringFunc(dsn, func(text string) string {
-		m := fileOption.FindStringSubmatch(text)
-		path := strings.Trim(m[3], "'")
-		if unescaped, err := url.QueryUnescape(path); isURL && err == nil {
-			path = unescaped
-		}
-		if path == "system" || path == "" || err != nil {
-			return text
-		}
-		path, err = move(m[2], path)
-		if isURL {
-			return m[1] + m[2] + "=" + strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(path))
-		}
-		return m[1] + m[2] + "='" + path + "'"
-	})
-	return moved, err
-}
 
 // keepFiles copies a role's files into the folder, and returns the connection string that names the copies.
 func keepFiles(dir, role, dsn string) (string, error) {
-	return moveFiles(dsn, func(option, path string) (string, error) {
+	return pglogin.MoveFiles(dsn, func(option, path string) (string, error) {
 		kept := filepath.Join(dir, "postgres", role+"-"+option+".pem")
 		content, err := os.ReadFile(path)
 		if err != nil {
@@ -59,7 +35,7 @@ func databaseFiles(dir, role string) (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{}
-	dsn, err = moveFiles(dsn, func(_, path string) (_ string, err error) {
+	dsn, err = pglogin.MoveFiles(dsn, func(_, path string) (_ string, err error) {
 		name := "postgres-" + filepath.Base(path)
 		files[name], err = os.ReadFile(path)
 		return "/etc/forgeyard/" + name, err
