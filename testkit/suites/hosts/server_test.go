@@ -83,6 +83,8 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireWatched()
 
 	t.Log("the restored fleet backs itself up, and comes back on a server of another name")
+	// These backups stand for the hourly ones. Without them the next restore could not tell this fleet's history from a rehearsal's.
+	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
 	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
