@@ -35,6 +35,7 @@ type monitorResult struct {
 type monitor struct {
 	node                  *Node
 	history               adaptive.History
+	notice                adaptive.Notice
 	probe                 stall
 	disk, postgres, links vitals.Series
 	leadingSince          time.Time       // zero while this node does not lead
@@ -88,7 +89,7 @@ func (m *monitor) update() {
 	m.assessIfLeading(own, now)
 	fleet := n.assessment(now)
 	trouble.FailedElections = m.history.FailedElections()
-	trouble.Lapses = fleet.Lapses
+	trouble.Lapses = m.notice.Lapses(fleet.Lapses, !m.leadingSince.IsZero(), now, confirmed)
 	if trouble.FailedElections > 0 { // the disk may have become slow just now
 		trouble.Sync = max(trouble.Sync, probed.Took)
 	}
