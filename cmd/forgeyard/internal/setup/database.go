@@ -219,7 +219,7 @@ func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
 		if err := db.administer(ctx, d.Admin); err != nil {
 			return nil, errDatabase.Wrap(err, "")
 		}
-		if err = db.logIn(ctx); sqlState(err) == "28P01" {
+		if err = pglogin.AwaitReplay(ctx, db.owner, db.logIn); sqlState(err) == "28P01" {
 			return nil, errRoleExists.Wrap(err, "")
 		}
 	}

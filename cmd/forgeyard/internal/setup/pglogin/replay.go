@@ -1,0 +1,42 @@
+// Logging in while standbys are still replaying a new role or database.
+
+package pglogin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	replayWithin = 30 * time.Second
+
+	noSuchDatabase = "3D000"
+	wrongPassword  = "28P01" // also for a role that does not exist
+)
+
+// AwaitReplay repeats a login with a role or a database that has just been created. If the connection string lists a standby
+// before the primary, that standby refuses the login for a moment, and neither pgx nor libpq then tries the next host.
+func AwaitReplay(ctx context.Context, dsn string, logIn func(context.Context) error) error {
+	for deadline := time.Now().Add(replayWithin); ; {
+		err := logIn(ctx)
+		refusal, refused := errors.AsType[*pgconn.PgError](err)
+		unknown := refused && (refusal.Code == noSuchDatabase || refusal.Code == wrongPassword)
+		if !unknown || !hasSeveralHosts(dsn) || time.Now().After(deadline) {
+			return err
+		}
+		if err := backoff.Sleep(ctx, 250*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func hasSeveralHosts(dsn string) bool {
+	cfg, err := pgconn.ParseConfig(dsn)
+	return err == nil && slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
+}
