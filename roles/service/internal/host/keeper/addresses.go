@@ -3,7 +3,9 @@
 package keeper
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -32,6 +34,8 @@ func newAddresses(h *host) *addresses {
 		_ = os.Remove(a.file) // it exists only after a change
 	} else if stored, err := os.ReadFile(a.file); err == nil {
 		list = string(stored)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		h.Logger.Warn("the changed private address cannot be read; run `forgeyard host address` again", "using", list, "error", err)
 	}
 	a.ports.SetPrivate(strings.Fields(list))
 	return a
