@@ -134,6 +134,10 @@ func (w *World) lostOne(t testing.TB, n *fleet.Node, before uint64) {
 func LoseSubmissionReply(t testing.TB, w *World) {
 	nodes, key := w.Nodes(), fmt.Sprintf("lost-%d", now())
 	runs := func() int { return w.count(t, `SELECT count(*) FROM forge.runs WHERE idempotency_key = $1`, key) }
+	// After an outage of PostgreSQL, a daemon refuses submissions until its queue limit counts again, up to 2 s later.
+	for i := range nodes {
+		w.ended(t, w.Accepted(t, i, fleet.ShellRun("before", 1, "true")).ID, runner.RunSucceeded)
+	}
 	before := nodes[0].Proxy().LostReplies()
 	nodes[0].Proxy().LoseReply(fleet.Loss{SQL: submitStatement})
 	spec := runner.RunSpec{Name: key, Jobs: []runner.JobSpec{shell("only", "true")}}
