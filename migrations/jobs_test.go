@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestDeletionLeavesNoOrphans(t *testing.T) {
@@ -62,6 +63,7 @@ func TestJobsMigrationGivesWay(t *testing.T) {
 
 // The vacuum is slowed down to last for minutes, which is longer than the migration waits for a lock.
 func TestJobsMigrationCancelsAnAutovacuum(t *testing.T) {
+	sample.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "fypg") // the server's user cannot enter t.TempDir

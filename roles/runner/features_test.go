@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // realAgent links an agent that runs processes.
@@ -113,6 +114,7 @@ func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
 }
 
 func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	d := newDepot(t)
 	d.realAgent("a", "")

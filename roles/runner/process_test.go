@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func task(t *testing.T, script string) runner.Task {
@@ -273,6 +274,7 @@ func TestTreeDiesAtItsDeadline(t *testing.T) {
 // TestDeadlineHoldsBetweenSteps: nobody reads what the task writes while its agent is
 // stopped, so the line that names the next step cannot be written; the lease ends all the same.
 func TestDeadlineHoldsBetweenSteps(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	agent, dir := agentProcess(t, `
 setsid sleep 300 > /dev/null 2>&1 & echo $! > quiet

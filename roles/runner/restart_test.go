@@ -15,12 +15,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // TestRestartedAgentWaitsForTheDead: a new process gives a lease up only once
 // nothing of the old process's work runs, and clears its directories away, also
 // those that the job has locked.
 func TestRestartedAgentWaitsForTheDead(t *testing.T) {
+	sample.Long(t)
 	dir, lease := t.TempDir(), rand.Text() // whatever carries it on this machine is killed
 	left := filepath.Join(dir, "work", lease, "job", "locked")
 	require.NoError(t, os.MkdirAll(left, 0o700))

@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestPatience(t *testing.T) {
@@ -45,6 +47,7 @@ func TestPatience(t *testing.T) {
 
 // Of two hosts the one that is writable begins its sessions later than one attempt waits for it.
 func TestSlowHostAmongSeveral(t *testing.T) {
+	sample.Long(t)
 	t.Parallel()
 	db := newDatabase(t)
 	p := newCutter(t, db)

@@ -56,6 +56,7 @@ func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 // A server that begins a session slower than any caller waits is not asked for
 // ever more of them: what was begun is used once it is there.
 func TestSlowServerIsNotFlooded(t *testing.T) {
+	sample.Long(t)
 	db := newDatabase(t)
 	p := newCutter(t, db)
 	p.slow.Store(int64(connectTimeout + time.Second))

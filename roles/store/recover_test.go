@@ -12,9 +12,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestRecoveryPassesOverAnOldPrimary(t *testing.T) {
+	sample.Long(t)
 	ctx, id := t.Context(), cluster.NewClusterID()
 	start := func(how func(context.Context, postgres.Options) (*postgres.Server, error)) *postgres.Server {
 		dir, err := os.MkdirTemp("/tmp", "fypg")

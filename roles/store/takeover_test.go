@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // writers keep inserting under one authority until they are refused.
@@ -182,6 +183,7 @@ func TestRaiseBelowTheDatabase(t *testing.T) {
 // A raise that had no success in its time says what the server answered, and not
 // that the last attempt was cut short.
 func TestRaiseSaysWhatTheServerAnswered(t *testing.T) {
+	sample.Long(t)
 	db := newDatabase(t)
 	s := open(t, db)
 	g := newHolder(t).granted(t, 1)

@@ -78,6 +78,7 @@ func (o *commandLine) run(line string) string {
 }
 
 func TestCommandsPassOverEndpointsThatHang(t *testing.T) {
+	sample.Long(t)
 	withCommandLine(t, func(t *testing.T, o *commandLine) {
 		o.hangs = func(r *http.Request) bool { return r.URL.Host != o.Nodes[2].Name }
 		for _, line := range []string{

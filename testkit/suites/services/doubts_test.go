@@ -19,6 +19,7 @@ import (
 )
 
 func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		withBackup := w.withBackup()

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // awaitFailure waits until a row has a streak of failures, of which the last one contains text.
@@ -27,6 +29,7 @@ func TestFailedCheckOfKeysReachesItsRow(t *testing.T) {
 }
 
 func TestFailedSearchForDeletedEnvironmentsReachesItsRow(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"
 		w.deploy() // its requests are counted

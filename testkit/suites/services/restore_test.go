@@ -124,6 +124,7 @@ func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
 }
 
 func TestFirstDrillTakesTheVersionOfItsSource(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
