@@ -146,9 +146,23 @@ func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapsh
 	}
 	err = d.Load(ctx, dir, s)
 	if left := d.drop(ctx, newRoles); left != nil {
-		return errors.Join(err, errDatabase.Wrap(left, "the drill has not cleaned up").Hinted("drop the database %s yourself", d.Name))
+		return d.leftBehind(newRoles, err, left)
 	}
 	return err
+}
+
+// leftBehind reports what a drill could not drop. A failed load is only quoted, because the command line prints one error of a
+// chain, and would print nothing but "interrupted" if the load was cancelled.
+func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
+	message := "the drill has not cleaned up"
+	if loadErr != nil {
+		message = fmt.Sprintf("the drill has failed (%v), and has not cleaned up", loadErr)
+	}
+	left := "the database " + d.Name
+	if len(roles) > 0 {
+		left += " and the roles " + strings.Join(roles, ", ")
+	}
+	return errDatabase.Wrap(dropErr, "%s", message).Hinted("drop %s yourself", left)
 }
 
 // drop also runs after Ctrl-C.
