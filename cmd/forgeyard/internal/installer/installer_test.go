@@ -276,3 +276,19 @@ func TestMovedMachineKeepsItsIdentity(t *testing.T) {
 		require.Equal(t, "h-2", w.machines["h"].name(), "a new machine at the old address must not become the home")
 	})
 }
+
+func TestInterruptedRestartNamesTheAgentThatStaysDrained(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		w.changes, w.interruptAt, w.interrupt = nil, 1, cancel
+		w.undrainErr = errNoRoute
+		var notes []string
+		in := w.open(dir)
+		in.Note = func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+
+		require.ErrorIs(t, units{in}.restart(ctx, "a", setup.Agent), context.Canceled)
+		require.Equal(t, []string{"drain a"}, w.changes)
+		require.Contains(t, notes, "a: the agent may still be drained; to let it take jobs again: forgeyard agents undrain a")
+	})
+}

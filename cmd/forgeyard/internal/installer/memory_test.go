@@ -56,6 +56,8 @@ type memory struct {
 	snapshot []byte // the folder's archive
 	recovery setup.Recovery
 
+	undrainErr error // the answer to every request to undrain an agent
+
 	changes     []string
 	interruptAt int // the number of the change after which the command is interrupted
 	interrupt   context.CancelFunc
@@ -221,8 +223,8 @@ func (w *memory) DrainAgent(ctx context.Context, id string, _ runner.AgentReques
 	return runner.AgentDocument{}, w.change(ctx, "drain "+id, func() {})
 }
 
-func (*memory) UndrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
-	return runner.AgentDocument{}, nil
+func (w *memory) UndrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
+	return runner.AgentDocument{}, w.undrainErr
 }
 
 func (*memory) RemoveAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {

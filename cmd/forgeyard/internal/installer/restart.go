@@ -113,7 +113,13 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 	}
 	before.id = agent.Session
 	if agent.DrainRequestedAt == nil {
-		undrain = func() error { return send(context.WithoutCancel(ctx), API.UndrainAgent) }
+		undrain = func() error {
+			err := send(context.WithoutCancel(ctx), API.UndrainAgent)
+			if err != nil { // the command may print an earlier error instead, and a repeated command would keep this drain
+				u.in.Note("%s: the agent may still be drained; to let it take jobs again: forgeyard agents undrain %s", host, id)
+			}
+			return err
+		}
 		if err := send(ctx, API.DrainAgent); err != nil {
 			return before, undrain, err
 		}

@@ -64,11 +64,7 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		}
 		return r.placeFolder()
 	case plan.RestoreData:
-		copied := tasks.Async(func() error { return r.copyStore(ctx, r.store) })
-		if err = errors.Join(r.loadDatabase(ctx), <-copied); err == nil {
-			r.in.Note("the data is restored")
-		}
-		return err
+		return r.restoreData(ctx)
 	case plan.SetAside:
 		return r.setAside(ctx)
 	case plan.InstallDaemons:
@@ -85,6 +81,25 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		return r.resumeBackups(ctx)
 	}
 	return fmt.Errorf("unknown step: %s", s)
+}
+
+// restoreData loads the database and copies the artifact store at the same time. If both fail, it returns the database's error
+// and notes the other, because the command line prints only one.
+func (r *Restore) restoreData(ctx context.Context) error {
+	copied := tasks.Async(func() error { return r.copyStore(ctx, r.store) })
+	loadErr := r.loadDatabase(ctx)
+	copyErr := <-copied
+	if loadErr != nil {
+		if copyErr != nil && ctx.Err() == nil {
+			r.in.Note("the artifact store was not copied either: %v", copyErr)
+		}
+		return loadErr
+	}
+	if copyErr != nil {
+		return copyErr
+	}
+	r.in.Note("the data is restored")
+	return nil
 }
 
 // resume picks up a restore that an earlier command has begun.
