@@ -10,6 +10,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -203,7 +204,7 @@ func pageOf(r *http.Request) (limit, before int, err error) {
 func number(r *http.Request, name string, usual, most int) (int, error) {
 	query := r.URL.Query()
 	text := query.Get(name)
-	if text == "0" {
+	if n, err := strconv.Atoi(text); err == nil && n == 0 {
 		return 0, nil
 	}
 	n, err := access.QueryInt(query, name, usual, most)
