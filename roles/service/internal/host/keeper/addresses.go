@@ -35,7 +35,7 @@ func newAddresses(h *host) *addresses {
 	} else if stored, err := os.ReadFile(a.file); err == nil {
 		list = string(stored)
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		h.Logger.Warn("the changed private address cannot be read; run `forgeyard host address` again", "using", list, "error", err)
+		h.Logger.Warn("the changed private address cannot be read; run `forgeyard host address` again", "using", list, "err", err)
 	}
 	a.ports.SetPrivate(strings.Fields(list))
 	return a
