@@ -11,8 +11,9 @@ import (
 
 // Capability is something that the first keepers could not do. Its text is stored and shown, and never changes.
 //
-// A new one needs a constant, a place in the latest list below, and a line in Needs if revisions depend on it. The plan, the
-// claim and the gateway then keep such revisions from older keepers, and from a fleet below its feature version.
+// A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if revisions
+// depend on it. The plan, the claim and the gateway then keep such revisions from older keepers, and from a fleet below its
+// feature version.
 type Capability string
 
 // The capabilities.
@@ -76,8 +77,10 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature5
 	case slices.Contains(feature6, c):
 		return fsm.Feature6
+	case slices.Contains(feature7, c):
+		return fsm.Feature7
 	}
-	return fsm.Feature7
+	return fsm.LatestFeature()
 }
 
 // Needs lists what a keeper must be able to do to run a revision.
