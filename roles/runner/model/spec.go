@@ -158,7 +158,7 @@ func (s RunSpec) Validate() error {
 		seen[j.Name] = i
 	}
 	if n := s.size(); n > MaxRunBytes {
-		return fmt.Errorf("jobs: their steps, variables, labels, needs and outputs together are %d bytes, more than %d", n, MaxRunBytes)
+		return fmt.Errorf("jobs: their steps, variables, labels, needs and outputs together are %d bytes; the limit is %d", n, MaxRunBytes)
 	}
 	return s.validateNeeds(seen)
 }

@@ -38,7 +38,7 @@ func TestRunBytes(t *testing.T) {
 			require.Equal(t, MaxRunBytes, spec.size())
 			require.NoError(t, spec.Validate())
 			spec.Jobs[0].Name += "x"
-			require.EqualError(t, spec.Validate(), "jobs: their steps, variables, labels, needs and outputs together are 8388609 bytes, more than 8388608")
+			require.EqualError(t, spec.Validate(), "jobs: their steps, variables, labels, needs and outputs together are 8388609 bytes; the limit is 8388608")
 		})
 	}
 }

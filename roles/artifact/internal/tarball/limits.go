@@ -127,7 +127,7 @@ func (r *rules) admit(h *tar.Header) (e entry, skip bool, err error) {
 
 func (r *rules) cleanPath(name string) (string, error) {
 	if len(name) > r.limits.PathLen {
-		return "", ErrLimit.Because("the path of entry %q has %d bytes, more than %d", shown(name), len(name), r.limits.PathLen)
+		return "", ErrLimit.Because("the path of entry %q has %d bytes; the limit is %d", shown(name), len(name), r.limits.PathLen)
 	}
 	if name == "" || strings.HasPrefix(name, "/") || strings.ContainsRune(name, 0) {
 		return "", ErrEscape.Because("entry %q has no relative path", shown(name))
@@ -139,13 +139,13 @@ func (r *rules) cleanPath(name string) (string, error) {
 		case part == "..":
 			return "", ErrEscape.Because("entry %q climbs with \"..\"", shown(name))
 		case len(part) > maxName:
-			return "", ErrLimit.Because("entry %q has a name of %d bytes, more than %d", shown(name), len(part), maxName)
+			return "", ErrLimit.Because("entry %q has a name of %d bytes; the limit is %d", shown(name), len(part), maxName)
 		default:
 			depth++
 		}
 	}
 	if depth > r.limits.Depth {
-		return "", ErrLimit.Because("entry %q is %d directories deep, more than %d", shown(name), depth, r.limits.Depth)
+		return "", ErrLimit.Because("entry %q is %d directories deep; the limit is %d", shown(name), depth, r.limits.Depth)
 	}
 	return path.Clean(name), nil
 }
@@ -162,7 +162,7 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	case tar.TypeReg:
 		e.kind, e.size, e.mode, e.time = file, h.Size, fileMode(fs.FileMode(h.Mode)), h.ModTime
 		if h.Size > r.limits.File {
-			return ErrLimit.Because("entry %q has %d bytes, more than %d", shown(h.Name), h.Size, r.limits.File)
+			return ErrLimit.Because("entry %q has %d bytes; the limit is %d", shown(h.Name), h.Size, r.limits.File)
 		}
 	case tar.TypeSymlink:
 		e.kind, e.target = symlink, h.Linkname

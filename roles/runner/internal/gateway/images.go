@@ -115,7 +115,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 		return err
 	}
 	if o.Size < 0 || o.Size > MaxStored {
-		return artifact.ErrTooLarge.Because("a layer has %d bytes, more than %d", o.Size, int64(MaxStored))
+		return artifact.ErrTooLarge.Because("a layer has %d bytes; the limit is %d", o.Size, int64(MaxStored))
 	}
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
@@ -136,7 +136,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 func (t *Transfers) keepImage(ctx context.Context, agent string, o wire.Store, index artifact.Blob) error {
 	slices.Sort(*o.Blobs)
 	if len(*o.Blobs) > model.MaxImageBlobs {
-		return artifact.ErrTooLarge.Because("the image has %d blobs, more than %d", len(*o.Blobs), model.MaxImageBlobs)
+		return artifact.ErrTooLarge.Because("the image has %d blobs; the limit is %d", len(*o.Blobs), model.MaxImageBlobs)
 	}
 	for _, digest := range *o.Blobs {
 		if _, err := t.imageBlob(o.Lease, digest); err != nil {

@@ -70,7 +70,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.Tr
 		}
 		at.Start = f.Chunk.Offset
 		if end := at.Start + int64(len(f.Chunk.Data)); at.Start > wire.MaxLog || end > wire.MaxLog {
-			return ErrLogFull.Because("the log of lease %s would have %d bytes, more than %d", l.Lease, end, int64(wire.MaxLog))
+			return ErrLogFull.Because("the log of lease %s would have %d bytes; the limit is %d", l.Lease, end, int64(wire.MaxLog))
 		}
 		end, err := t.cfg.Logs.Append(ctx, at, f.Chunk.Data)
 		if err != nil {

@@ -322,7 +322,7 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 		return ErrTransferDenied.Because("no such lease or output")
 	}
 	if o.Size < 0 || o.Size > MaxStored {
-		return artifact.ErrTooLarge.Because("output %q has %d bytes, more than %d", store.Text(o.Name, model.MaxName), o.Size, int64(MaxStored))
+		return artifact.ErrTooLarge.Because("output %q has %d bytes; the limit is %d", store.Text(o.Name, model.MaxName), o.Size, int64(MaxStored))
 	}
 	image := o.Blobs != nil && len(*o.Blobs) > 0
 	if err := t.allowed(ctx, outputSQL, o.Lease, agent, o.Name, o.Path, image); err != nil {
