@@ -104,12 +104,12 @@ func snapshots(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	switch {
 	case s.Damage != "":
 		return []health.Finding{{
-			Code: codeSnapshot, Severity: failure, Summary: "the newest snapshot is damaged", Evidence: s.Damage,
+			Code: codeSnapshot, Severity: failure, Summary: "the newest Raft snapshot is damaged", Evidence: s.Damage,
 			Fix: "replace the node's state while the others have a quorum: forgeyard explain " + codeSnapshot,
 		}}
 	case n.SnapshotEvery > 0 && n.Index > s.Index+max(3*n.SnapshotEvery, 1024):
 		return []health.Finding{{
-			Code: codeSnapshot, Severity: warning, Summary: "snapshots are overdue", Fix: "look for \"snapshot\" in the daemon's log",
+			Code: codeSnapshot, Severity: warning, Summary: "Raft snapshots are overdue", Fix: "look for \"snapshot\" in the daemon's log",
 			Evidence: fmt.Sprintf("applied index %d, newest snapshot at %d, one is due every %d entries", n.Index, s.Index, n.SnapshotEvery),
 		}}
 	}

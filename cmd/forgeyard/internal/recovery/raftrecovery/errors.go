@@ -14,7 +14,7 @@ var (
 		Hint: "check that --config names the node that you mean; --dry-run shows what to confirm",
 	}
 	errSnapshot = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-003", Message: "the snapshot cannot be used; nothing was changed",
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-003", Message: "the Raft export cannot be used; nothing was changed",
 		Hint: "use another copy, or none: forgeyard cluster recover quorum --from-database",
 	}
 	errNoState = &cluster.Error{
