@@ -19,9 +19,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // The names in a snapshot. The package's comment explains them.
@@ -257,7 +256,7 @@ func needSpace(dir string, need int64) error {
 		return err
 	}
 	if free := disk.Bavail * uint64(disk.Bsize); disk.Blocks > 0 && free < uint64(need) {
-		return fmt.Errorf("the disk of %s has only %s free, and needs at least %s", dir, humanize.IBytes(free), humanize.IBytes(uint64(need)))
+		return fmt.Errorf("the disk of %s has only %s free, and needs at least %s", dir, units.Bytes(int64(free)), units.Bytes(need))
 	}
 	return nil
 }

@@ -8,11 +8,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 const (
@@ -98,7 +97,7 @@ func (r results) loss(now measures) string {
 	switch {
 	case expected > smallDump && 2*now.DumpBytes < expected:
 		return fmt.Sprintf("the dump has %s, which is less than half of the %s before it",
-			humanize.IBytes(uint64(now.DumpBytes)), humanize.IBytes(uint64(was.DumpBytes)))
+			units.Bytes(now.DumpBytes), units.Bytes(was.DumpBytes))
 	case now.LostReleases > was.LostReleases:
 		return fmt.Sprintf("the artifact store has lost files; releases that lack one: %d", now.LostReleases)
 	}

@@ -8,12 +8,14 @@ import (
 	"strconv"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // size is a flag of bytes, with or without a unit.
 type size int64
 
-func (s *size) String() string { return humanize.IBytes(uint64(max(0, *s))) }
+func (s *size) String() string { return units.Bytes(int64(*s)) }
 func (s *size) Type() string   { return "size" }
 
 func (s *size) Set(text string) error {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dustin/go-humanize"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // Keep is how many snapshots stay: the last ones, and the last one of each of so many periods in UTC. The zero value keeps all.
@@ -84,7 +84,7 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 		return ""
 	}
 	return fmt.Sprintf("the snapshot %s has %s, which is less than half of the %s before it",
-		s.ShortID(), humanize.IBytes(uint64(s.Bytes)), humanize.IBytes(uint64(before)))
+		s.ShortID(), units.Bytes(s.Bytes), units.Bytes(before))
 }
 
 // branchPointStays is how long a restored fleet keeps the snapshot from which it began. After a rehearsal that snapshot is

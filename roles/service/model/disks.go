@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dustin/go-humanize"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // Disk is a file system that holds a keeper's folder, its images, or volumes.
@@ -46,7 +46,7 @@ func (d Disk) String() string {
 	} else if d.Low() {
 		state = " is nearly full: "
 	}
-	text += fmt.Sprintf("%s%s of %s free", state, humanize.IBytes(uint64(d.Free)), humanize.IBytes(uint64(d.Size)))
+	text += fmt.Sprintf("%s%s of %s free", state, units.Bytes(d.Free), units.Bytes(d.Size))
 	if d.lowOnInodes() {
 		text += fmt.Sprintf(", and %d of %d inodes", d.FreeInodes, d.Inodes)
 	}

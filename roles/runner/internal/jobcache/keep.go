@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // Keep puts the caches back into the store, if the job left them whole. A store of layers takes too long to keep before
@@ -60,7 +61,7 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 	}
 	kept, err := m.cfg.Store.Put(c.item, bytes, c.memory, dir, w.Path(workspace.Stage))
 	if err == nil && !kept {
-		err = fmt.Errorf("there is no room for its %s on the disk or within the agent's --max-cache of %s", sizeText(bytes), sizeText(m.cfg.Space))
+		err = fmt.Errorf("there is no room for its %s on the disk or within the agent's --max-cache of %s", units.Bytes(bytes), units.Bytes(m.cfg.Space))
 	}
 	return err
 }

@@ -13,12 +13,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/layers"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // heldCache is a cache in a job's directories.
@@ -90,7 +89,7 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 // stageCache makes the directory staged from the best that the store has, and says what that was. An empty one has no memory.
 func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name, staged string) (state string, _ *cache.Memory, err error) {
 	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
-		return "restored, " + sizeText(taken.Bytes), &taken.Memory, nil
+		return "restored, " + units.Bytes(taken.Bytes), &taken.Memory, nil
 	}
 	// The job's own is still in the store if a pull request is copying it.
 	for _, from := range []struct{ scope, state string }{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
@@ -108,7 +107,7 @@ func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name
 			return state, nil, os.Mkdir(staged, 0o755)
 		}
 		if found {
-			return from.state + sizeText(copied.Bytes), &copied.Memory, nil
+			return from.state + units.Bytes(copied.Bytes), &copied.Memory, nil
 		}
 	}
 	return "empty", nil, os.Mkdir(staged, 0o755)
@@ -178,5 +177,3 @@ func realDir(base, rel string, create bool) (string, error) {
 	}
 	return dir, nil
 }
-
-func sizeText(bytes int64) string { return humanize.IBytes(uint64(bytes)) }

@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // oldHome judges the host that a rollout takes the data from. Its methods also accept a rollout without such a host.
@@ -77,7 +76,7 @@ func (o oldHome) lackOfSpace() string {
 	if len(disks) == 0 || slices.ContainsFunc(disks, func(d model.Disk) bool { return d.Free >= needed }) {
 		return ""
 	}
-	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", humanize.IBytes(uint64(needed)), o.r.Restore.To, disks[0])
+	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", units.Bytes(needed), o.r.Restore.To, disks[0])
 }
 
 // down reports whether the old home was stopped for a rollout that reverts, and has not confirmed that it serves again.

@@ -11,13 +11,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 const (
@@ -128,7 +127,7 @@ func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, 
 		return err
 	}
 	return fmt.Errorf("the snapshot %s has %s, and the disk of %s has only %s free; free some space, or restore on another host",
-		s.ShortID(), humanize.IBytes(uint64(s.Bytes)), r.Folder, humanize.IBytes(uint64(free)))
+		s.ShortID(), units.Bytes(s.Bytes), r.Folder, units.Bytes(free))
 }
 
 // Fetch writes the snapshot's files beside the volumes that serve, and returns the snapshot. chosen is what Prepare has returned.
