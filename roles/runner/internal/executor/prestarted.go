@@ -40,11 +40,14 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	work.Again = true
 	// The next supervisor starts after this task's first step, with which it would compete for the CPU.
 	x := s.wait(ctx, p.process, t, work, output, p.refill)
-	if s.spoiled {
-		return p.process.Run(ctx, t, output)
-	}
+	declined := s.spoiled // once the supervisor is kept, another task may take it
 	if s.ready && !p.keep(s) {
 		s.discard()
+	}
+	// A supervisor that ends before a first step has not asked for a replacement, and may have been the last one.
+	p.refill()
+	if declined {
+		return p.process.Run(ctx, t, output)
 	}
 	return x
 }
@@ -76,6 +79,10 @@ func (p *Prestarted) pop() (s *supervised) {
 func (p *Prestarted) keep(s *supervised) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.keepLocked(s)
+}
+
+func (p *Prestarted) keepLocked(s *supervised) bool {
 	if p.closed {
 		return false
 	}
@@ -107,13 +114,17 @@ func (p *Prestarted) refill() {
 	}
 }
 
+// fill starts an idle supervisor. If that fails, the next task reports the error.
 func (p *Prestarted) fill() {
-	if s, err := p.process.start(); err == nil && !p.keep(s) { // after an error the next task says why
+	s, err := p.process.start()
+	// Both changes happen under one lock, so that a task which takes this supervisor can ask for the next one.
+	p.mu.Lock()
+	p.filling = false
+	unwanted := err == nil && !p.keepLocked(s)
+	p.mu.Unlock()
+	if unwanted {
 		s.discard()
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.filling = false
 }
 
 // Close ends the idle supervisors.

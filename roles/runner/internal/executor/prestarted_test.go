@@ -110,6 +110,21 @@ func TestTaskCannotChangeTheNext(t *testing.T) {
 	require.Equal(t, "refused\nrefused\nrefused\n", got, "orders and reports cannot be forged")
 }
 
+// TestChangedSupervisorIsReplaced: the last idle supervisor declines a task, and the next task still finds one.
+func TestChangedSupervisorIsReplaced(t *testing.T) {
+	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
+	defer p.Close()
+	runScript(t, p, "true")
+	p.waiting(t)
+	changed, _ := runScript(t, p, "prlimit --pid $PPID --fsize=1000")
+	p.shrink(1)
+	require.Equal(t, changed, p.waiting(t).cmd.Process.Pid, "the changed supervisor is the only idle one")
+
+	next, _ := runScript(t, p, "true")
+	require.NotEqual(t, changed, next)
+	require.NotEqual(t, changed, p.waiting(t).cmd.Process.Pid)
+}
+
 // TestNextSupervisorStartsWhileTheTaskRuns, so that a task which arrives during a long one finds it.
 func TestNextSupervisorStartsWhileTheTaskRuns(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
