@@ -21,6 +21,8 @@ var (
 	errorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 	// A value that YAML takes for something other than text, and that goes on behind it.
 	startsAsSyntax = regexp.MustCompile("^\\s*(- +)?([\\w-]+: +)?([@`%]|[>|] *[^\\s#+0-9-]|(\"[^\"]*\"|'[^']*'|\\[.*\\]|\\{.*\\}) *[^\\s#:,\\]}])")
+	// A query, a variable or a port without a host, which needs quotes only inside brackets.
+	syntaxInBrackets = regexp.MustCompile(`\?|\$\{|[\[, ]:\S`)
 )
 
 var version12 = regexp.MustCompile(`\A((?:[ \t]*(?:#.*|%TAG.*)?\r?\n)*%YAML[ \t]+1\.)2\b`)
@@ -38,6 +40,8 @@ func Explain(path string, text []byte, err error) error {
 	named, _ := strconv.Atoi(m[1]) // 0 without a line
 	at := firstBadLine(lines, named, message)
 	switch line := lines[at-1]; {
+	case strings.Contains(message, "unknown escape"):
+		message += "; a backslash inside double quotes begins an escape, so double it or use single quotes"
 	case bytes.ContainsRune(line[:len(line)-len(bytes.TrimLeft(line, " \t"))], '\t'):
 		message += "; indent with spaces, not tabs"
 	case bytes.ContainsRune(text, '\u00a0'):
@@ -50,6 +54,8 @@ func Explain(path string, text []byte, err error) error {
 		message += "; quote a value that starts with * or &"
 	case strings.Contains(message, "expected ',' or") && bytes.Contains(line, []byte("{{")):
 		message += "; inside [ ] and { }, quote a value that contains {{"
+	case isBracketError(message) && syntaxInBrackets.Match(line):
+		message += "; inside [ ] and { }, quote a value that contains ? or ${, or that begins with a colon"
 	case strings.Contains(message, "mapping values"):
 		message += `; check the indentation, and quote a value that contains ": "`
 	case strings.Contains(message, "expected key"), strings.Contains(message, "'-' indicator"), strings.Contains(message, "expected ':'"):
@@ -58,6 +64,11 @@ func Explain(path string, text []byte, err error) error {
 		message += "; a quote that opens here is never closed"
 	}
 	return fmt.Errorf("%s:%d: %s", path, at, message)
+}
+
+// isBracketError reports whether the library has failed inside [ ] or { }.
+func isBracketError(message string) bool {
+	return strings.Contains(message, "expected ',' or") || strings.Contains(message, "expected node content")
 }
 
 // firstBadLine finds the first line with which the text fails in this way. The library names the line where the
