@@ -46,7 +46,7 @@ func Command() *cobra.Command {
 	var opts runOptions
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run three daemons, two agents, three hosts and a PostgreSQL here",
+		Short: "Run three daemons, three agents, three hosts and a PostgreSQL here",
 		Long:  "Runs a real fleet of processes on this machine until Ctrl-C. Everything is temporary unless --keep names a directory.",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
