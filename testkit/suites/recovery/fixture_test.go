@@ -72,7 +72,7 @@ func start(t *testing.T) *site {
 		}
 		require.NoError(t, os.RemoveAll(dir))
 	})
-	s.vars = map[string]string{"CLUSTER_ID": s.Cluster().String(), "PKI": filepath.Join(dir, "pki"), "SNAPSHOT": filepath.Join(dir, "raft.snapshot")}
+	s.vars = map[string]string{"CLUSTER_ID": s.Cluster().String(), "PKI": filepath.Join(dir, "pki"), "EXPORT": filepath.Join(dir, "raft.snapshot")}
 	s.workOn(s.Nodes()[0])
 	return s
 }

@@ -66,7 +66,7 @@ func TestVotersDestroyed(t *testing.T) {
 	} {
 		version := string(rune('1' + i))
 		s.workOn(a)
-		require.NoError(t, os.RemoveAll(s.vars["SNAPSHOT"]))
+		require.NoError(t, os.RemoveAll(s.vars["EXPORT"]))
 		s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export Raft's state"))
 		epoch := s.awaitVoters(3).Epoch
 		promotion, deployment := s.killInFlight(version)
@@ -112,7 +112,7 @@ func TestRefusedRecoveryChangesNothing(t *testing.T) {
 	s := start(t)
 	a, b, c := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
 	s.vars["SHA256"] = regexp.MustCompile(`[0-9a-f]{64}`).FindString(s.follow("Export Raft's state"))
-	s.refused("file exists", "cluster snapshot export $SNAPSHOT")
+	s.refused("file exists", "cluster snapshot export $EXPORT")
 	const recoverIt = "cluster recover quorum --config $CONFIG --confirm $CLUSTER_ID"
 	s.workOn(c)
 	s.refused("FY-RECOVER-006", recoverIt)
@@ -131,13 +131,13 @@ func TestRefusedRecoveryChangesNothing(t *testing.T) {
 	s.refused("FY-RECOVER-002", "cluster recover quorum --config $CONFIG --confirm "+cluster.NewClusterID().String())
 	s.refused("FY-RECOVER-002", "node reset --config $CONFIG --confirm node-a")
 	s.refused("--confirm", "node reset --config $CONFIG")
-	s.refused("FY-RECOVER-003", recoverIt+" --snapshot $SNAPSHOT --sha256 00")
-	content, err := os.ReadFile(s.vars["SNAPSHOT"])
+	s.refused("FY-RECOVER-003", recoverIt+" --snapshot $EXPORT --sha256 00")
+	content, err := os.ReadFile(s.vars["EXPORT"])
 	require.NoError(t, err)
 	content[len(content)/2] ^= 1
-	require.NoError(t, os.WriteFile(s.vars["SNAPSHOT"], content, 0o600))
-	require.Contains(t, s.refused("FY-RECOVER-003", recoverIt+" --snapshot $SNAPSHOT --sha256 $SHA256"), "damaged")
-	require.Contains(t, s.run("cluster snapshot export $SNAPSHOT.offline --config $CONFIG"), s.vars["CLUSTER_ID"])
+	require.NoError(t, os.WriteFile(s.vars["EXPORT"], content, 0o600))
+	require.Contains(t, s.refused("FY-RECOVER-003", recoverIt+" --snapshot $EXPORT --sha256 $SHA256"), "damaged")
+	require.Contains(t, s.run("cluster snapshot export $EXPORT.offline --config $CONFIG"), s.vars["CLUSTER_ID"])
 	require.Equal(t, before, files())
 	require.EqualValues(t, 1, s.number("SELECT generation FROM coordination.cluster"))
 
