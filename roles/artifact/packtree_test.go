@@ -78,5 +78,5 @@ func TestMemoryDoesNotGrowWithAFile(t *testing.T) {
 	require.NoError(t, err)
 	require.Less(t, whole, tenth+limit/10)
 	_, err = allocated(limit + 1)
-	require.ErrorContains(t, err, fmt.Sprint("more than ", limit))
+	require.ErrorContains(t, err, fmt.Sprint("the limit is ", limit))
 }

@@ -133,7 +133,7 @@ func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
 		"absolute":  {runner.JobSpec{Run: "mkdir o; ln -s /bin/sh o/python", Outputs: at("o")}, "", "", `leaves out special files, and links that are absolute or leave the working directory (1): ["o/python"]`},
 		"only link": {runner.JobSpec{Run: `mkdir real; ln -s "$PWD/real" o`, Outputs: at("o")}, "copy the files there instead", "", ""},
 		"dangling":  {runner.JobSpec{Run: "mkdir real; ln -s real o", Outputs: at("o")}, "", "o", "targets are not part of it"},
-		"too large": {runner.JobSpec{Run: "truncate -s 20G o", Outputs: at("o")}, "more than 2147483648", "", ""},
+		"too large": {runner.JobSpec{Run: "truncate -s 20G o", Outputs: at("o")}, "the limit is 2147483648", "", ""},
 	} {
 		run, j, log := d.finish(c.job)
 		require.Equal(t, c.reason == "", j.State == runner.JobSucceeded, "%s: %s", name, j.Reason)
