@@ -199,7 +199,7 @@ func quorumLossEndsInAReceipt(t *testing.T, f *fleet) {
 	for _, n := range f.Nodes {
 		require.False(t, f.api(n).ready(), "the tokens have expired here, but not by the database's clock")
 	}
-	require.NoError(t, f.Database.ShiftClock(t.Context(), time.Minute))
+	f.setDatabaseClock(time.Minute)
 	target = f.conclude(owner, target)
 	require.Equal(t, deploy.Failed, target.State)
 	require.EqualValues(t, "expired", target.Receipt.FailureCode)

@@ -70,6 +70,7 @@ func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing
 			},
 		})
 		f.sql = f.connect()
+		f.setDatabaseClock(0)
 		owner, _, _ := f.settled()
 		require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
 		stop := f.watch()
@@ -87,6 +88,19 @@ func (f *fleet) connect() *pgx.Conn {
 	require.NoError(f.t, err)
 	f.t.Cleanup(func() { require.NoError(f.t, c.Close(context.Background())) })
 	return c
+}
+
+// setDatabaseClock moves the database's clock ahead, and makes it run a thousand times slower than real time from then on.
+// Otherwise a slow machine would let tokens expire in the database while only a moment of virtual time passes.
+func (f *fleet) setDatabaseClock(ahead time.Duration) {
+	f.t.Helper()
+	var statement string
+	require.NoError(f.t, f.sql.QueryRow(f.t.Context(), `
+SELECT format('CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE
+               AS $$SELECT timestamptz %L + (pg_catalog.clock_timestamp() - timestamptz %L) / 1000$$',
+              coordination.clock() + $1::interval, clock_timestamp())`, ahead).Scan(&statement))
+	_, err := f.sql.Exec(f.t.Context(), statement)
+	require.NoError(f.t, err)
 }
 
 func (f *fleet) faults(n *bubble.Node) faults { return faults(filepath.Join(f.dir, n.Name)) }
