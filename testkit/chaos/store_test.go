@@ -23,6 +23,7 @@ import (
 )
 
 const (
+	storeAgents    = 4
 	storePipelines = 25 // of traffic
 	storeSpan      = time.Minute
 	storeLease     = "20s" // so that a job's heartbeat says soon what it waits for
@@ -38,7 +39,8 @@ func TestChaosStore(t *testing.T) {
 	seed := seedOf(t)
 	t.Logf("seed %d: replay with `make chaos SEED=%d`", seed, seed)
 	g := newGateway(t)
-	w := scenario.Start(t, fleet.Options{Agents: 4, Slots: 4, Fsync: true, CAS: g.url(), Env: append(g.env(), "FORGEYARD_LEASE_TTL="+storeLease)})
+	w := scenario.Start(t, fleet.Options{Agents: storeAgents, Slots: 4, Fsync: true, CAS: g.url(), Env: append(g.env(), "FORGEYARD_LEASE_TTL="+storeLease)})
+	waitForAgents(t, w)
 	c := newClient(t, w.Fleet, seed, upload(t, w.Fleet))
 	n := newNemesis(t, w.Fleet)
 	ctx, done := context.WithTimeout(t.Context(), storeSpan+time.Duration(kills)*storeBound)
@@ -70,6 +72,16 @@ func TestChaosStore(t *testing.T) {
 	a := newAccounts(t, w, c, n)
 	a.checkAll(storePipelines, extra)
 	counts.Add(killStore, n.done[killStore])
+}
+
+// waitForAgents waits until all agents have registered, because endsOrNoSlotIsFree counts their slots.
+func waitForAgents(t *testing.T, w *scenario.World) {
+	t.Helper()
+	ctx, done := context.WithTimeout(t.Context(), storeBound)
+	defer done()
+	for registered := 0; registered < storeAgents; wait(ctx, clientPause) {
+		require.NoError(t, w.Query(ctx, `SELECT count(*) FROM forge.agents`, nil, &registered), "%d agents have registered", registered)
+	}
 }
 
 // withoutStore kills the store and shows that a job without bytes runs to its end, unless
