@@ -126,15 +126,20 @@ func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found 
 	return row, false
 }
 
-// await returns a row once it runs, with the tree of that moment.
+// await returns a matching row once one runs, with the tree of that moment. It passes over rows that do not run, since a
+// worker that has panicked after its last step stays in the tree for two minutes.
 func (d busyDaemon) await(pattern string) (row actors.ActorInfo, tree []actors.ActorInfo) {
 	d.t.Helper()
 	d.Await(pattern+" runs", func() (found bool) {
 		tree = d.node.Actors().Tree()
-		row, found = find(tree, pattern)
-		return found && row.State == "running" && (row.Kind != actors.KindRole || row.GuardState == cluster.GuardActive)
+		row, found = find(slices.DeleteFunc(slices.Clone(tree), func(row actors.ActorInfo) bool { return !runs(row) }), pattern)
+		return found
 	})
 	return row, tree
+}
+
+func runs(row actors.ActorInfo) bool {
+	return row.State == "running" && (row.Kind != actors.KindRole || row.GuardState == cluster.GuardActive)
 }
 
 var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
