@@ -31,8 +31,12 @@ const Feature7 FeatureVersion = 7
 // the measurements in health reports and the histories of backups.
 const Feature8 FeatureVersion = 8
 
+// Feature9 adds nothing to Raft either. It guards the messages and stored formats that daemons of feature version 8 would
+// reject or misread.
+const Feature9 FeatureVersion = 9
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature8 }
+func LatestFeature() FeatureVersion { return Feature9 }
 
 // The commands of feature version 2.
 const (

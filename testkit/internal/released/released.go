@@ -29,8 +29,11 @@ const Fifth = "570f1911"
 // Sixth is the commit of the sixth release, which supports feature version 6.
 const Sixth = "49ad043c"
 
+// Seventh is the commit of the seventh release, which supports feature version 7.
+const Seventh = "78c83016"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 7
+const Feature = 8
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {

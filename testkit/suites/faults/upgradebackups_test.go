@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
@@ -23,14 +24,28 @@ import (
 
 func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	t.Cleanup(miniotest.Stop)
-	t.Run("sixth release", func(t *testing.T) { upgradeHome(t, released.BinaryOf(t, released.Sixth), `"here":true`) })
-	t.Run("last release", func(t *testing.T) { upgradeHome(t, released.Binary(t), `"files"`) })
+	for name, from := range map[string]homeRelease{
+		"sixth release":   {commit: released.Sixth, recorded: `"here":true`},
+		"seventh release": {commit: released.Seventh, recorded: `"files"`},
+		"last release":    {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			upgradeHome(t, from)
+		})
+	}
 }
 
-// upgradeHome begins with a binary whose home.json is complete once it has the text recorded.
-func upgradeHome(t *testing.T, binary, recorded string) {
+// homeRelease describes what a release stores about a home.
+type homeRelease struct {
+	commit     string
+	recorded   string // home.json is complete once it contains this text.
+	hasHistory bool   // The release writes history.json.
+}
+
+func upgradeHome(t *testing.T, from homeRelease) {
 	const name = "notes/production"
-	o := startReleased(t, binary, fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
+	o := startReleased(t, released.BinaryOf(t, from.commit), fleet.Options{Nodes: 1, Agents: 1, Hosts: 1, Secrets: true})
 	old, h, dir := o.oldCLI(), o.Hosts()[0], t.TempDir()
 	write := func(name, text string) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -61,7 +76,7 @@ func upgradeHome(t *testing.T, binary, recorded string) {
 	}
 	backUp("first", "--init")
 	before, stored := backUp("second"), record()
-	require.Contains(t, stored, recorded)
+	require.Contains(t, stored, from.recorded)
 
 	o.replace(o.Nodes()[0], o.current)
 	require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
@@ -73,7 +88,8 @@ func upgradeHome(t *testing.T, binary, recorded string) {
 	require.Equal(t, before, backUp("third")[1:])
 	require.Equal(t, stored, record(), "nothing new is stored before the activation")
 	history := filepath.Join(h.Dir(), "environments", name, "history.json")
-	require.NoFileExists(t, history)
+	_, err = os.Stat(history)
+	require.Equal(t, from.hasHistory, err == nil, "history.json: %v", err)
 
 	o.activate(o.Nodes()[0])
 	o.await("the home knows its volume", func() bool { return strings.Contains(record(), `"files"`) })

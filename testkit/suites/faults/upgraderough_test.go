@@ -52,7 +52,7 @@ func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 		loseLeader(n, func() error { return n.Pause(ctx) })
 		require.NoError(t, n.Resume(ctx))
 	}
-	// One daemon of each build is left. Two daemons of the last release would elect no leader on such disks.
+	// One daemon of each build is left.
 	loseLeader(nodes[2], func() error {
 		slowdisk.Delay(t, 150*time.Millisecond, nodes[0].PID(), nodes[1].PID())
 		return nodes[2].Kill()

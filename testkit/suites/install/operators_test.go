@@ -59,9 +59,9 @@ func (s backupSite) addForeignObjects(database string) {
 		CREATE ROLE monitor; GRANT USAGE ON SCHEMA forge TO monitor; GRANT SELECT ON forge.releases TO monitor`)
 }
 
-func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
-	t.Parallel()
-	s, previous := newBackupSite(t, debianRestic(t)), released.Binary(t)
+// restoreReleased lets a released binary install a fleet and back it up. This build then restores that fleet and upgrades it.
+func restoreReleased(t *testing.T, previous string) backupSite {
+	s := newBackupSite(t, debianRestic(t))
 	asPrevious := "forgeyard() { " + previous + ` "$@"; }; `
 	s.run(asPrevious + "forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + adminURL + `; forgeyard fleet apply; . fleet/env
 		seq 1000 >file; forgeyard release create shop 1 --file file; echo hidden | forgeyard secret set WORD --env shop/production`)
@@ -76,10 +76,23 @@ func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // so the drill has left no role, and no database of that role
 	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + previous)
 	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
-
-	t.Log("that release records no branch point, so a person confirms the restored history once")
 	s.run(asAdmin + "forgeyard fleet backup; forgeyard fleet upgrade bin/forgeyard; forgeyard cluster activate --yes")
 	s.refuses("forgeyard fleet upgrade "+previous, "an activation cannot be undone")
+	return s
+}
+
+func TestSnapshotOfTheLastReleaseIsRestored(t *testing.T) {
+	t.Parallel()
+	s := restoreReleased(t, released.Binary(t))
+	newest := s.backUp("")
+	require.NotContains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013", "the history continues")
+	require.Contains(t, s.run(drill), newest)
+}
+
+// That release records no branch point, so a person confirms the restored history once.
+func TestSnapshotOfTheSeventhReleaseIsRestored(t *testing.T) {
+	t.Parallel()
+	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
 	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")
 	require.Contains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013")
 	s.refuses(drill, "more than one history")
