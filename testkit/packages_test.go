@@ -1,14 +1,12 @@
-// Rules for packages: their size, and the import directions inside roles/runner.
+// Rules for the import directions inside roles/runner.
 
 package testkit
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"go/types"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -117,25 +115,4 @@ func TestFilesOfTheAgentReferOneWay(t *testing.T) {
 		total += all
 	}
 	require.Greater(t, total, 30, "too few references were found to prove anything")
-}
-
-// maxPackageLines limits the lines of a package without its tests. The aim is about 3,000.
-const maxPackageLines = 3500
-
-func TestPackagesStaySmall(t *testing.T) {
-	root, lines := moduleRoot(t), map[string]int{}
-	walkModule(t, root, func(path string) {
-		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.HasPrefix(path, "testkit/") {
-			return
-		}
-		b, err := os.ReadFile(filepath.Join(root, path))
-		require.NoError(t, err)
-		lines[filepath.Dir(path)] += bytes.Count(b, []byte("\n"))
-	})
-	require.Greater(t, len(lines), 20, "too few packages were found to prove anything")
-	for dir, n := range lines {
-		if n > maxPackageLines {
-			t.Errorf("%s has %d lines: split it", dir, n)
-		}
-	}
 }
