@@ -7,6 +7,9 @@ package main
 
 import (
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"go/types"
 	"log"
 	"maps"
@@ -50,11 +53,21 @@ func main() {
 	}
 }
 
-// load returns the module's path and the packages that other modules can import.
+// load returns the module's path and the packages that other modules can import. It checks only the declarations of the source
+// files, which is several times faster than compiling each release.
 func load() (module string, public []*types.Package) {
-	pkgs, err := packages.Load(&packages.Config{Mode: packages.NeedName | packages.NeedTypes | packages.NeedModule}, "./...")
-	if err != nil || packages.PrintErrors(pkgs) > 0 || len(pkgs) == 0 {
+	const fromSource = packages.NeedImports | packages.NeedDeps | packages.NeedSyntax
+	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule | fromSource
+	pkgs, err := packages.Load(&packages.Config{Mode: mode, ParseFile: parseDeclarations}, "./...")
+	if err != nil || len(pkgs) == 0 {
 		log.Fatalf("load the packages: %v", err)
+	}
+	for p := range packages.Postorder(pkgs) {
+		// Without the functions' bodies some imports are unused, which is a soft error.
+		hard := slices.ContainsFunc(p.TypeErrors, func(e types.Error) bool { return !e.Soft })
+		if hard || len(p.Errors) > len(p.TypeErrors) {
+			log.Fatalf("load %s: %v", p.PkgPath, p.Errors)
+		}
 	}
 	for _, p := range pkgs {
 		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
@@ -62,4 +75,18 @@ func load() (module string, public []*types.Package) {
 		}
 	}
 	return pkgs[0].Module.Path, public
+}
+
+// parseDeclarations parses a file, and replaces the body of each function with an endless loop, which suits any signature.
+func parseDeclarations(positions *token.FileSet, name string, source []byte) (*ast.File, error) {
+	file, err := parser.ParseFile(positions, name, source, parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	for _, declaration := range file.Decls {
+		if f, ok := declaration.(*ast.FuncDecl); ok && f.Body != nil {
+			f.Body.List = []ast.Stmt{&ast.ForStmt{Body: &ast.BlockStmt{}}}
+		}
+	}
+	return file, nil
 }
