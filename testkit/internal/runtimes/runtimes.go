@@ -53,9 +53,12 @@ const kindVariable = "FORGEYARD_TEST_RUNTIME"
 //go:embed enter.sh
 var enterScript string
 
-// Each runs test as a parallel subtest for each of kinds; none means all three. It must be all that its caller does,
+// Each runs test as a parallel subtest for each of kinds; none means all three. It makes t parallel too. It must be all that its caller does,
 // because the caller runs again in each new process. test may call t.Setenv.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
+	if os.Getenv(kindVariable) == "" {
+		t.Parallel()
+	}
 	for _, kind := range orAll(kinds) {
 		t.Run(string(kind), func(t *testing.T) {
 			if os.Getenv(kindVariable) != "" {

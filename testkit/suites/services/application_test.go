@@ -234,6 +234,7 @@ func (m *team) checkExec() {
 }
 
 func TestExecAndFollowWithoutAnImage(t *testing.T) {
+	t.Parallel()
 	m := newTeam(t, fleet.Options{}, "")
 	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task, stuck: sleep 600}"), "--wait")
 	m.checkExec()

@@ -44,6 +44,7 @@ func peakMemory(t *testing.T, pid int) (bytes int) {
 }
 
 func TestLogsAreSearchedOnEachHost(t *testing.T) {
+	t.Parallel()
 	const token = "only-for-the-service"
 	// The keepers get Go's default. With the GOGC that make sets, their peak memory would be mostly garbage, and vary with the load.
 	m := newTeam(t, fleet.Options{Nodes: 1, KeeperEnv: []string{"GOGC=100"}}, "rollout: {watch: 0s}")

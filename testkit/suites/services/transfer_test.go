@@ -36,6 +36,7 @@ func newExecTeam(t testing.TB, opts fleet.Options) (*team, []*fleet.Node) {
 }
 
 func TestExecOutlastsItsDaemonsDuringATransfer(t *testing.T) {
+	t.Parallel()
 	const size = 96 << 20
 	m, nodes := newExecTeam(t, fleet.Options{})
 	data := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), size) }

@@ -13,6 +13,7 @@ import (
 )
 
 func TestWorkersAndTasksOfTheGuide(t *testing.T) {
+	t.Parallel()
 	m := newTeam(t, fleet.Options{Hosts: 2}, "")
 	for _, h := range m.Hosts() {
 		m.run("host", "label", h.Name, "env=dev")
