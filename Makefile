@@ -16,19 +16,16 @@ FUZZ_TIME ?= 60s
 TESTFLAGS ?=
 # Many tests wait for timers, so more packages than cores keep the machine busy.
 PACKAGES_AT_ONCE ?= $(shell echo $$(($$(nproc) + 2)))
-# The packages that take longest start first and the quick ones last, so that no core is idle at the end.
-SLOWEST_FIRST := ./testkit/suites/services ./testkit/suites/builds ./testkit/... ./roles/... ./...
-# make test leaves the packages of .ci/long-packages to make race, unless -run asks for a test. Unlike sample.Long, that saves their compilation too.
-QUICK_PACKAGES = $(if $(findstring -run,$(TESTFLAGS)),$(SLOWEST_FIRST),$$(go list -find $(SLOWEST_FIRST) | grep -Evf .ci/long-packages))
-# Memory is cheaper than the garbage collector, in the compiler and the linker as in the tests.
+# A test that -run asks for runs in whichever package it is.
+packages = $(if $(findstring -run,$(TESTFLAGS)),./...,$$(.ci/packages $(1)))
+# Memory is cheaper than the garbage collector, in the compiler, the linker and the linters as in the tests.
+LINT := $(NO_INLINING) GOGC=400 GOMEMLIMIT=4GiB
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BIN) go run ./testkit/withpg --
 BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
-# What has files of these tags.
-CHAOS_TAGGED := ./testkit/chaos/... ./testkit/suites/elections ./testkit/seeds ./testkit/fencemodel ./cluster/raftnode ./fsm
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs
+.PHONY: help run demo dogfood test race racebuild e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -99,18 +96,23 @@ programs: git tutorial
 	@.ci/ensure-conda actionlint actionlint
 
 test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
-	FORGEYARD_TEST_QUICK=1 $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(QUICK_PACKAGES)
+	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
 
 # In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
-race: build postgres git ## all tests that run in one process, under the race detector
-	$(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m -skip '^TestTutorial$$' $(TESTFLAGS) $(SLOWEST_FIRST)
+race: build postgres git ## the tests that run in one process, except the costly ones, under the race detector
+	FORGEYARD_TEST_TIER=race $(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m $(TESTFLAGS) $(call packages,race)
 
-e2e: build postgres programs ## real processes, servers, a browser and released builds; installs them, which needs root or sudo
-	$(NO_INLINING) $(WITHPG) .ci/e2e $(TESTFLAGS)
+# racebuild fills the build cache for race.
+racebuild:
+	@GOGC=400 go list -race -export -test -deps $$(.ci/packages race) >/dev/null
 
-ci: ## what continuous integration runs: lint, test, race, e2e and demo
-	@.ci/tiers lint test race e2e demo
+e2e: build postgres programs ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
+	$(NO_INLINING) $(WITHPG) go test -tags e2e -vet=off -p 3 -timeout 60m $(TESTFLAGS) $$(.ci/packages e2e)
+
+# The tests of e2e often wait, so work without deadlines runs beside them, at the lowest priority.
+ci: ## what continuous integration runs: test, e2e, lint, race and demo
+	@.ci/tiers test e2e+lint+racebuild race demo
 
 hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	@.ci/ensure-program debootstrap debootstrap
@@ -127,12 +129,11 @@ check: testbuild postgres git ## tests and lint of what differs from BASE (defau
 	@$(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
 
 lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
-	@$(NO_INLINING) .ci/lint ./...
-	$(NO_INLINING) go vet -tags=chaos $(CHAOS_TAGGED)
-	$(NO_INLINING) go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
-	cd testkit/peers && $(NO_INLINING) go vet ./...
-	$(NO_INLINING) go tool staticcheck -tags=chaos $(CHAOS_TAGGED)
-	.ci/apidiff
+	@$(LINT) .ci/lint ./...
+	$(LINT) go vet ./fsm # the only package with a file that the tag chaos excludes
+	$(LINT) go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
+	cd testkit/peers && $(LINT) go vet ./...
+	$(LINT) .ci/apidiff
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
 	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/suites/manual

@@ -69,7 +69,7 @@ func TestEveryCallWithEveryFault(t *testing.T) {
 }
 
 func TestCoordinatorLostInEachPhase(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, how := range sample.Of("killed", "cut off") {
 			for _, phase := range phases {
@@ -103,7 +103,7 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 
 // These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
 func TestFaultsOnOneFleet(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {
 		stageOutlastsACall(t, f)
 		recoveredDatabaseEndsALostTransaction(t, f)

@@ -42,7 +42,7 @@ func withVector(t *testing.T, code []byte) []byte {
 }
 
 func TestAdmissionOfRuns(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	s := newStandalone(t, "")
 	artifact := answering(
 		"admission.a", `{"queue":"first","jobs":{"j":{"priority":7,"labels":["gpu"],"timeout":"5m"}}}`, "admission.b", `{"queue":"second"}`)

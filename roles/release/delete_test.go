@@ -52,7 +52,7 @@ func (s *standalone) collect() (left []string) {
 }
 
 func TestDeleteSparesWhatAChannelNeeds(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("channel set app/stable --publish downloads,bucket")
@@ -125,7 +125,7 @@ func TestFilesStayWhileAPointerNamesThem(t *testing.T) {
 }
 
 func TestPrune(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("create other 1 --file " + s.write("build/app", "content of 1"))
@@ -150,7 +150,7 @@ func TestPrune(t *testing.T) {
 }
 
 func TestPruneWorksInBatches(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("first")
 	s.ok("channel set app/stable")

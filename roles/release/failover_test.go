@@ -333,7 +333,7 @@ func TestMaintenanceHoldsPromotions(t *testing.T) {
 
 // A publisher that never answers makes the publication Unknown, not Failed, and its late write is refused.
 func TestTimeoutIsUnknown(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, epoch, _ := f.settled()
 		trap := f.site.set("before swap")

@@ -22,7 +22,7 @@ import (
 )
 
 func TestPromoteApproveAndRollBack(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	s := newStandalone(t, "")
 	require.NoError(t, os.Chmod(s.write("dist/bin/app", "binary"), 0o755))
 	s.write("dist/empty", "")

@@ -22,7 +22,7 @@ import (
 // for more than an hour gives the lease up, or is an error. Steps that hang are
 // killed at the limit.
 func TestWaitingForBytesIsNotTheJobsTime(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {

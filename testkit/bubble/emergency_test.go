@@ -78,7 +78,7 @@ func (o *commandLine) run(line string) string {
 }
 
 func TestCommandsPassOverEndpointsThatHang(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	withCommandLine(t, func(t *testing.T, o *commandLine) {
 		o.hangs = func(r *http.Request) bool { return r.URL.Host != o.Nodes[2].Name }
 		for _, line := range []string{
@@ -132,7 +132,7 @@ func TestCommandsPassOverADaemonThatIsCutOff(t *testing.T) {
 }
 
 func TestFailingWorkIsShownUntilItRecovers(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	var repaired atomic.Bool
 	attempt := func(failure string) error {
 		if repaired.Load() {

@@ -61,7 +61,7 @@ func TestMaintenanceStates(t *testing.T) {
 }
 
 func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		state := func(n *Node) (m admin.Maintenance) {
 			n.Call(http.MethodGet, "/v1/cluster/maintenance", nil, &m)
@@ -89,7 +89,7 @@ func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 }
 
 func TestRevokedLeaderIsCutOff(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		others := f.except(old)
@@ -110,7 +110,7 @@ func TestRevokedLeaderIsCutOff(t *testing.T) {
 
 // TestUnfitLeaderHandsOver: only the leader itself finds its certificate invalid, so no connection breaks and no election would help.
 func TestUnfitLeaderHandsOver(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		f.Await("another node leads", func() bool {

@@ -25,7 +25,7 @@ import (
 // TestGrowAndShrinkUnderFaults goes from 1 to 3 to 5 to 3 voters. The leader is
 // killed or cut off at a seeded moment of every change.
 func TestGrowAndShrinkUnderFaults(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			operate(t, 1, seed, func(t *testing.T, f *Fleet) {
@@ -73,7 +73,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 }
 
 func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		leader := f.Leader()
 		lost, other := f.except(leader)[0], f.except(leader)[1]
@@ -103,7 +103,7 @@ func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 
 // TestTwoLostVotersCanBeRemoved: the next leader has never heard from either, so each would block the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		first := f.Leader()
 		second := f.except(first)[0]
@@ -147,7 +147,7 @@ func TestTwoOperatorsAtOnce(t *testing.T) {
 }
 
 func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.Leader()
 		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)
@@ -181,7 +181,7 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 }
 
 func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
 		drained.Stop()
@@ -200,7 +200,7 @@ func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
 }
 
 func TestObserverServesTheAPIWithoutALog(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)
 		f.awaitMember(observer)
@@ -226,7 +226,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 
 // TestTrustAdmitsAnUnknownLeader: a learner sleeps while the only voter that it knows is replaced.
 func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)
 		f.awaitMember(sleeper)
@@ -247,7 +247,7 @@ func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 }
 
 func TestDrainWaitsForRequestsInFlight(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		busy := f.except(f.Leader())[0]
 		body, upload := io.Pipe()

@@ -21,7 +21,7 @@ import (
 // TestNoQuorum: all daemons are cut off from each other. Nothing is granted,
 // running jobs complete, every daemon says why; healed, the work goes on by itself.
 func TestNoQuorum(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 2)

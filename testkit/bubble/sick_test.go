@@ -18,7 +18,7 @@ import (
 )
 
 func TestDeadLeaderIsReplacedOnSlowDisks(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	type scenario struct {
 		name   string
 		fsync  time.Duration
@@ -49,7 +49,7 @@ func TestDeadLeaderIsReplacedOnSlowDisks(t *testing.T) {
 }
 
 func TestVoterWithAHungDiskDoesNotCount(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader := f.Leader()
 		hung := f.except(leader)[0]
@@ -75,7 +75,7 @@ func TestVoterWithAHungDiskDoesNotCount(t *testing.T) {
 }
 
 func TestIdleLeaderWithAHungDiskGivesWay(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		old, epoch := f.Leader(), f.epoch()
 		hung := time.Now()
@@ -87,7 +87,7 @@ func TestIdleLeaderWithAHungDiskGivesWay(t *testing.T) {
 }
 
 func TestLeaderWithAHungDiskStaysIfNoSuccessorCanBeElected(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader, epoch := f.Leader(), f.epoch()
 		f.except(leader)[0].Kill()
@@ -100,7 +100,7 @@ func TestLeaderWithAHungDiskStaysIfNoSuccessorCanBeElected(t *testing.T) {
 }
 
 func TestShortPausesOfTheLeaderMoveNothing(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader, epoch := f.Leader(), f.epoch()
 		for range 10 {
@@ -114,7 +114,7 @@ func TestShortPausesOfTheLeaderMoveNothing(t *testing.T) {
 }
 
 func TestFleetBecomesPatientWhileItsLeadersPause(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		pause := func(times int) {
 			for range times {
@@ -183,7 +183,7 @@ func TestWorkLeavesTheOneSickDaemon(t *testing.T) {
 }
 
 func TestEquallySlowFleetMovesNoRole(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		epoch := f.epoch()
 		f.slowDisks(400 * time.Millisecond)

@@ -1,5 +1,5 @@
-// Package sample lets a test with many costly cases run some of them under -short, as make test and make race do.
-// make e2e runs all cases of every test that calls it.
+// Package sample decides how much of a test runs in make test and make race. make e2e runs every test and every case of each
+// package whose tests import it.
 package sample
 
 import (
@@ -8,11 +8,34 @@ import (
 	"testing"
 )
 
-// Long marks a test that takes seconds. make test leaves it out, unless -run asks
-// for it, to end within its eight minutes on a fresh machine. make race and make check run it.
+// tier is the make target that is running, if it leaves tests out.
+type tier string
+
+const (
+	testTier tier = "test"
+	raceTier tier = "race"
+)
+
+// currentTier returns "" if the flag -run asks for particular tests, so that none of them is skipped.
+func currentTier() tier {
+	if flag.Lookup("test.run").Value.String() != "" {
+		return ""
+	}
+	return tier(os.Getenv("FORGEYARD_TEST_TIER"))
+}
+
+// Long marks a test that takes seconds. make test skips it, in order to finish within ten minutes on a fresh machine.
 func Long(t *testing.T) {
-	if os.Getenv("FORGEYARD_TEST_QUICK") != "" && flag.Lookup("test.run").Value.String() == "" {
-		t.Skip("a long test; make race runs it")
+	if currentTier() == testTier {
+		t.Skip("a long test; make race and make e2e run it")
+	}
+}
+
+// Costly marks a long test that make race skips too, because the race detector triples its cost. Use it for a scenario whose
+// goroutines other tests already exercise under the detector, and for a computation that has only one goroutine.
+func Costly(t *testing.T) {
+	if tier := currentTier(); tier == testTier || tier == raceTier {
+		t.Skip("a costly test; make e2e runs it")
 	}
 }
 

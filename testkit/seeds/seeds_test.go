@@ -48,7 +48,7 @@ func TestSeeds(t *testing.T) {
 // TestStoppedWhileItsLogHangs: a daemon that is told to stop while its log hangs is
 // started again, also when the hang ends in that very instant.
 func TestStoppedWhileItsLogHangs(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},
 		{At: 2 * time.Second, Kind: Stop, Who: 1, Lasts: 14 * time.Second},
@@ -72,7 +72,7 @@ func drawRough(seed uint64) Schedule {
 
 // One seed is enough here, because make chaos draws such a schedule for every fourth seed.
 func TestJobsStartOnRoughMachines(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	Run(t, drawRough(3), NewTally())
 }
 

@@ -221,7 +221,7 @@ var (
 )
 
 func TestEveryGoroutineHasAnActor(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	withBusyDaemon(t, func(d busyDaemon) {
 		labelled, strays := map[string]bool{}, map[string]string{}
 		for range 50 {

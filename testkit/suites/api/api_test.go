@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // areas ask the routes, in this order. A new route needs a call in one of them, or an area of its own.
@@ -57,6 +58,7 @@ type world struct {
 }
 
 func TestEveryRouteAnswersAsDocumented(t *testing.T) {
+	sample.Costly(t)
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		clock, err := dbclock.Start(context.Background(), db.Super)

@@ -286,7 +286,7 @@ func seededTrees(t *testing.T, commits int) {
 }
 
 func TestEachJobHasItsCommitsTree(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	seededTrees(t, 12)
 }
 
@@ -297,7 +297,7 @@ func (g *grove) asSuperuser(sql string) {
 }
 
 func TestBasesOutlastRetentionAndTheirOwner(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 		g := newGrove(w)
 		g.agent("agent")

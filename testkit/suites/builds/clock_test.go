@@ -39,7 +39,7 @@ func TestScheduleGoesOnAfterTheClockWasAhead(t *testing.T) {
 }
 
 func TestNotificationIsRetriedAfterTheClockWasAhead(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		s.receivers.answerWith(func(*http.Request) (*http.Response, error) { return response(http.StatusInternalServerError, nil), nil })
 		s.ship("run: [serve]\nbefore: [\"false\"]")

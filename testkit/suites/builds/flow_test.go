@@ -17,7 +17,7 @@ import (
 )
 
 func TestEveryBuildEndsWithAReason(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		require.Equal(t, model.CauseNoRef, w.why("main").Cause)
 		for _, c := range []struct {
@@ -81,7 +81,7 @@ func TestPathsAreChangedSinceTheLastSuccess(t *testing.T) {
 }
 
 func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main", "tag:v*")
@@ -119,7 +119,7 @@ func TestNoOlderCommitIsPromotedOverANewer(t *testing.T) {
 }
 
 func TestEachDueTimeMakesOneBuild(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		commit := w.push(trunk, pushes.Files{buildFile: "on:\n  schedule: [{name: nightly, cron: '30 2 * * *', zone: Europe/Berlin}]\n" + oneJob})

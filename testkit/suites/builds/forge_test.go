@@ -26,7 +26,7 @@ import (
 const oneJob = "jobs: {test: {argv: [test]}}"
 
 func TestWebhooksAreOnlyHints(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		require.Len(t, w.forge.hooks, 1)
@@ -58,7 +58,7 @@ func TestWebhooksAreOnlyHints(t *testing.T) {
 }
 
 func TestForgeIsDown(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.reaches(w.push(trunk, pushes.Files{buildFile: oneJob}), model.Succeeded)
@@ -92,7 +92,7 @@ func TestForgeIsDown(t *testing.T) {
 }
 
 func TestLateStatusIsRepaired(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.forge.with(func() { w.forge.delay = 36 * time.Second }) // beyond the sender's timeout
@@ -118,7 +118,7 @@ func TestRateLimitIsRespected(t *testing.T) {
 }
 
 func TestPullRequestsOnManyPagesAsAnApp(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "app.pem")

@@ -45,7 +45,7 @@ func TestRightThatIsTakenAwayServesNoPlannedBuild(t *testing.T) {
 }
 
 func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main")
@@ -65,7 +65,7 @@ func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
 }
 
 func TestTriggersMeanWhatTheyMeanElsewhere(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:**")

@@ -180,7 +180,7 @@ func (s *staged) hearsNothingMore() {
 }
 
 func TestProductionWaitsForStaging(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		t.Log("ten pushes whose migration fails make one message")
 		for range 10 {
@@ -281,7 +281,7 @@ func TestGoingBackOnStagingShutsTheGate(t *testing.T) {
 }
 
 func TestResultsOutliveTheOwnerAndTheReceiver(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inStagedWorld(t, 3, func(t *testing.T, s *staged) {
 		killOwner := func(role fsm.Role) {
 			for _, n := range s.Nodes {

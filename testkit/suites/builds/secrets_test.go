@@ -216,7 +216,7 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 }
 
 func TestKeysAreMissedAndRotated(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		_, err := w.set(shop, map[string]string{"TOKEN": token})
 		require.ErrorContains(t, err, "has no key")

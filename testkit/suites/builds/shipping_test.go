@@ -60,7 +60,7 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 }
 
 func TestMakeWithACacheBuildsItsOwnCommit(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	makeWithACache(t, 12)
 }
 
@@ -120,7 +120,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 }
 
 func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	const file = "on: {push: {paths: [api]}}\n" + oneJob
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -148,7 +148,7 @@ func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
 }
 
 func TestTagsAndTheirReleases(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("tag:*")
@@ -191,7 +191,7 @@ func TestTagsAndTheirReleases(t *testing.T) {
 }
 
 func TestRefWithoutRightsLeavesTheGroupsOfOthersAlone(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		const holds, cancels = "concurrency: deploy\n" + oneJob, "concurrency: {group: deploy, cancel: true}\n" + oneJob

@@ -26,7 +26,7 @@ import (
 )
 
 func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	var poisoned atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {
@@ -80,7 +80,7 @@ func TestBuildWhoseWorkerAlwaysPanics(t *testing.T) {
 }
 
 func TestReporterThatPanicsSendsItsStatusLater(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	var panicked atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {

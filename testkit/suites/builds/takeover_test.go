@@ -125,7 +125,7 @@ func (w *world) bringForward() {
 
 // A submission whose outcome is unknown can arrive after its build has been superseded.
 func TestLateRunIsCancelled(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}
 		w.trap.Store(trap)

@@ -26,7 +26,7 @@ release: {project: shop, files: build/app, promote: staging}
 `
 
 func TestOnlyRightsGiveSecretsReleasesAndAgents(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		secrets := filepath.Dir(w.secret("secrets/TOKEN", "the secret value").Name)
 		w.agent("trusted", func(cfg *runner.AgentConfig) { cfg.SecretsDir = secrets })

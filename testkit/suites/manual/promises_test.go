@@ -4,6 +4,7 @@ package manual
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -17,13 +18,11 @@ func TestMakeTestRunsTheTestOfEachPromise(t *testing.T) {
 	page := prose(t, filepath.Join(root, "docs/contributing.md"))
 	rows := regexp.MustCompile("(?m)^\\| .+ \\| `(Test\\w+)` \\| `(\\S+)` \\|$").FindAllStringSubmatch(page, -1)
 	require.NotEmpty(t, rows)
-	longPackages, err := os.ReadFile(filepath.Join(root, ".ci/long-packages"))
+	listed, err := exec.Command(filepath.Join(root, ".ci/packages"), "test").Output()
 	require.NoError(t, err)
 	for _, row := range rows {
 		name, folder := row[1], row[2]
-		for pattern := range strings.FieldsSeq(string(longPackages)) {
-			assert.NotRegexp(t, pattern, folder, "make test leaves out the package of %s", name)
-		}
+		assert.Contains(t, string(listed), "/forgeyard/"+folder+"\n", "make test leaves out the package of %s", name)
 		files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
 		require.NoError(t, err)
 		found := false
@@ -34,7 +33,7 @@ func TestMakeTestRunsTheTestOfEachPromise(t *testing.T) {
 				found = true
 				body, _, _ := strings.Cut(after, "\n}\n")
 				assert.False(t, strings.HasPrefix(before, "//go:build"), "%s needs a build tag", name)
-				assert.False(t, strings.Contains(body, "sample.Long("), "%s is marked as long", name)
+				assert.NotRegexp(t, `sample\.(Long|Costly)\(`, body, "%s is marked as long", name)
 			}
 		}
 		assert.True(t, found, "%s has no %s", folder, name)

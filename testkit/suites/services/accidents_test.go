@@ -50,7 +50,7 @@ func (w *world) recoverDatabase(restore func()) {
 }
 
 func TestRequestFromABackupDowngradesNothing(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		waiting, resume := w.holdAt(model.Stage, w.release(good))
@@ -65,7 +65,7 @@ func TestRequestFromABackupDowngradesNothing(t *testing.T) {
 }
 
 func TestDeployWithoutAVersionUndoesNoRollout(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		r, resume := w.holdAt(model.Apply, w.release(good))
@@ -92,7 +92,7 @@ func TestPromotionDoesNotSupersedeAStop(t *testing.T) {
 }
 
 func TestRemovedHostThatReturnsIsAFinding(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]
 		away.KillLink()

@@ -30,7 +30,7 @@ type dataDay struct {
 }
 
 func TestDatabaseServiceLosesNoRowUnderRandomFaults(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	for seed := range uint64(max(*badDays, sample.Count(1, 3))) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

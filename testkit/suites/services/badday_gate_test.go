@@ -36,7 +36,7 @@ type gatedDay struct {
 }
 
 func TestBadDayAtTheGate(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

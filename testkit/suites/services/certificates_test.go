@@ -101,7 +101,7 @@ func haveCertificate(text string, hosts ...*hosttest.Host) bool {
 }
 
 func TestRestoreBringsBackNoOldCertificate(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.storeCertificate(20 * time.Second)

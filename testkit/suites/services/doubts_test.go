@@ -19,7 +19,7 @@ import (
 )
 
 func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		withBackup := w.withBackup()
@@ -50,7 +50,7 @@ func TestShrunkBackupDeletesNothingUntilAPersonAccepts(t *testing.T) {
 }
 
 func TestRestoredFleetDoubtsASnapshotThatShrankAfterItsOwnBackup(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
@@ -77,7 +77,7 @@ func TestRestoredFleetDoubtsASnapshotThatShrankAfterItsOwnBackup(t *testing.T) {
 }
 
 func TestMoveGoesBackIfTheServerWasKilled(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "[serve]", "[serve, ignore-sigterm]", 1))
 		w.withBackup()

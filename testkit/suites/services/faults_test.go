@@ -23,7 +23,7 @@ import (
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestFaultInEachPhase(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	faults := map[string]func(w *world, r model.Rollout, resume func()){
 		"coordinator killed":  func(w *world, r model.Rollout, resume func()) { w.loseCoordinator("killed", r, resume) },
@@ -122,7 +122,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 
 // The host reverts by its own clock, so the rollout must not go live without it.
 func TestHostCutOffBeforeItsCommit(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		stop := w.visit()
@@ -139,7 +139,7 @@ func TestHostCutOffBeforeItsCommit(t *testing.T) {
 }
 
 func TestHostCutOffAfterItsCommit(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		r, resume := w.holdAt(receipt, w.release(good))

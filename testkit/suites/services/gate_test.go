@@ -71,7 +71,7 @@ func TestGateWaitsForAHostThatIsCutOffDuringItsWatch(t *testing.T) {
 }
 
 func TestGateHoldsAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate(good)
@@ -85,7 +85,7 @@ func TestGateHoldsAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
 }
 
 func TestFirstDeploymentIsWatched(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate("run: [serve, die-after=10s]" + probed)

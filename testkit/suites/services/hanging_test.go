@@ -14,7 +14,7 @@ import (
 )
 
 func TestShipFailsForAVersionThatHangs(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	for name, c := range map[string]struct {
 		visitedBefore bool
 		answerAfter   string

@@ -32,7 +32,7 @@ func (w *world) takeSnapshot() string {
 }
 
 func TestReturnedServerStopsNoBackupAndLosesNoSnapshot(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		repository, home := w.onRequestOnly(1), w.Hosts[0]
@@ -73,7 +73,7 @@ func TestReturnedServerStopsNoBackupAndLosesNoSnapshot(t *testing.T) {
 }
 
 func TestHomeThatHasDeployedSinceTheFleetsBackupIsBackedUp(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.onRequestOnly(1)
@@ -93,7 +93,7 @@ func TestHomeThatHasDeployedSinceTheFleetsBackupIsBackedUp(t *testing.T) {
 }
 
 func TestDoubtEndsWhenTheSizeIsBack(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.onRequestOnly(1)

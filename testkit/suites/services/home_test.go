@@ -18,7 +18,7 @@ import (
 )
 
 func TestLabelsDoNotMoveADatabase(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -58,7 +58,7 @@ func TestLabelsDoNotMoveADatabase(t *testing.T) {
 }
 
 func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -82,7 +82,7 @@ func TestRestoredFleetDatabaseStartsNoOutdatedVolumes(t *testing.T) {
 }
 
 func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(dumping)
@@ -117,7 +117,7 @@ func TestHomeThatHasLostItsDiskDoesNotStartEmpty(t *testing.T) {
 }
 
 func TestOldHomeStaysStoppedWhenTheFleetDatabaseLosesAMove(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		from, to := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(dumping)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestHostRebootsWithoutAControlPlane(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		w.Nodes[0].Stop()
@@ -61,7 +61,7 @@ func TestHostsReturnJoinAndLeave(t *testing.T) {
 }
 
 func TestHostThatGoesSilentDuringAShipmentIsLeftOut(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		w.set(func(s *model.Settings) {
@@ -92,7 +92,7 @@ func TestHostThatGoesSilentDuringAShipmentIsLeftOut(t *testing.T) {
 
 // The order comes from a row, as one would that a daemon read before a failover and sent long after.
 func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
@@ -114,7 +114,7 @@ func TestOrderOfAnOldEpochIsRefused(t *testing.T) {
 }
 
 func TestDatabaseRestoredToBeforeTheLiveRevision(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first := w.deploy()
 		restore := w.backUp()

@@ -23,7 +23,7 @@ func (w *world) decide(action model.Action, version string) model.Rollout {
 }
 
 func TestGateComparesFilesAndIgnoresStops(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)
 		w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)

@@ -52,7 +52,7 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 }
 
 func TestMessagesLeadFromAnOutageToItsRestore(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()

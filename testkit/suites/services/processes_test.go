@@ -37,7 +37,7 @@ func (w *world) runs(h *hosttest.Host, version string, names ...string) {
 }
 
 func TestProcessesChangeAndGoBackTogether(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		require.Contains(t, w.try(application("a", "a"), model.Refused).Reason, "the process worker needs a host with role=worker")
@@ -93,7 +93,7 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 }
 
 func TestReleasedKeeperIsRefusedAnApplication(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		w.Await("the hosts' reports of the decision are stored", func() bool {
@@ -170,7 +170,7 @@ func (w *world) requireEachDueTimeOnce() {
 }
 
 func TestTaskThroughFaults(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		defer w.watchTasks()()
 		task := func(take string) string {
@@ -226,7 +226,7 @@ func TestTaskThroughFaults(t *testing.T) {
 }
 
 func TestCoordinatorRecordsWhatItMissedWhileItWasDown(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
 		w.Await("the task is scheduled", func() bool { return w.count(`SELECT count(*) FROM forge.task_schedules`) == 1 })

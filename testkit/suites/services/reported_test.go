@@ -29,7 +29,7 @@ func TestFailedCheckOfKeysReachesItsRow(t *testing.T) {
 }
 
 func TestFailedSearchForDeletedEnvironmentsReachesItsRow(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"
 		w.deploy() // its requests are counted

@@ -70,7 +70,7 @@ func TestLostHostComesBackFromItsBackup(t *testing.T) {
 
 // The fleet's own backup is taken at any moment, so its database may hold work that the lost host has finished since.
 func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
 	for name, backUpFleet := range map[string]func(*world) (restore func()){
 		"saved during a backup": func(w *world) func() {
@@ -124,7 +124,7 @@ func TestHomeComesBackWhenItIsLostWithTheFleetDatabase(t *testing.T) {
 }
 
 func TestFirstDrillTakesTheVersionOfItsSource(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
@@ -141,7 +141,7 @@ func TestFirstDrillTakesTheVersionOfItsSource(t *testing.T) {
 }
 
 func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(tcpWithVolumes)
@@ -246,7 +246,7 @@ func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, re
 var restorePhases = []model.Phase{model.Stage, model.Copy, model.Handover, model.Fetch, model.Apply, model.Commit, receipt}
 
 func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	for _, f := range sample.Of(restoreFaults...) {
 		t.Run(f.name, func(t *testing.T) {
@@ -270,7 +270,7 @@ func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
 }
 
 func TestRestoreEndsWithAllOldOrAllNewDataWhateverFails(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	t.Parallel()
 	for _, sameHost := range []bool{true, false} {
 		for _, f := range sample.Of(restoreFaults...) {

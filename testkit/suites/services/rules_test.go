@@ -43,7 +43,7 @@ func behind(r model.Rollout) (hosts []string) {
 }
 
 func TestRollbackWins(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(time.Minute)) })
 		first, second := w.deploy(), w.deploy()
@@ -81,7 +81,7 @@ func TestRollbackWins(t *testing.T) {
 }
 
 func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchBefores()()
 		old, runner := w.deploy(), w.Hosts[0]
@@ -121,7 +121,7 @@ func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
 }
 
 func TestFollowIsAWantedState(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Follow = "shop/stabel" })
 		require.Contains(t, w.environment().Behind, "shop/stabel does not exist")

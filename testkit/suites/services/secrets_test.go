@@ -45,7 +45,7 @@ func secretFiles(h *hosttest.Host) []string {
 }
 
 func TestInstancesKeepTheirSecrets(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		web, stranger := w.Hosts[:3:3], w.StartHost("stranger")

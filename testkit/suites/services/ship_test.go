@@ -164,7 +164,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 }
 
 func TestShipTokenKeepsToItsEnvironmentAndItsGate(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const staging = "shop/staging"
 		w.set(func(s *model.Settings) { s.Name, s.Listen = staging, ":8081" })
@@ -244,7 +244,7 @@ func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 }
 
 func TestShipThatIsKilledAndRepeatedMakesOneRollout(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		for i, s := range shipSteps {
 			ctx, kill := context.WithCancel(t.Context())
@@ -261,7 +261,7 @@ func TestShipThatIsKilledAndRepeatedMakesOneRollout(t *testing.T) {
 }
 
 func TestShipOutlastsTheLeader(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		for i, s := range append(slices.Clone(shipSteps), step{http.MethodPost, "/promote", 1, false}) {
 			if s.path == "/promote" {
@@ -279,7 +279,7 @@ func TestShipOutlastsTheLeader(t *testing.T) {
 }
 
 func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		together := func(delay time.Duration, jobs ...[]string) (codes [2]int, outs [2]string) {
 			var running sync.WaitGroup
@@ -314,7 +314,7 @@ func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 }
 
 func TestReadOfARolloutWaitsForItsEnd(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		read := func(r model.Rollout) (now model.Rollout, took time.Duration) {
 			began := time.Now()

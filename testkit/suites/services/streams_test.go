@@ -68,7 +68,7 @@ func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
 
 // The host speaks as the first keepers do: it names no capability, and reports every environment that it has ever had.
 func TestAnOldHostIsBelievedOnlyAboutItsOwnEnvironments(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		live := w.try("switch: stop-first\n"+good, model.Live)

@@ -20,7 +20,7 @@ import (
 
 // Each daemon's machine is also a host. The first has the database, and the second shares the application with a host that has no daemon.
 func TestWhatIfPredictsTheLossOfEachMachine(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	const application = "shop/web"
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		var machines []*hosttest.Host

@@ -88,7 +88,7 @@ func TestDoctorOnAFleet(t *testing.T) {
 }
 
 func TestWhatIfAgreesWithRaft(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := bubble.NewWith(t, db, bubble.Options{Size: 4, Seed: 2, Log: io.Discard})

@@ -176,7 +176,7 @@ func TestASchedulerThatAgentsRefuse(t *testing.T) {
 }
 
 func TestAnUnreadyVoterAndAWrongPointer(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	watch(t, func(t *testing.T, w *watched) {
 		w.unready.Store(true)
 		require.Equal(t, "node-c", w.shows(doctor.CodeUnready).Subject)

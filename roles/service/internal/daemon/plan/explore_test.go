@@ -331,7 +331,7 @@ func servedByA() world {
 }
 
 func TestHomesRestoresAndMovesExplored(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	for _, b := range sample.Of(bounds{faults: 1}, bounds{faults: 1, dumpsAtAnyStep: true}, bounds{faults: 2}) {
 		t.Run(fmt.Sprintf("%+v", b), func(t *testing.T) { exploreRequests(t, b) })
 	}
