@@ -18,10 +18,16 @@ const (
 	sessionTimeout = 10 * time.Second
 )
 
+// HasSeveralHosts reports whether a parsed DSN names more than one server. The driver's fallbacks alone do not show that,
+// because it also lists one server twice, with and without TLS.
+func HasSeveralHosts(cfg *pgconn.Config) bool {
+	return slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
+}
+
 // parsePrimary reads a DSN. Of several hosts it passes over standbys and those that do not answer.
 func parsePrimary(dsn string) (*pgx.ConnConfig, error) {
 	cfg, err := pgx.ParseConfig(dsn)
-	if err != nil || !slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port }) {
+	if err != nil || !HasSeveralHosts(&cfg.Config) {
 		return cfg, err
 	}
 	cfg.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite

@@ -86,7 +86,8 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
 		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
-	cfg.ConnConfig.DialFunc = s.sockets.track(cfg.ConnConfig.DialFunc, several(cfg.ConnConfig))
+	severalHosts := migrations.HasSeveralHosts(&cfg.ConnConfig.Config)
+	cfg.ConnConfig.DialFunc = s.sockets.track(cfg.ConnConfig.DialFunc, severalHosts)
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
@@ -97,10 +98,10 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	// With several hosts in the DSN this is what finds the writable one; with
 	// one it keeps a demoted server's sessions out of the pool.
 	cfg.ConnConfig.ValidateConnect = s.validate
-	if several(cfg.ConnConfig) {
+	if severalHosts {
 		s.order.watch(cfg.ConnConfig)
 	}
-	if ownBound && several(cfg.ConnConfig) {
+	if ownBound && severalHosts {
 		(&patience{}).of(cfg)
 	}
 	// Only an app DSN with a direct one beside it may lead through a transaction pooler.

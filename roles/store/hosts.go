@@ -16,11 +16,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// several reports whether the DSN names more than one host.
-func several(c *pgx.ConnConfig) bool {
-	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port })
-}
-
 // patience is how long the sessions of one pool wait for each of several hosts.
 // Nothing tells a host that is paused from one that is slow to begin a session:
 // the first must not hold up the hosts after it, the second may be the only one

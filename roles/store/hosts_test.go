@@ -15,13 +15,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestPatience(t *testing.T) {
 	cfg, err := pgxpool.ParseConfig("host=a,b port=1")
 	require.NoError(t, err)
-	require.True(t, several(cfg.ConnConfig))
+	require.True(t, migrations.HasSeveralHosts(&cfg.ConnConfig.Config))
 	var standby error
 	cfg.ConnConfig.ValidateConnect = func(context.Context, *pgconn.PgConn) error { return standby }
 	(&patience{}).of(cfg)
@@ -42,7 +43,7 @@ func TestPatience(t *testing.T) {
 
 	one, err := pgxpool.ParseConfig("host=a port=1 sslmode=prefer")
 	require.NoError(t, err)
-	require.False(t, several(one.ConnConfig), "with and without TLS it is the same host")
+	require.False(t, migrations.HasSeveralHosts(&one.ConnConfig.Config), "with and without TLS it is the same host")
 }
 
 // Of two hosts the one that is writable begins its sessions later than one attempt waits for it.

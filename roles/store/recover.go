@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
 )
 
 const inspectSQL = `
@@ -32,7 +33,7 @@ var errPassedOver = errors.New("another host has more of the cluster's commits")
 // that still runs may come first in the DSN, and recovering it would give up everything since the failover.
 func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 	cfg := s.directConfig()
-	if !several(cfg) {
+	if !migrations.HasSeveralHosts(&cfg.Config) {
 		return writable
 	}
 	var best server

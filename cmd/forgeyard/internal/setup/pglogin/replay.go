@@ -5,11 +5,11 @@ package pglogin
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -23,20 +23,17 @@ const (
 // AwaitReplay repeats a login with a role or a database that has just been created. If the connection string lists a standby
 // before the primary, that standby refuses the login for a moment, and neither pgx nor libpq then tries the next host.
 func AwaitReplay(ctx context.Context, dsn string, logIn func(context.Context) error) error {
+	cfg, err := pgconn.ParseConfig(dsn)
+	mayReachStandby := err == nil && migrations.HasSeveralHosts(cfg)
 	for deadline := time.Now().Add(replayWithin); ; {
 		err := logIn(ctx)
 		refusal, refused := errors.AsType[*pgconn.PgError](err)
 		unknown := refused && (refusal.Code == noSuchDatabase || refusal.Code == wrongPassword)
-		if !unknown || !hasSeveralHosts(dsn) || time.Now().After(deadline) {
+		if !unknown || !mayReachStandby || time.Now().After(deadline) {
 			return err
 		}
 		if err := backoff.Sleep(ctx, 250*time.Millisecond); err != nil {
 			return err
 		}
 	}
-}
-
-func hasSeveralHosts(dsn string) bool {
-	cfg, err := pgconn.ParseConfig(dsn)
-	return err == nil && slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
 }
