@@ -58,7 +58,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if spec.direct {
 		dsn = s.cfg.Direct
 	}
-	cfg, err := pgxpool.ParseConfig(dsn)
+	cfg, err := parseDSN(dsn)
 	if err != nil {
 		refusal := ErrDSN.Wrap(CheckDSN(dsn), "the %s DSN cannot be read", kind)
 		if errors.As(err, new(*fs.PathError)) {
@@ -127,19 +127,6 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 }
 
 var errNoDSN = errors.New("postgres.app is not set")
-
-// CheckDSN says why the driver cannot read a connection string. The error shows no password.
-func CheckDSN(dsn string) error {
-	_, err := pgxpool.ParseConfig(dsn)
-	if err == nil {
-		return nil
-	}
-	// The driver's text repeats the string, and pieces of it that a malformed password was taken for.
-	if _, cause, ok := strings.Cut(err.Error(), "`: "); ok && !strings.ContainsAny(cause, "\"`") && !strings.Contains(cause, "port") {
-		return errors.New(cause)
-	}
-	return errors.New("it is malformed; in a URL, write special characters of the password as %40, %23, %2F and so on")
-}
 
 func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 

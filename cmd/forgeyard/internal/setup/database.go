@@ -200,7 +200,18 @@ func (d Database) SQL(dir string) (string, error) {
 	return text, d.saveGenerated(db, dir)
 }
 
+// checkAdmin refuses an administrator's URL that the driver would misread.
+func (d Database) checkAdmin() error {
+	if err := store.CheckDSN(d.Admin); err != nil {
+		return store.ErrDSN.Wrap(err, "the URL of --postgres cannot be read").Hinted("correct the URL; nothing was changed")
+	}
+	return nil
+}
+
 func connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
+	if err := store.CheckDSN(dsn); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	return migrations.Connect(ctx, dsn)
@@ -213,6 +224,9 @@ func (d Database) prepare(ctx context.Context, dir string) (*database, error) {
 		return nil, err
 	}
 	if err = db.logIn(ctx); err != nil && d.Admin != "" {
+		if err := d.checkAdmin(); err != nil {
+			return nil, err
+		}
 		if err := d.saveGenerated(db, dir); err != nil {
 			return nil, err
 		}

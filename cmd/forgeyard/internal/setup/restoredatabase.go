@@ -39,6 +39,9 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	}
 	login := db.owner
 	if d.Owner == "" {
+		if err := d.checkAdmin(); err != nil {
+			return err
+		}
 		if login, err = d.withTenant(ctx).moveLogins(db); err != nil {
 			return store.ErrDSN.Wrap(err, "")
 		}

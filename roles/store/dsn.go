@@ -1,0 +1,49 @@
+// Parsing connection strings, with errors that reveal no password.
+
+package store
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+var errMalformedDSN = errors.New("it is malformed; in a URL, write special characters of the password as %40 for @, %2F for /, %23 for # and so on")
+
+// addressInName matches a database name that contains the real address of a URL, such as "word@db.example.org/shop".
+var addressInName = regexp.MustCompile(`@.*[/:]`)
+
+// parseDSN is the driver's parser, except that it refuses a URL whose password has an unescaped @ or /. The driver takes the
+// rest of such a password for the host or the database, and would print it in the error of every connection attempt.
+func parseDSN(dsn string) (*pgxpool.Config, error) {
+	cfg, err := pgxpool.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
+	misread := addressInName.MatchString(cfg.ConnConfig.Database)
+	for _, server := range append([]*pgconn.FallbackConfig{{Host: cfg.ConnConfig.Host}}, cfg.ConnConfig.Fallbacks...) {
+		isSocketDirectory := strings.HasPrefix(server.Host, "/")
+		misread = misread || !isSocketDirectory && strings.Contains(server.Host, "@")
+	}
+	if isURL && misread {
+		return nil, errMalformedDSN
+	}
+	return cfg, nil
+}
+
+// CheckDSN says why the driver cannot read a connection string. The error shows no password.
+func CheckDSN(dsn string) error {
+	_, err := parseDSN(dsn)
+	if err == nil {
+		return nil
+	}
+	// The driver's text repeats the string, and pieces of it that a malformed password was taken for.
+	if _, cause, ok := strings.Cut(err.Error(), "`: "); ok && !strings.ContainsAny(cause, "\"`") && !strings.Contains(cause, "port") {
+		return errors.New(cause)
+	}
+	return errMalformedDSN
+}
