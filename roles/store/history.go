@@ -23,6 +23,7 @@ const serverSQL = `
 SELECT json_build_object(
   'cluster', c.cluster_id, 'generation', c.generation, 'claimed_system', c.system_identifier, 'claimed_timeline', c.timeline,
   'system', coordination.system_identifier(), 'timeline', coordination.timeline(),
+  'synchronous', current_setting('synchronous_standby_names') <> '',
   'instance', concat_ws('/', extract(epoch FROM pg_postmaster_start_time()), 'coordination.witness'::regclass::oid),
   'values', (SELECT json_object_agg(node, json_build_object('value', value, 'at', at)) FROM coordination.witness))
   FROM coordination.cluster c`
@@ -42,6 +43,7 @@ type server struct {
 	System          int64  `json:"system"`
 	Timeline        int32  `json:"timeline"`
 	Instance        string `json:"instance"` // differs after a restart, a failover or a restore
+	Synchronous     bool   `json:"synchronous"`
 }
 
 // judge returns why the server must not be used; nil when it may. known must be from before the server was read, or a
@@ -92,6 +94,8 @@ type history struct {
 	worked   atomic.Bool                   // something may have been committed since the witness last advanced
 	instance atomic.Pointer[string]        // of the server that was last checked with the peers' help
 	timeline atomic.Int32                  // of the server that passed last
+
+	synchronous atomic.Bool // Commits on that server wait for a standby.
 
 	raisedOn sync.Map // fsm.Role → the int32 timeline on which its fence was raised
 }
@@ -176,6 +180,7 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 		s.cfg.Logger.Info("PostgreSQL failed over and holds every witness", "from_timeline", sv.ClaimedTimeline, "timeline", sv.Timeline)
 	}
 	s.history.timeline.Store(sv.Timeline)
+	s.history.synchronous.Store(sv.Synchronous)
 	return nil
 }
 

@@ -142,9 +142,9 @@ type LeaseWork struct{ s *Store }
 // LeaseWork waits for no other work of the Store.
 func (s *Store) LeaseWork() LeaseWork { return LeaseWork{s} }
 
-// Batch is Store.Batch.
+// Batch is Store.Batch, except that it also confirms a write that an agent repeats; see Store.Confirmation.
 func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
-	return w.s.batch(ctx, w.s.leases, fill)
+	return w.s.batch(ctx, w.s.leases, w.s.confirming(fill))
 }
 
 // send runs a batch as one implicit transaction. An error that is not the

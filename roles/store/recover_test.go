@@ -3,9 +3,7 @@
 package store
 
 import (
-	"context"
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -18,14 +16,6 @@ import (
 func TestRecoveryPassesOverAnOldPrimary(t *testing.T) {
 	sample.Long(t)
 	ctx, id := t.Context(), cluster.NewClusterID()
-	start := func(how func(context.Context, postgres.Options) (*postgres.Server, error)) *postgres.Server {
-		dir, err := os.MkdirTemp("/tmp", "fypg")
-		require.NoError(t, err)
-		srv, err := how(ctx, postgres.Options{Dir: dir, Remove: true, Extra: postgres.Replicable()})
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, srv.Stop(context.Background())) })
-		return srv
-	}
 	open := func(first, second *postgres.Server) *Store {
 		dsn := fmt.Sprintf("host=%s,%s port=%d dbname=forgeyard sslmode=disable user=", first.Host(), second.Host(), first.Port())
 		s, err := Open(ctx, Config{Owner: dsn + "forgeyard_owner", App: dsn + "forgeyard_app", Cluster: id})
@@ -37,11 +27,11 @@ func TestRecoveryPassesOverAnOldPrimary(t *testing.T) {
 		require.NoError(t, session(t, srv.DSN(postgres.Superuser, "forgeyard")).QueryRow(ctx, sql).Scan(&n))
 		return n
 	}
-	old := start(postgres.Start)
+	old := startReplicable(t, postgres.Start)
 	require.NoError(t, old.Bootstrap(ctx, "forgeyard"))
 	require.NoError(t, open(old, old).Migrate(ctx))
 	number(old, "INSERT INTO coordination.witness VALUES ('a', 5, now()) RETURNING value")
-	current := start(old.StartStandby)
+	current := startReplicable(t, old.StartStandby)
 	require.NoError(t, open(current, old).Migrate(ctx), "a recovery migrates first, and the first host may be a standby")
 	require.NoError(t, current.Promote(ctx))
 	number(current, "UPDATE coordination.witness SET value = 900 RETURNING value")

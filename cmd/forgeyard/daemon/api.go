@@ -49,7 +49,7 @@ func serveAPI(in apiInputs, later *laterParts) (*apiServer, error) {
 		Listen: in.out.API, Admin: in.out.Admin, Access: callers, Routes: shared, Private: private,
 		Ready: checks, Version: in.out.Version, Collectors: in.collectors(), MaxBody: int64(in.cfg.Cluster.Limits.Body), Logger: in.log, Now: in.out.Now,
 		Maintenance: func() fsm.Maintenance { return in.consensus.backend.View().Maintenance }, Audit: in.consensus.audit, Custom: permissions,
-		Sickness: in.roles.service.Sickness,
+		Sickness: in.roles.service.Sickness, Confirmation: in.db.store.Confirmation,
 	})
 	if err != nil {
 		return nil, err

@@ -62,6 +62,10 @@ type Config struct {
 	Sickness    func() string          // why clients should prefer another daemon, or ""; may be nil
 	Maintenance func() fsm.Maintenance // the cluster's state, for Route.Activity; nil forbids nothing
 	Audit       cluster.Audit          // takes the records of Route.Audit, without node and epoch; nil keeps none
+
+	// Confirmation is called before a request that changes the database, and the function that it returns is called before that
+	// request is answered with a success. Its error replaces the answer. Confirmation may be nil.
+	Confirmation func() func(context.Context) error
 }
 
 // Server serves until Close.

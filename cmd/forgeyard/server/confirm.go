@@ -1,0 +1,67 @@
+// Holding back the success of a change until the database has confirmed it.
+
+package server
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// changesDatabase reports whether a route stores its change in PostgreSQL. The routes of the cluster and of embedders are left
+// out, because they may have to work while PostgreSQL does not.
+func changesDatabase(route access.Route) bool {
+	ofCluster := strings.HasPrefix(string(route.Permission), "cluster.")
+	return route.Method != http.MethodGet && !route.Stream && route.Permission.Known() && !ofCluster
+}
+
+// confirmed replaces a route's successful answer with an error if Config.Confirmation fails.
+func (s *Server) confirmed(route access.Route, next http.Handler) http.Handler {
+	if s.cfg.Confirmation == nil || !changesDatabase(route) {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		confirm := s.cfg.Confirmation()
+		out := &confirmingWriter{ResponseWriter: w, confirm: func() error { return confirm(r.Context()) }}
+		next.ServeHTTP(out, r)
+		out.begin()
+	})
+}
+
+// confirmingWriter calls confirm before it sends a successful status.
+type confirmingWriter struct {
+	http.ResponseWriter
+	confirm  func() error
+	begun    bool // The final status has been sent.
+	replaced bool // An error has replaced the handler's answer.
+}
+
+func (w *confirmingWriter) WriteHeader(status int) {
+	if w.begun {
+		return
+	}
+	w.begun = status >= http.StatusOK
+	if w.begun && status < http.StatusMultipleChoices {
+		if err := w.confirm(); err != nil {
+			w.replaced = true
+			w.Header().Del("Content-Length")
+			w.Header().Del("Location")
+			access.WriteError(w.ResponseWriter, err)
+			return
+		}
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// begin sends the status that net/http assumes when a handler names none.
+func (w *confirmingWriter) begin() { w.WriteHeader(http.StatusOK) }
+
+func (w *confirmingWriter) Write(b []byte) (int, error) {
+	if w.begin(); w.replaced {
+		return len(b), nil
+	}
+	return w.ResponseWriter.Write(b)
+}
+
+func (w *confirmingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,48 @@
+// Confirming that what a request has read is on the synchronous standby.
+//
+// A commit that waits for a standby becomes visible when the wait is cancelled or the primary restarts, although no standby has
+// it. Its own caller learns that the outcome is unknown, and repeats the request. The repetition finds the row, writes nothing,
+// and so waits for no standby. Acknowledging it would promise a row that a failover loses. WAL is replicated in order, so any
+// later commit that does wait proves that the row has arrived.
+
+package store
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// confirmSQL makes a transaction that has written nothing wait for the standby. A row lock is written to the WAL, and this one
+// conflicts neither with itself nor with the probe's update.
+const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_assigned() IS NULL FOR KEY SHARE"
+
+// Confirmation must be called before a request reads the database. The function that it returns waits until the synchronous
+// standby has everything that was read, and returns ErrUnknown if it cannot show that. Without a synchronous standby, the function
+// returns nil at once.
+func (s *Store) Confirmation() func(context.Context) error {
+	timeline := s.history.timeline.Load()
+	return func(ctx context.Context) error {
+		if !s.history.synchronous.Load() {
+			return nil
+		}
+		const hint = "check PostgreSQL's standbys with forgeyard cluster doctor, and then repeat the request"
+		if err := s.Batch(ctx, func(b *pgx.Batch) { b.Queue(confirmSQL) }); err != nil {
+			return ErrUnknown.Because("no standby of PostgreSQL has confirmed the request, so a failover could lose it").Hinted(hint)
+		}
+		if timeline != 0 && timeline != s.history.timeline.Load() {
+			return ErrUnknown.Because("PostgreSQL failed over during the request").Hinted(hint)
+		}
+		return nil
+	}
+}
+
+// confirming wraps fill so that a batch of writes waits for the synchronous standby even if it changes no row.
+func (s *Store) confirming(fill func(*pgx.Batch)) func(*pgx.Batch) {
+	return func(b *pgx.Batch) {
+		fill(b)
+		if s.history.synchronous.Load() && anyWrites(b.QueuedQueries) {
+			b.Queue(confirmSQL)
+		}
+	}
+}
