@@ -52,6 +52,8 @@ func TestRepeatedWriteWaitsForTheStandby(t *testing.T) {
 	require.NoError(t, startReplicable(t, standby.StartStandby).Await(ctx, "postgres", "SELECT true"))
 	require.NoError(t, standby.Configure(ctx, "synchronous_standby_names", "*"))
 	require.NoError(t, primary.Stop(ctx))
-	require.Eventually(t, func() bool { return s.history.timeline.Load() == 2 && s.history.synchronous.Load() && s.Confirmation()(ctx) == nil }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool {
+		return s.history.timeline.Load() == 2 && s.history.synchronous.Load() && s.Confirmation()(ctx) == nil
+	}, time.Minute, 10*time.Millisecond)
 	require.ErrorContains(t, confirm(ctx), "failed over")
 }

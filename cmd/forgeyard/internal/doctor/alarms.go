@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // The codes of other packages' findings that the rules below name.
@@ -26,7 +27,7 @@ const (
 // describe planned work such as a drain or an upgrade.
 var comingFailures = []string{
 	codeDisk, codeStoreSpace, codeSnapshot, codeActor, codeBrokenLink, codeSecretKeys, codeMigrationFails, codeRevokedHost, codeUndelivered,
-	codeBackupFork, health.CodeSick,
+	codeBackupFork, health.CodeSick, codeStandby,
 }
 
 // causes lists, by a finding's code, the failures that explain such a finding. Only the cause is reported.
@@ -87,6 +88,10 @@ func (in Input) examined(f health.Finding) bool {
 	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
 	if needsDatabase && noDatabase(in) != "" {
 		return false
+	}
+	if f.Code == codeStandby { // A silent server may still be missing. If the primary has not answered, nothing is known.
+		singleServer := len(in.Locations.PostgresHosts) == 1
+		return len(serversIn(in.Replication, store.ServerSilent)) == 0 && (len(in.Replication.Servers) > 0 || singleServer)
 	}
 	if f.Code == codeStoreSpace {
 		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" && hasRecovered(n.StoreSpace) })

@@ -71,6 +71,7 @@ func checks() []check {
 		{id: "postgres-version", category: diagnosis.Postgres, skip: noDatabase, find: postgresVersion},
 		{id: "schema", category: diagnosis.Postgres, skip: noDatabase, find: schema},
 		{id: "durability", category: diagnosis.Postgres, skip: noDatabase, find: durability},
+		{id: "standbys", category: diagnosis.Postgres, find: standbys},
 		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum,
 			find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
 

@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // world is what a leader of three knows, before any conclusion.
@@ -102,6 +103,7 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"versions":    func(w *world) { w.health.View.Members[1].Build = "v2" },
 		"modules":     func(w *world) { w.Nodes[0].Findings = []health.Finding{{Code: codeActor, Severity: warning}} },
 
+		"standbys":      func(w *world) { w.Replication = replication(0, 0, store.ServerStalled) },
 		"single-points": func(w *world) { w.Settings.Installed, w.Locations.Store = true, "a" },
 	}
 	sound := Examine(healthy().input())

@@ -82,6 +82,7 @@ var coverage = map[string]struct {
 	"FY-CHECK-051":   {note, "", "", advice},
 	"FY-CHECK-052":   {note, "", "", advice},
 	"FY-CHECK-070":   {note, "", "", advice},
+	"FY-CHECK-071":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-AUTH-012":    {warning, model.FleetWarning, otherFinding, ""},
 	"FY-DB-030":      {failure, model.FleetFailing, "DatabaseRefused", ""},
 	"FY-DOMAIN-020":  {failure, model.ServiceFailing, "DomainFailing", ""},

@@ -15,14 +15,14 @@ const serverSQL = `
 SELECT current_setting('server_version_num')::int, pg_catalog.clock_timestamp(), current_setting('fsync')::bool,
        current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') NOT IN ('off', 'local'),
        coalesce((SELECT (report->>'bytes')::bigint - (report->>'reclaimed')::bigint FROM forge.collections ORDER BY at DESC LIMIT 1), 0),
-       (SELECT count(*) FROM pg_catalog.pg_stat_replication), coalesce(host(inet_server_addr()), '')`
+       coalesce(host(inet_server_addr()), '')`
 
 // ReadDatabase asks PostgreSQL about itself and about coordination. A failure is a fact too.
 func ReadDatabase(ctx context.Context, db *store.Store, now func() time.Time) (DatabaseFacts, reconcile.Facts) {
 	var f DatabaseFacts
 	var clock time.Time
 	sent := now()
-	if err := db.QueryRow(ctx, serverSQL).Scan(&f.Version, &clock, &f.Fsync, &f.Synchronous, &f.StoredBytes, &f.Standbys, &f.Address); err != nil {
+	if err := db.QueryRow(ctx, serverSQL).Scan(&f.Version, &clock, &f.Fsync, &f.Synchronous, &f.StoredBytes, &f.Address); err != nil {
 		return DatabaseFacts{Error: err.Error()}, reconcile.Facts{}
 	}
 	f.Skew = Skew(sent, clock, now())

@@ -74,6 +74,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	}
 	var found []health.Finding
 	wg.Go(func() { found = e.symptoms(describeTimeout) })
+	wg.Go(func() { in.Replication = e.host.Store.Replication(ask) })
 	var stored *reconcile.Facts
 	wg.Go(func() {
 		database, facts := ReadDatabase(ask, e.host.Store, e.host.Now)
@@ -87,7 +88,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View
-	in.Locations = e.locate(in.Database)
+	in.Locations = e.locate(in.Database, in.Replication)
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
 	slices.SortFunc(in.Nodes, func(a, b diagnosis.NodeFacts) int { return strings.Compare(a.Name, b.Name) })
 	return in

@@ -12,19 +12,21 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // Input is everything that a report depends on.
 type Input struct {
-	Status    health.ClusterStatus
-	View      fsm.View
-	Nodes     []diagnosis.NodeFacts // of the nodes that answered
-	Silent    map[string]string     // why the others did not, by name
-	Database  DatabaseFacts
-	Disputes  []reconcile.Finding // where the committed view and the database disagree
-	Settings  Settings
-	Locations Locations
-	Now       time.Time
+	Status      health.ClusterStatus
+	View        fsm.View
+	Nodes       []diagnosis.NodeFacts // of the nodes that answered
+	Silent      map[string]string     // why the others did not, by name
+	Database    DatabaseFacts
+	Replication store.Replication
+	Disputes    []reconcile.Finding // where the committed view and the database disagree
+	Settings    Settings
+	Locations   Locations
+	Now         time.Time
 }
 
 // DatabaseFacts is what PostgreSQL says of itself. With Error set the rest is empty.
@@ -32,8 +34,7 @@ type DatabaseFacts struct {
 	Error        string
 	Version      int // server_version_num
 	Skew         time.Duration
-	Synchronous  bool // commits wait for a standby
-	Standbys     int
+	Synchronous  bool   // commits wait for a standby
 	Address      string // of the primary, as it sees itself; "" over a Unix socket
 	Fsync        bool
 	MissingParts []string // modules of which the database lacks a migration that this build has

@@ -13,14 +13,38 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // Locations has host names or IP addresses. An empty one is unknown.
 type Locations struct {
 	PostgresHosts []string // to which the daemons connect
 	Primary       string
-	Standbys      int
+	Standbys      Standbys
 	Store         string // the server of the share or of the bucket
+}
+
+// Standbys says where PostgreSQL's standbys are.
+type Standbys struct {
+	Count     int      // Count includes the streaming standbys that the connection string does not name.
+	Required  int      // Required is the number for which a commit waits.
+	Streaming []string // Streaming lists the named standbys that follow the primary.
+	Missing   []string // Missing lists the named standbys that do not.
+}
+
+// setReplication fills in the standbys, and the primary unless it is known. machine translates a host of the connection string.
+func (l *Locations) setReplication(r store.Replication, machine func(host string) string) {
+	l.Standbys = Standbys{Count: streamingStandbys(r), Required: r.Required}
+	for _, s := range r.Servers {
+		switch at := machine(s.Host); s.State {
+		case store.ServerPrimary:
+			l.Primary = cmp.Or(l.Primary, at)
+		case store.ServerStreaming:
+			l.Standbys.Streaming = append(l.Standbys.Streaming, at)
+		default:
+			l.Standbys.Missing = append(l.Standbys.Missing, at)
+		}
+	}
 }
 
 // hasServer reports whether PostgreSQL or the store is known under this address.
@@ -40,7 +64,7 @@ func isLoopback(host string) bool {
 	return strings.HasPrefix(host, "/") || slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, host)
 }
 
-func (e *Examiner) locate(db DatabaseFacts) Locations {
+func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locations {
 	v := e.host.Coordination.View()
 	self, _ := v.Member(e.host.Self.Node)
 	alone := len(v.Members) == 1
@@ -53,13 +77,14 @@ func (e *Examiner) locate(db DatabaseFacts) Locations {
 		}
 		return "" // each daemon has a proxy of its own, or they all share a machine
 	}
-	l := Locations{Standbys: db.Standbys}
+	var l Locations
 	for _, host := range e.host.Store.Hosts() {
 		l.PostgresHosts = append(l.PostgresHosts, machine(host))
 	}
 	if !isLoopback(db.Address) { // otherwise a pooler runs beside the server
 		l.Primary = db.Address
 	}
+	l.setReplication(replication, machine)
 	if dir := e.cfg.Settings.StoreDir; dir == "" {
 		l.Store = machine(bucketServer(e.cfg.StoreURL))
 	} else if mounts, err := os.ReadFile("/proc/self/mounts"); err == nil {
@@ -73,11 +98,11 @@ func (e *Examiner) locate(db DatabaseFacts) Locations {
 }
 
 func bucketServer(storeURL string) string {
-	store, err := url.Parse(storeURL)
-	if err != nil || store.Scheme != "s3" {
+	bucket, err := url.Parse(storeURL)
+	if err != nil || bucket.Scheme != "s3" {
 		return ""
 	}
-	endpoint, err := url.Parse("//" + store.Query().Get("endpoint"))
+	endpoint, err := url.Parse("//" + bucket.Query().Get("endpoint"))
 	if err != nil {
 		return ""
 	}
@@ -118,11 +143,26 @@ const unknownLocation = "its address does not show on which machine it is"
 func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.Effect {
 	remaining := slices.DeleteFunc(slices.Clone(l.PostgresHosts), isLost)
 	losesHost := len(remaining) < len(l.PostgresHosts)
+	lostStandbys := len(l.Standbys.Streaming) - len(slices.DeleteFunc(slices.Clone(l.Standbys.Streaming), isLost))
+	standbys := l.Standbys.Count - lostStandbys
+	// A pair of servers is expected to go on without a standby after a failover. A larger group may insist on one.
+	promotionBlocks := len(l.Standbys.Missing)+lostStandbys > 0 && standbys-1 < l.Standbys.Required
+	var missing string
+	for _, host := range l.Standbys.Missing {
+		missing += "; " + cmp.Or(host, "a standby") + " is not streaming"
+		if sharesMachine := host == l.Primary || slices.Contains(l.Standbys.Streaming, host); !sharesMachine && len(remaining) > 1 {
+			remaining = slices.DeleteFunc(remaining, func(other string) bool { return other == host })
+		}
+	}
 	switch {
 	case losesHost && len(remaining) == 0:
 		return effect(diagnosis.ImpactDown, "the daemons reach it only on "+strings.Join(l.PostgresHosts, " and "))
-	case isLost(l.Primary) && l.Standbys == 0:
-		return effect(diagnosis.ImpactDown, "it runs on "+l.Primary+", and has no standby")
+	case isLost(l.Primary) && standbys == 0:
+		return effect(diagnosis.ImpactDown, "it runs on "+l.Primary+", and has no standby"+missing)
+	case isLost(l.Primary) && promotionBlocks:
+		return effect(diagnosis.ImpactDown, "its primary runs on "+l.Primary+", and the next one would have no standby to confirm its commits"+missing)
+	case lostStandbys > 0 && standbys < l.Standbys.Required:
+		return effect(diagnosis.ImpactDown, "too few standbys would be left to confirm its commits"+missing)
 	case isLost(l.Primary):
 		return effect(diagnosis.ImpactDegraded, "its primary runs on "+l.Primary+", so the fleet waits until a standby is promoted")
 	case losesHost:

@@ -23,7 +23,7 @@ func singlePoints(in Input) (found []health.Finding) {
 		})
 	}
 	var postgres, store string
-	if in.Database.Error == "" && in.Locations.Standbys == 0 {
+	if in.Database.Error == "" && in.Locations.Standbys.Count == 0 {
 		postgres = "it shows no standby; a managed server may have one all the same"
 	}
 	if in.Settings.StoreDir != "" && in.Locations.Store != "" {
@@ -40,7 +40,7 @@ func singlePoints(in Input) (found []health.Finding) {
 			store = e.Reason
 		}
 	}
-	if postgres != "" {
+	if postgres != "" && len(in.Locations.Standbys.Missing) == 0 { // A missing standby has a finding of its own.
 		add("postgresql", "PostgreSQL", postgres, "use a server with failover, and name all its hosts in the connection strings")
 	}
 	if store != "" {

@@ -13,6 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Survey says what runs where.
@@ -28,18 +30,23 @@ type Survey struct {
 func (e *Examiner) Survey(ctx context.Context) Survey {
 	s := Survey{Resolve: resolver(ctx)}
 	if writable, _ := e.host.Store.Writable(); !writable {
-		s.Locations = e.locate(DatabaseFacts{})
+		s.Locations = e.locate(DatabaseFacts{}, store.Replication{})
 		s.Unexamined = "PostgreSQL does not answer"
 		return s
 	}
 	ask, cancel := context.WithTimeout(ctx, 3*AskTimeout)
 	defer cancel()
+	// A server without power uses up the whole time, so the standbys are asked beside the other questions.
+	var replication store.Replication
+	var asking tasks.Children
+	asking.Go(func() { replication = e.host.Store.Replication(ask) })
 	database, _ := ReadDatabase(ask, e.host.Store, e.host.Now)
-	s.Locations = e.locate(database)
 	var err error
 	if s.Services, err = e.Services(ask); err != nil {
 		s.Unexamined = err.Error()
 	}
+	asking.Wait()
+	s.Locations = e.locate(database, replication)
 	return s
 }
 

@@ -32,18 +32,18 @@ func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
 		want  string // the impacts on PostgreSQL and the store, and the voters that remain
 		notes int
 	}{
-		"the first server":             {Locations{all[:1], all[0], 0, "a"}, "a", "down down 2", 2},
-		"another machine":              {Locations{all[:1], all[0], 0, "a"}, "b", "none none 2", 2},
-		"by a name":                    {Locations{[]string{"db.test"}, "", 0, "db.test"}, "a", "down down 2", 1},
-		"a standby that is not listed": {Locations{all[:1], all[0], 1, amazonS3}, "a", "down none 2", 1},
-		"the primary of three":         {Locations{all, all[0], 2, amazonS3}, "a", "degraded none 2", 0},
-		"its standbys are dead":        {Locations{all, all[0], 0, amazonS3}, "a", "down none 2", 1},
-		"a standby":                    {Locations{all, all[0], 2, amazonS3}, "b", "degraded none 2", 0},
-		"behind a local proxy":         {Locations{[]string{""}, "", 1, ""}, "a", "unknown unknown 2", 0},
-		"PostgreSQL's own machine":     {Locations{[]string{"db"}, "10.0.0.8", 0, amazonS3}, "10.0.0.8", "down none 3", 1},
-		"by PostgreSQL's address":      {Locations{all[:1], all[0], 0, "a"}, all[0], "down down 2", 2},
-		"a host without a daemon":      {Locations{all, all[0], 2, "10.0.0.9"}, "web9", "none down 3", 0},
-		"a host at a daemon's address": {Locations{all[:1], all[0], 0, "a"}, "web1", "down down 2", 2},
+		"the first server":             {Locations{all[:1], all[0], Standbys{}, "a"}, "a", "down down 2", 2},
+		"another machine":              {Locations{all[:1], all[0], Standbys{}, "a"}, "b", "none none 2", 2},
+		"by a name":                    {Locations{[]string{"db.test"}, "", Standbys{}, "db.test"}, "a", "down down 2", 1},
+		"a standby that is not listed": {Locations{all[:1], all[0], Standbys{Count: 1}, amazonS3}, "a", "down none 2", 1},
+		"the primary of three":         {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "a", "degraded none 2", 0},
+		"its standbys are dead":        {Locations{all, all[0], Standbys{}, amazonS3}, "a", "down none 2", 1},
+		"a standby":                    {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "b", "degraded none 2", 0},
+		"behind a local proxy":         {Locations{[]string{""}, "", Standbys{Count: 1}, ""}, "a", "unknown unknown 2", 0},
+		"PostgreSQL's own machine":     {Locations{[]string{"db"}, "10.0.0.8", Standbys{}, amazonS3}, "10.0.0.8", "down none 3", 1},
+		"by PostgreSQL's address":      {Locations{all[:1], all[0], Standbys{}, "a"}, all[0], "down down 2", 2},
+		"a host without a daemon":      {Locations{all, all[0], Standbys{Count: 2}, "10.0.0.9"}, "web9", "none down 3", 0},
+		"a host at a daemon's address": {Locations{all[:1], all[0], Standbys{}, "a"}, "web1", "down down 2", 2},
 	} {
 		in := installed()
 		s := Survey{Locations: c.at, Resolve: func(name string) []string { return []string{strings.Replace(name, "db.test", all[0], 1)} }}
@@ -63,7 +63,7 @@ func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
 
 func TestOneMachineWithAgentsIsASinglePoint(t *testing.T) {
 	in := installed()
-	in.Locations.Standbys = 1
+	in.Locations.Standbys.Count = 1
 	in.Nodes[0].Connected = map[string]time.Time{"agent/a": in.Now, "agent/a-trusted": in.Now, "host/b": in.Now}
 	require.Equal(t, "no job starts without a", singlePoints(in)[0].Evidence)
 	in.Nodes[0].Connected["agent/b"] = in.Now
