@@ -135,6 +135,8 @@ type Postgres struct {
 	App    DSN `ron:"app" doc:"connection string of the application role, may go through a pooler"`
 	Direct DSN `ron:"direct" doc:"connection string of the application role without a pooler"`
 
+	Connections int `ron:"connections" doc:"most connections that this daemon opens, from 12 to 25; fewer make it slower under load"`
+
 	OnLoss OnLoss `ron:"on_loss" choices:"Refuse,Continue" doc:"when the database lacks acknowledged commits: Refuse it until an operator recovers, or Continue by itself"`
 }
 
@@ -193,7 +195,7 @@ func Default() Config {
 		},
 		Agents:    Agents{Listen: "127.0.0.1:7444"},
 		HTTP:      HTTP{Listen: "127.0.0.1:7480"},
-		Postgres:  Postgres{OnLoss: "Refuse"},
+		Postgres:  Postgres{OnLoss: "Refuse", Connections: MaxConnections},
 		API:       API{Metrics: "Permission"},
 		Roles:     fsm.BuiltinRoles(),
 		CAS:       CAS{Grace: 24 * time.Hour, Every: 6 * time.Hour},

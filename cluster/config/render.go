@@ -18,7 +18,7 @@ func Example() string {
 		Owner:  DSN{Ref: SecretRef{FromEnv, "FORGEYARD_PG_OWNER"}},
 		App:    DSN{Ref: SecretRef{FromEnv, "FORGEYARD_PG_APP"}},
 		Direct: DSN{Ref: SecretRef{FromEnv, "FORGEYARD_PG_DIRECT"}},
-		OnLoss: c.Postgres.OnLoss,
+		OnLoss: c.Postgres.OnLoss, Connections: c.Postgres.Connections,
 	}
 	c.CAS.URL = "file:///srv/forgeyard/cas"
 	head := "// Forgeyard daemon configuration. Everything is optional; what stands here is the default\n" +

@@ -152,6 +152,9 @@ func (c *checker) limits() {
 	// Below, snapshots would cost more than the log they spare; above, a start would read the log for minutes.
 	bound("snapshots.entries", int64(s.Entries), 64, 1<<20)
 	bound("snapshots.bytes", int64(s.Bytes), 64<<10, 1<<30)
+	if n := c.l.Postgres.Connections; n < MinConnections || n > MaxConnections {
+		c.invalid("postgres.connections", "", "%d must be between %d and %d", n, MinConnections, MaxConnections)
+	}
 }
 
 func (c *checker) addresses() {

@@ -91,7 +91,9 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
-	set := takeSettings(cfg.ConnConfig, spec)
+	// Only an app DSN with a direct one beside it may lead through a transaction pooler.
+	mayPool := dsn != s.cfg.Direct
+	set := takeSettings(cfg.ConnConfig, spec, mayPool)
 	if spec.direct {
 		s.directSettings = set
 	}
@@ -104,8 +106,6 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if ownBound && severalHosts {
 		(&patience{}).of(cfg)
 	}
-	// Only an app DSN with a direct one beside it may lead through a transaction pooler.
-	mayPool := dsn != s.cfg.Direct
 	before := cfg.BeforeConnect
 	cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
 		s.order.sort(c)

@@ -15,7 +15,7 @@ import (
 type settings struct{ names, values []string }
 
 // takeSettings returns the settings of a pool. One that the DSN has wins, and is taken out of the startup parameters.
-func takeSettings(cfg *pgx.ConnConfig, spec poolSpec) settings {
+func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 	wanted := [][2]string{
 		{"statement_timeout", milliseconds(statementTimeout)},
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
@@ -26,6 +26,13 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec) settings {
 		// a huge estimated cost, which must not start the JIT compiler.
 		{"enable_seqscan", "off"},
 		{"jit", "off"},
+	}
+	if !mayPool {
+		// The server closes the session of a dead machine after a minute. By the kernel's defaults that takes over two hours,
+		// during which the session would occupy one of the server's connections.
+		wanted = append(wanted, [][2]string{
+			{"tcp_keepalives_idle", "30s"}, {"tcp_keepalives_interval", "10s"}, {"tcp_keepalives_count", "3"}, {"tcp_user_timeout", "60s"},
+		}...)
 	}
 	if spec.lockTimeout > 0 {
 		wanted = append(wanted, [2]string{"lock_timeout", milliseconds(spec.lockTimeout)})

@@ -28,8 +28,11 @@ type Config struct {
 	Cluster fsm.ClusterID // the database must belong to it
 	Name    string        // label of this node in pg_stat_activity
 
-	MaxConns    int // connections for unfenced work; 0 = 8
-	FencedConns int // connections for fenced writes; 0 = 6, of which a third is kept for the scheduler
+	// Connections limits the connections of this node, and is divided among its pools. It defaults to 25.
+	Connections int
+
+	MaxConns    int // MaxConns overrides the connections for unfenced work, by default 8 of 25.
+	FencedConns int // FencedConns overrides those for fenced writes, by default 6 of 25. A third of them is kept for the scheduler.
 
 	// Warm are the statements that a role which comes to this node begins with;
 	// each session for fenced writes has planned them before it is used.
@@ -54,15 +57,6 @@ type Config struct {
 
 // Dial opens a connection to a server, as net.Dialer.DialContext does.
 type Dial = func(ctx context.Context, network, addr string) (net.Conn, error)
-
-// reservedConns serve raising, asserting and probing alone, so that no amount
-// of other work can keep a role from its fence: one for each of the four roles
-// and one for the probe.
-const reservedConns = 5
-
-// leaseConns serve what agents say of their leases alone: nobody's log or reading may
-// keep a heartbeat or a result until the lease is over.
-const leaseConns = 3
 
 // Store is the database of one cluster as one node sees it. Its methods are
 // safe for concurrent use and each returns by its deadline.
@@ -94,8 +88,10 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("store: no cluster id")
 	}
 	cfg.Direct = cmp.Or(cfg.Direct, cfg.App)
-	cfg.MaxConns = cmp.Or(cfg.MaxConns, 8)
-	cfg.FencedConns = cmp.Or(cfg.FencedConns, 6)
+	cfg.Connections = cmp.Or(cfg.Connections, defaultConnections)
+	sizes := divide(cfg.Connections)
+	cfg.MaxConns = cmp.Or(cfg.MaxConns, sizes.app)
+	cfg.FencedConns = cmp.Or(cfg.FencedConns, sizes.fenced)
 	cfg.Timeout = cmp.Or(cfg.Timeout, 5*time.Second)
 	cfg.ProbeInterval = cmp.Or(cfg.ProbeInterval, time.Second)
 	if cfg.Logger == nil {
@@ -114,8 +110,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		// The server must report a lock that it waited for in vain before the client gives up, which would cost the epoch.
 		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()), cfg.FencedConns),
 			warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
-		{is: &s.reserved, kind: "reserved", size: reservedConns, idle: 1, direct: true},
-		{is: &s.leases, kind: "leases", size: leaseConns, idle: 1, queues: true, planOnce: true},
+		{is: &s.reserved, kind: "reserved", size: sizes.reserved, idle: 1, direct: true},
+		{is: &s.leases, kind: "leases", size: sizes.leases, idle: 1, queues: true, planOnce: true},
 	}
 	if cfg.Direct != cfg.App {
 		pools = append(pools, poolSpec{is: &s.appProbe, kind: "probe", size: 1})

@@ -144,7 +144,7 @@ func (s *Server) launch(bin Binaries, data string, cred *syscall.Credential, o O
 	}
 	settings := []string{
 		fmt.Sprintf("port=%d", s.port), "unix_socket_directories=" + s.host, "listen_addresses=",
-		"max_connections=400", "shared_buffers=64MB", "max_wal_senders=0", "wal_level=minimal", "timezone=UTC", "log_timezone=UTC",
+		"max_connections=600", "shared_buffers=64MB", "max_wal_senders=0", "wal_level=minimal", "timezone=UTC", "log_timezone=UTC",
 	}
 	if o.Port != 0 {
 		settings = append(settings, "listen_addresses=127.0.0.1")

@@ -53,7 +53,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 		warm = scheduler.Statements()
 	}
 	pools, err := store.Open(ctx, store.Config{
-		Owner: dsn[0], App: dsn[1], Direct: dsn[2],
+		Owner: dsn[0], App: dsn[1], Direct: dsn[2], Connections: p.cfg.Postgres.Connections,
 		Cluster: p.self.Cluster, Name: p.self.Name, Logger: p.log, Now: p.out.Now, Observe: p.meters.fenced,
 		Warm: warm, Dial: p.out.Postgres, Witness: witness.Witness,
 	})

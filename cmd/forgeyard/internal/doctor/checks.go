@@ -36,6 +36,7 @@ const (
 	codeStoreSpace      = "FY-CHECK-049"
 	codeNoRetention     = "FY-CHECK-051"
 	codeNobodyTold      = "FY-CHECK-052"
+	codeConnections     = "FY-CHECK-072"
 )
 
 const (
@@ -71,6 +72,7 @@ func checks() []check {
 		{id: "postgres-version", category: diagnosis.Postgres, skip: noDatabase, find: postgresVersion},
 		{id: "schema", category: diagnosis.Postgres, skip: noDatabase, find: schema},
 		{id: "durability", category: diagnosis.Postgres, skip: noDatabase, find: durability},
+		{id: "connections", category: diagnosis.Postgres, skip: noDatabase, find: connections},
 		{id: "standbys", category: diagnosis.Postgres, find: standbys},
 		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum,
 			find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
@@ -280,6 +282,16 @@ func schema(in Input) []health.Finding {
 		Code: codeSchema, Severity: failure, Summary: "the database lacks migrations that this build needs",
 		Evidence: "behind: " + strings.Join(in.Database.MissingParts, ", "), Fix: "restart one daemon with postgres.owner set",
 	}}
+}
+
+// connections assumes that all daemons have the settings of the one that was asked.
+func connections(in Input) []health.Finding {
+	budget := in.Database.Connections
+	budget.Daemons = len(in.View.Members)
+	if !budget.Short() {
+		return nil
+	}
+	return []health.Finding{{Code: codeConnections, Severity: warning, Summary: budget.Problem(), Fix: budget.Advice()}}
 }
 
 // durability gives notes only: a development fleet has neither fsync nor a standby, on purpose.

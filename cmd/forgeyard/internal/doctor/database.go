@@ -30,6 +30,10 @@ func ReadDatabase(ctx context.Context, db *store.Store, now func() time.Time) (D
 	if err == nil {
 		f.MissingParts, err = missingModules(ctx, db)
 	}
+	if err == nil {
+		f.Connections.PerDaemon = db.ServerConnections()
+		f.Connections.Available, err = store.AvailableConnections(ctx, db)
+	}
 	if err != nil {
 		return DatabaseFacts{Error: err.Error()}, reconcile.Facts{}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/pgbudget"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -37,7 +38,8 @@ type DatabaseFacts struct {
 	Synchronous  bool   // commits wait for a standby
 	Address      string // of the primary, as it sees itself; "" over a Unix socket
 	Fsync        bool
-	MissingParts []string // modules of which the database lacks a migration that this build has
-	StoredBytes  int64    // in the artifact store, after the last garbage collection
+	Connections  pgbudget.Budget // Its number of daemons is not set.
+	MissingParts []string        // modules of which the database lacks a migration that this build has
+	StoredBytes  int64           // in the artifact store, after the last garbage collection
 	Epochs       map[fsm.Role]health.StoredEpochs
 }

@@ -64,6 +64,9 @@ func (in Installer) Plan(ctx context.Context, hosts []string) (plan.Plan, error)
 func (in Installer) applying(ctx context.Context, moved []string) decision {
 	return func(f plan.Facts) plan.Plan {
 		f.Admissions, f.NoAdmissions = observer{in}.admissions(ctx, f)
+		if addsDaemon := f.Admissions != nil; addsDaemon {
+			f.Notes = append(f.Notes, in.Database.ConnectionNotes(ctx, in.Folder)...)
+		}
 		if moved != nil {
 			return plan.Move(f, moved, in.Overwrite)
 		}

@@ -279,6 +279,8 @@ func (w *memory) Admissions(context.Context, setup.Tickets) (map[string]setup.Ad
 	return admissions, nil
 }
 
+func (w *memory) ConnectionNotes(context.Context, setup.Fleet) []string { return nil }
+
 func (w *memory) WriteTickets(ctx context.Context, t setup.Tickets) error {
 	return w.change(ctx, "tickets", func() { w.hasData = w.hasData || t.Restoring == nil })
 }

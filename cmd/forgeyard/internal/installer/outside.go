@@ -105,6 +105,7 @@ func dial(folder setup.Fleet, hosts []string) (API, error) {
 // Database has the methods of setup.Tickets and setup.Database that need PostgreSQL.
 type Database interface {
 	Admissions(context.Context, setup.Tickets) (map[string]setup.Admission, error)
+	ConnectionNotes(context.Context, setup.Fleet) []string
 	WriteTickets(context.Context, setup.Tickets) error
 	Redirect(ctx context.Context, d setup.Database, dir string, accept func(setup.Target) error) error
 	Load(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error
@@ -115,6 +116,10 @@ type postgres struct{}
 
 func (postgres) Admissions(ctx context.Context, t setup.Tickets) (map[string]setup.Admission, error) {
 	return t.Admissions(ctx)
+}
+
+func (postgres) ConnectionNotes(ctx context.Context, f setup.Fleet) []string {
+	return f.ConnectionNotes(ctx)
 }
 
 func (postgres) WriteTickets(ctx context.Context, t setup.Tickets) error {

@@ -309,7 +309,8 @@ func (db *database) claimedBy(ctx context.Context) (id fsm.ClusterID, err error)
 
 // open migrates the database and claims it for the cluster.
 func (db *database) open(ctx context.Context, id fsm.ClusterID) (err error) {
-	if db.store, err = store.Open(ctx, store.Config{Owner: db.owner, App: db.app, Cluster: id, Name: "init"}); err != nil {
+	cfg := store.Config{Owner: db.owner, App: db.app, Cluster: id, Name: "init", Connections: config.MinConnections}
+	if db.store, err = store.Open(ctx, cfg); err != nil {
 		return err
 	}
 	return db.store.Migrate(ctx)

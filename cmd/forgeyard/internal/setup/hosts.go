@@ -124,9 +124,9 @@ func isLocal(host string) bool {
 func settingsFile(dir string) string { return filepath.Join(dir, "settings.ron") }
 
 // settingsOf fills in settings.ron for a daemon, and checks the result. An error has the line of settings.ron.
-func (h HostFiles) settingsOf(p page) (text []byte, storeURL string, err error) {
+func (h HostFiles) settingsOf(p page) (text []byte, cfg config.Config, err error) {
 	if text, err = os.ReadFile(settingsFile(h.fleet.Dir)); err != nil {
-		return nil, "", errFolder.Wrap(err, "")
+		return nil, cfg, errFolder.Wrap(err, "")
 	}
 	var seeds string
 	for _, other := range h.fleet.Hosts {
@@ -138,15 +138,15 @@ func (h HostFiles) settingsOf(p page) (text []byte, storeURL string, err error) 
 		Replace(string(userinput.Text(text)))
 	trial := filepath.Join(h.fleet.HostDir(p.Host), "settings.ron")
 	if err := replace(trial, []byte(filled), 0o600); err != nil {
-		return nil, "", err
+		return nil, cfg, err
 	}
 	defer os.Remove(trial)
 	loaded, err := config.Load(config.Options{File: trial})
 	if err != nil {
-		return nil, "", errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(h.fleet.Dir))).
+		return nil, cfg, errFolder.Because("%s", strings.ReplaceAll(err.Error(), trial, settingsFile(h.fleet.Dir))).
 			Hinted("correct settings.ron; no machine was changed")
 	}
-	return []byte(filled), loaded.CAS.URL, nil
+	return []byte(filled), loaded.Config, nil
 }
 
 // writeHosts brings every host's folder, and the operator's list of endpoints, up to date.
@@ -219,11 +219,11 @@ func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
 
 // addDaemonFiles adds the configuration and the database's logins, and notes the store in the page.
 func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) {
-	var storeURL string
-	if files["forgeyard.ron"], storeURL, err = h.settingsOf(*p); err != nil {
+	var cfg config.Config
+	if files["forgeyard.ron"], cfg, err = h.settingsOf(*p); err != nil {
 		return err
 	}
-	p.Store = directoryOf(storeURL)
+	p.Store = directoryOf(cfg.CAS.URL)
 	if files["environment"] == nil {
 		files["environment"] = render("environment", *p)
 	}

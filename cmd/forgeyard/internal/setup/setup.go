@@ -131,6 +131,7 @@ func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 
 func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 	w := append([]string{}, f.AddressNotes()...)
+	w = append(w, f.ConnectionNotes(ctx)...)
 	if f.Voters() < 3 {
 		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
 	}

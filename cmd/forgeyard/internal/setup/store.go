@@ -15,8 +15,8 @@ import (
 
 // StoreURL returns the daemons' setting cas.url.
 func StoreURL(f Fleet) string {
-	_, address, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
-	return address
+	_, cfg, _ := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0])) // Open has checked the settings
+	return cfg.CAS.URL
 }
 
 // MoveStore changes cas.url in settings.ron, and keeps the rest of that file as it is.

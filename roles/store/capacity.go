@@ -1,0 +1,70 @@
+// How many connections a node needs, and how many the server has for the fleet.
+
+package store
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	// reservedConns serve raising, asserting and probing alone, so that no amount of other work can keep a role from its fence.
+	reservedConns = 5
+	// leaseConns serve only the agents' reports, so that neither logs nor reads can delay a heartbeat until its lease expires.
+	leaseConns  = 3
+	fencedConns = 6
+	appConns    = 8
+	pooledConns = reservedConns + leaseConns + fencedConns + appConns
+
+	// directConns are outside the pools: one for LISTEN, and one for a migration or an inspection.
+	directConns = 2
+	// otherConns adds the probe of a pooler, or the second session of a migration.
+	otherConns = directConns + 1
+
+	defaultConnections = pooledConns + otherConns
+)
+
+// poolSizes are the numbers of connections of a node's pools.
+type poolSizes struct{ app, fenced, reserved, leases int }
+
+// divide scales the pools to a node's limit. The minimums leave one fenced connection for the scheduler and two for the other
+// roles, and let the probe run beside one role that raises its fence.
+func divide(connections int) poolSizes {
+	pooled := connections - otherConns
+	scale := func(size, least int) int { return max(least, size*pooled/pooledConns) }
+	s := poolSizes{fenced: scale(fencedConns, 3), reserved: scale(reservedConns, 2), leases: scale(leaseConns, 1)}
+	s.app = max(1, pooled-s.fenced-s.reserved-s.leases)
+	return s
+}
+
+// ServerConnections returns the most connections that this node holds on the server itself. With a separate direct DSN, the
+// others go through a pooler, which has limits of its own.
+func (s *Store) ServerConnections() int {
+	if s.cfg.Direct != s.cfg.App {
+		return divide(s.cfg.Connections).reserved + directConns
+	}
+	return s.cfg.Connections
+}
+
+// availableSQL takes the lowest of the server's, the database's and the role's limits, each less the sessions of others.
+const availableSQL = `
+WITH others AS (
+  SELECT datname = current_database() AS same_database, usename = current_user AS same_role FROM pg_catalog.pg_stat_activity
+   WHERE datid IS NOT NULL AND usesysid IS NOT NULL
+     AND NOT (datname = current_database() AND (usename = current_user OR application_name LIKE 'forgeyard%')))
+SELECT greatest(0, least(
+  current_setting('max_connections')::int - (SELECT count(*) FROM others)
+    - (SELECT sum(setting::int) FROM pg_catalog.pg_settings
+        WHERE name IN ('superuser_reserved_connections', 'reserved_connections', 'rds.rds_superuser_reserved_connections')),
+  (SELECT nullif(datconnlimit, -1) FROM pg_catalog.pg_database WHERE datname = current_database()) - (SELECT count(*) FROM others WHERE same_database),
+  (SELECT nullif(rolconnlimit, -1) FROM pg_catalog.pg_roles WHERE rolname = current_user) - (SELECT count(*) FROM others WHERE same_role)))`
+
+// AvailableConnections returns how many connections the server has for the fleet now, including those that the fleet holds.
+// db must be a Store or another connection of the app role.
+func AvailableConnections(ctx context.Context, db interface {
+	QueryRow(context.Context, string, ...any) pgx.Row
+}) (available int, err error) {
+	err = db.QueryRow(ctx, availableSQL).Scan(&available)
+	return available, err
+}
