@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"io"
+	"net/netip"
 	"strconv"
 	"strings"
 
@@ -68,6 +69,7 @@ type State struct {
 
 	Lacks     []string // programs that the fleet's backup needs
 	TakenUIDs []int
+	Addresses []netip.Addr // Addresses are those of its interfaces. A machine without the program ip reports none.
 }
 
 // Process is the process of a unit.
@@ -128,6 +130,10 @@ func parseState(out []byte) State {
 			s.Units[setup.Unit(value)] = Process{Outdated: p.Outdated || fact == "outdated", OtherImage: p.OtherImage || fact == "other-image"}
 		case "lacks":
 			s.Lacks = append(s.Lacks, value)
+		case "address":
+			if address, err := netip.ParseAddr(value); err == nil {
+				s.Addresses = append(s.Addresses, address)
+			}
 		case "taken":
 			uid, _ := strconv.Atoi(value) // 0 is never chosen
 			s.TakenUIDs = append(s.TakenUIDs, uid)

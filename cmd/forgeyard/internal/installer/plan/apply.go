@@ -165,7 +165,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	}
 	for _, host := range moved {
 		h := p.Host(host)
-		if h.machine.reached() && !h.machine.isOurs() {
+		neverInstalled := h.machine.isEmpty() && f.Admissions[host] != setup.Refused
+		if h.machine.reached() && !h.machine.isOurs() && !neverInstalled {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move keeps the machine's disk; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}

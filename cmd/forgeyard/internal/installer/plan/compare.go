@@ -133,6 +133,10 @@ func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
 		h.Problem = cause + ". " + advice
 		return h
 	}
+	if m.lacksItsAddress() {
+		h.Problem = m.addressProblem()
+		return h
+	}
 	if m.ForeignKeys && !overwrite {
 		h.Problem = f.foreignKeysProblem()
 		return h

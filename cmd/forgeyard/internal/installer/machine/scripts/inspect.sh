@@ -18,6 +18,7 @@ done
 [ ! -e "$home/folder-version" ] || echo "folder $(cat "$home/folder-version")"
 [ ! -f "$root/var/lib/forgeyard/identity/node.crt" ] || echo "node $(base64 -w 0 <"$root/var/lib/forgeyard/identity/node.crt")"
 echo "platform linux/$(uname -m | sed "s/x86_64/amd64/; s/aarch64/arm64/")"
+ip -o address 2>/dev/null | awk '{ sub("/.*", "", $4); print "address " $4 }'
 command -v restic >/dev/null || echo "lacks restic"
 command -v pg_dump >/dev/null || ls /usr/pgsql-*/bin/pg_dump >/dev/null 2>&1 || echo "lacks pg_dump"
 getent passwd $(seq 700 799) | awk -F : '$1 != "forgeyard" { print "taken " $3 }'

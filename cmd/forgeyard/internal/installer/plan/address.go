@@ -1,0 +1,37 @@
+// Whether a daemon could listen on the address by which the fleet knows its machine.
+
+package plan
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// lacksItsAddress reports whether the machine's daemon is to listen on an IP address that is on none of its interfaces. That is
+// the case for the public address of most cloud servers, which the provider translates.
+func (m Machine) lacksItsAddress() bool {
+	address, err := netip.ParseAddr(m.Host)
+	if err != nil || address.IsLoopback() || len(m.State.Addresses) == 0 || m.State.Runs(setup.DaemonUnit) {
+		return false
+	}
+	listen := []byte(`listen: "` + net.JoinHostPort(m.Host, ""))
+	listensThere := slices.ContainsFunc(m.Files, func(f File) bool { return f.Unit == setup.DaemonUnit && bytes.Contains(f.Content, listen) })
+	return listensThere && !slices.Contains(m.State.Addresses, address.Unmap())
+}
+
+func (m Machine) addressProblem() string {
+	var own []string
+	for _, address := range m.State.Addresses {
+		if address.IsGlobalUnicast() {
+			own = append(own, address.String())
+		}
+	}
+	return fmt.Sprintf("its daemon cannot listen on this address, because the machine itself has only %s, as behind a provider's NAT. "+
+		"Use a host name that leads to the machine, or its private address: forgeyard fleet move %s=NAME", strings.Join(own, ", "), m.Host)
+}
