@@ -17,9 +17,9 @@ const (
 	appConns    = 8
 	pooledConns = reservedConns + leaseConns + fencedConns + appConns
 
-	// directConns are outside the pools: one for LISTEN, and one for a migration or an inspection.
+	// directConns are outside the pools: one for LISTEN, and one for NOTIFY.
 	directConns = 2
-	// otherConns adds the probe of a pooler, or the second session of a migration.
+	// otherConns adds one for the probe of a pooler, a migration or an inspection.
 	otherConns = directConns + 1
 
 	defaultConnections = pooledConns + otherConns

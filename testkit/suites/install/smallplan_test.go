@@ -22,12 +22,12 @@ func TestOneDaemonFitsASmallPlan(t *testing.T) {
 	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 22")
 	const warning = "has only 22 connections for the fleet, and the daemon needs up to 25; set postgres.connections to 22"
 	require.Contains(t, unwrapped(s.run(init)), warning)
-	require.Contains(t, unwrapped(s.run("forgeyard fleet apply")), warning)
-	require.Contains(t, s.run(". fleet/env; forgeyard cluster doctor || true"), "FY-CHECK-072")
+	require.Contains(t, unwrapped(s.run("forgeyard fleet plan")), warning)
 
-	s.run(`sed -i 's/^    postgres: ($/& connections: 12,/' fleet/settings.ron; forgeyard fleet apply`)
+	t.Log("with the smallest pools, a busy daemon stays within their limit")
+	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 14") // A closed session counts until its process has exited.
+	require.NotContains(t, s.run(`sed -i 's/^    postgres: ($/& connections: 12,/' fleet/settings.ron; forgeyard fleet apply`), "connections for the fleet")
 	require.NotContains(t, s.run(". fleet/env; forgeyard cluster doctor"), "FY-CHECK-072")
-	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 12")
 	s.run(`. fleet/env; seq 24 | xargs -P 24 -I N sh -c 'echo N >fileN && forgeyard release create shop N --file fileN && forgeyard run exec -- echo N'`)
 	log, err := os.ReadFile(s.pg.LogFile())
 	require.NoError(t, err)
@@ -35,6 +35,7 @@ func TestOneDaemonFitsASmallPlan(t *testing.T) {
 
 	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_app CONNECTION LIMIT 35")
 	require.Contains(t, unwrapped(s.run("forgeyard fleet add daemon 10.0.0.12 10.0.0.13")), "3 daemons need up to 36; raise max_connections")
+	s.await(". fleet/env; forgeyard cluster doctor | grep FY-CHECK-072")
 }
 
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -13,7 +13,7 @@ import (
 // nothing if the database or the settings cannot be read, because the steps that need them report that.
 func (f Fleet) ConnectionNotes(ctx context.Context) []string {
 	_, cfg, err := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0]))
-	if usesPooler := !cfg.Postgres.Direct.IsZero(); err != nil || usesPooler {
+	if usesPooler := cfg.Postgres.Direct != cfg.Postgres.App; err != nil || usesPooler {
 		return nil
 	}
 	dsn, err := readDSN(appFile(f.Dir))
