@@ -4,7 +4,6 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/lookup"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -22,6 +22,7 @@ type dialer struct {
 	max      time.Duration
 	running  map[dialKey]*attempt
 	failures map[dialKey]failure
+	names    lookup.Cache
 }
 
 // dialKey is what an attempt aims at: an address and, when known, the node that must be there.
@@ -192,12 +193,12 @@ func (e *Endpoint) attempt(k dialKey, a *attempt) {
 }
 
 func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
-	ctx, cancel := context.WithTimeout(e.ctx, 2*e.limits.Handshake)
-	defer cancel()
-	addr, err := resolveAddr(ctx, k.addr, e.dials.failed(k))
+	addr, err := e.dials.resolveAddr(e.ctx, k.addr, e.dials.failed(k)) // A lookup has its own time limit.
 	if err != nil {
 		return nil, &Error{Code: CodeNetwork, Message: "address " + k.addr, Err: err}
 	}
+	ctx, cancel := context.WithTimeout(e.ctx, 2*e.limits.Handshake)
+	defer cancel()
 	qc, err := e.tr.Dial(ctx, addr, e.clientTLS(), e.quic)
 	if err != nil {
 		return nil, asError(err)
@@ -213,7 +214,7 @@ func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
 // resolveAddr turns host:port into an address; only a name costs a lookup. Of a
 // name's addresses each attempt takes the next: the first may be of a family or
 // an interface on which nobody answers.
-func resolveAddr(ctx context.Context, s string, attempt int) (net.Addr, error) {
+func (d *dialer) resolveAddr(ctx context.Context, s string, attempt int) (net.Addr, error) {
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return net.UDPAddrFromAddrPort(ap), nil
 	}
@@ -225,14 +226,15 @@ func resolveAddr(ctx context.Context, s string, attempt int) (net.Addr, error) {
 	if err != nil {
 		return nil, err
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	ips, err := d.names.Host(ctx, host)
 	if err != nil {
 		return nil, err
 	}
-	if len(ips) == 0 {
-		return nil, errors.New("the name has no address")
+	ip, err := netip.ParseAddr(inTurn(ips, attempt))
+	if err != nil {
+		return nil, err
 	}
-	return net.UDPAddrFromAddrPort(netip.AddrPortFrom(inTurn(ips, attempt).Unmap(), uint16(n))), nil
+	return net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip.Unmap(), uint16(n))), nil
 }
 
-func inTurn(ips []netip.Addr, attempt int) netip.Addr { return ips[attempt%len(ips)] }
+func inTurn[T any](ips []T, attempt int) T { return ips[attempt%len(ips)] }

@@ -3,8 +3,11 @@
 package transport
 
 import (
+	"context"
+	"errors"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -23,4 +26,22 @@ func TestEveryAddressOfANameIsTried(t *testing.T) {
 	require.Equal(t, append(ips, ips[0]), tried)
 	d.finish(k, &attempt{done: make(chan struct{})})
 	require.Zero(t, d.failed(k), "an attempt that succeeds begins anew")
+}
+
+// A lookup that takes longer than a handshake may must not use up the handshake's time.
+func TestSlowLookupDoesNotFailTheDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &Endpoint{ctx: t.Context(), limits: Limits{Handshake: 2 * time.Second}}
+		failure := errors.New("the second name server has answered")
+		e.dials.names.Resolve = func(ctx context.Context, _ string) ([]string, error) {
+			select {
+			case <-time.After(5 * time.Second):
+				return nil, failure
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+		_, err := e.connect(dialKey{addr: "fleet.example:7443"})
+		require.ErrorIs(t, err, failure)
+	})
 }

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/lookup"
 )
 
 // Bounds of a call.
@@ -31,6 +32,7 @@ const (
 	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is passed over
 	TryTimeout  = 5 * time.Second        // for one endpoint's answer to a change that may be repeated at another one
 	maxAnswer   = 16 << 20               // bytes
+	maxIdle     = 32                     // connections to one endpoint, enough for concurrent uploads over HTTP/1
 )
 
 // DefaultEndpoint is where a daemon with default settings listens.
@@ -89,7 +91,19 @@ type endpoint struct {
 	base string
 	http *http.Client
 
+	host     string // host is the name that the client dials, or "" for a socket and behind a proxy.
+	names    lookup.Cache
+	lookedUp atomic.Bool
+
 	insistUntil atomic.Pointer[time.Time] // see insistFor
+}
+
+// lookUp resolves the endpoint's name before its first request, whose timeout is too short for a slow name server.
+func (e *endpoint) lookUp(ctx context.Context) {
+	if e.host != "" && !e.lookedUp.Load() {
+		_, err := e.names.Host(ctx, e.host) // The dial reports a failure.
+		e.lookedUp.Store(err == nil)
+	}
 }
 
 // New makes a client without credentials, see NewSecured.
@@ -150,15 +164,19 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", name, err)
 	}
+	e := &endpoint{name: name}
 	tr := &http.Transport{
-		DialContext: dialer.DialContext, MaxIdleConns: 2, IdleConnTimeout: 30 * time.Second,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return e.names.Dial(ctx, address, func(ctx context.Context, ip string) (net.Conn, error) { return dialer.DialContext(ctx, network, ip) })
+		},
+		MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: 30 * time.Second,
 		ExpectContinueTimeout: time.Second, // for uploads: a refusal comes before the bytes
 	}
 	secured, err := s.protect(name, u.Scheme, u.Hostname(), tr)
 	if err != nil {
 		return nil, err
 	}
-	e := &endpoint{name: name, http: withoutRedirects(secured)}
+	e.http = withoutRedirects(secured)
 	switch {
 	case u.Scheme == "unix" && u.Path != "":
 		path := u.Path
@@ -172,6 +190,9 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 		}
 		if err := useProxy(tr, u); err != nil {
 			return nil, fmt.Errorf("endpoint %q: %w", name, err)
+		}
+		if tr.Proxy == nil {
+			e.host = u.Hostname()
 		}
 		e.base = strings.TrimSuffix(u.String(), "/")
 	default:
@@ -271,6 +292,7 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Co
 		if secondTry {
 			e.insist()
 		}
+		e.lookUp(ctx)
 		err := call(withAlternative(ctx, i < len(order)-1), e)
 		if declined(err) && !secondTry {
 			order = append(order, e)

@@ -62,6 +62,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 	mayDecline := len(order) > 1
 	for next, failures, restarts := 0, 0, 0; ; next++ {
 		e := order[next%len(order)]
+		e.lookUp(ctx)
 		progress, err := s.once(withAlternative(ctx, mayDecline), e)
 		switch {
 		case err == nil:

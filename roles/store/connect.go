@@ -74,6 +74,7 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 		cfg.MinConns = int32(idle) // or a quiet daemon would replace its last session as often
 	}
 	cfg.PingTimeout = connectTimeout
+	cfg.ConnConfig.LookupFunc = s.names.Host
 	ownBound := cfg.ConnConfig.ConnectTimeout == 0 // the DSN has none
 	if ownBound {
 		cfg.ConnConfig.ConnectTimeout = beginTimeout

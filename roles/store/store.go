@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/lookup"
 )
 
 // Config says where the database is and how much of it to use.
@@ -70,6 +71,7 @@ type Store struct {
 	probe    *prober
 	sockets  *sockets
 	order    hostOrder
+	names    lookup.Cache
 	opened   atomic.Bool // all pools exist
 	shares   *shares     // of fenced
 

@@ -33,6 +33,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/watchdog"
 	"github.com/forgeyard/forgeyard/transport/echo"
+	"github.com/forgeyard/forgeyard/transport/lookup"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -141,7 +142,14 @@ func givenFlags(cmd *cobra.Command) map[string]string {
 // run opens what the configuration names, runs the daemon until told ends or it fails, which
 // it tells, and stops it. Of out it is given the logger, the version, the exit and who hears the phase.
 func run(told context.Context, tell func(), cfg config.Config, start Start, out Outside) (err error) {
-	out.Now, out.Tracer, out.Probe, out.Lifeline = time.Now, trace.Discard, echo.DialUDP, echo.DialTCP
+	var names lookup.Cache
+	out.Now, out.Tracer = time.Now, trace.Discard
+	out.Probe = func(address string) (net.Conn, error) {
+		return names.Dial(told, address, func(_ context.Context, address string) (net.Conn, error) { return echo.DialUDP(address) })
+	}
+	out.Lifeline = func(ctx context.Context, address string) (net.Conn, error) {
+		return names.Dial(ctx, address, echo.DialTCP)
+	}
 	stopTracing, err := startTracing(cfg, out.Version.Version, out.Logger)
 	if err != nil {
 		return err

@@ -6,10 +6,13 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/lookup"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Backoff between rounds over all endpoints; within a round the next one is tried at once.
@@ -20,6 +23,9 @@ const (
 
 // Resolver returns the addresses of a name; nil is the system's.
 type Resolver func(ctx context.Context, host string) ([]string, error)
+
+// Remembering returns a Resolver that falls back on the last answer of resolve while the name servers are slow or down.
+func Remembering(resolve Resolver) Resolver { return (&lookup.Cache{Resolve: resolve}).Host }
 
 // Config says which daemons there are.
 type Config struct {
@@ -63,28 +69,33 @@ func Expand(ctx context.Context, endpoints []string, resolve Resolver) []string 
 	if resolve == nil {
 		resolve = net.DefaultResolver.LookupHost
 	}
-	var all []string
-	seen := map[string]bool{}
-	add := func(addr string) {
-		if !seen[addr] {
-			seen[addr] = true
-			all = append(all, addr)
-		}
+	// The names are resolved concurrently, so that a slow name server delays the caller only once.
+	found := make([][]string, len(endpoints))
+	var lookups tasks.Children
+	for i, endpoint := range endpoints {
+		lookups.Go(func() { found[i] = addressesOf(ctx, endpoint, resolve) })
 	}
-	for _, e := range endpoints {
-		host, port, err := net.SplitHostPort(e)
-		if err != nil || net.ParseIP(host) != nil {
-			add(e)
-			continue
-		}
-		addrs, err := resolve(ctx, host)
-		if err != nil || len(addrs) == 0 {
-			add(e)
-			continue
-		}
-		for _, ip := range addrs {
-			add(net.JoinHostPort(ip, port))
+	lookups.Wait()
+	var all []string
+	for _, address := range slices.Concat(found...) {
+		if !slices.Contains(all, address) {
+			all = append(all, address)
 		}
 	}
 	return all
+}
+
+func addressesOf(ctx context.Context, endpoint string, resolve Resolver) (addresses []string) {
+	host, port, err := net.SplitHostPort(endpoint)
+	if err != nil || net.ParseIP(host) != nil {
+		return []string{endpoint}
+	}
+	ips, err := resolve(ctx, host)
+	if err != nil || len(ips) == 0 {
+		return []string{endpoint}
+	}
+	for _, ip := range ips {
+		addresses = append(addresses, net.JoinHostPort(ip, port))
+	}
+	return addresses
 }

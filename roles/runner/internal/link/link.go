@@ -25,7 +25,10 @@ type Link struct {
 }
 
 // New returns a link that is down until Run is called.
-func New(cfg Config) *Link { return &Link{cfg: cfg, changed: make(chan struct{})} }
+func New(cfg Config) *Link {
+	cfg.Resolve = redial.Remembering(cfg.Resolve)
+	return &Link{cfg: cfg, changed: make(chan struct{})}
+}
 
 // Run connects to one daemon after another until ctx ends.
 func (l *Link) Run(ctx context.Context, leases Leases) {

@@ -41,6 +41,7 @@ const (
 
 // Run keeps the keeper connected to some daemon until ctx ends.
 func Run(ctx context.Context, cfg Config) {
+	cfg.Resolve = redial.Remembering(cfg.Resolve)
 	daemons := redial.Config{Endpoints: cfg.Daemons, Resolve: cfg.Resolve, Logger: cfg.Logger}
 	daemons.Ask = func(ctx context.Context, address string) (transport.Condition, error) {
 		return cfg.Endpoint.AskCondition(ctx, address, transport.FamilyHost)
