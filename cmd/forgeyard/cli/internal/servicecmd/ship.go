@@ -72,7 +72,7 @@ func (a *app) shipCommand() *cobra.Command {
 			if c.Flags().Changed("absent") {
 				s.absent = &absent
 			}
-			if s.commit, err = commitOf(commit, a.IO.Getenv, func() string { return checkedOut(c.Context()) }); err != nil {
+			if s.commit, err = commitOf(commit, a.IO.Getenv, func() string { return checkedOut(c.Context(), a.IO.Getenv) }); err != nil {
 				return err
 			}
 			s.environment, sources.Files = name, append(sources.Files, rest...) // a shell expands --file dist/* into arguments

@@ -34,14 +34,13 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 	} else if id := getenv("GITHUB_SHA"); id != "" {
 		c = release.Commit{ID: id, Repository: strings.Trim(getenv("GITHUB_SERVER_URL")+"/"+getenv("GITHUB_REPOSITORY"), "/")}
 		pipeline = getenv("GITHUB_RUN_ID") // a repeated job keeps its number
-		// In these events GITHUB_SHA is the newest commit of the default or base branch, whatever has triggered the job.
-		event := getenv("GITHUB_EVENT_NAME")
-		indirect := event == "workflow_run" || event == "pull_request_target"
-		if indirect && flag == "" && head() != id {
-			if c.ID = triggeringCommit(getenv("GITHUB_EVENT_PATH")); c.ID == "" {
-				return nil, shell.Usagef("name it with --commit, or write --commit "+noCommit, "the commit of this %s job is not known", event)
-			}
+	}
+	if c.ID != "" && flag == "" {
+		built, err := builtCommit(c.ID, getenv, head)
+		if err != nil {
+			return nil, err
 		}
+		flag = built
 	}
 	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64) // without a number the order is not checked
 	if flag != "" && flag != c.ID {
@@ -55,6 +54,33 @@ func commitOf(flag string, getenv func(string) string, head func() string) (*rel
 		return nil, shell.Usagef("give --commit the output of git rev-parse HEAD, or "+noCommit, "%.80q is not the full hash of a commit", c.ID)
 	}
 	return &c, nil
+}
+
+// builtCommit returns the commit that a job builds. The CI system names the newest commit of the job's branch, also when
+// the job checks out a tag that a person has chosen, so the workspace knows better.
+func builtCommit(named string, getenv func(string) string, head func() string) (string, error) {
+	// In these events GITHUB_SHA is the newest commit of the default or base branch, whatever has triggered the job.
+	event := getenv("GITHUB_EVENT_NAME")
+	indirect := event == "workflow_run" || event == "pull_request_target"
+	hasWorkspace := workspace(getenv) != ""
+	if !hasWorkspace && !indirect {
+		return named, nil
+	}
+	switch checkedOut := head(); {
+	case checkedOut == named, checkedOut != "" && hasWorkspace:
+		return checkedOut, nil
+	case !indirect:
+		return named, nil
+	}
+	if trigger := triggeringCommit(getenv("GITHUB_EVENT_PATH")); trigger != "" {
+		return trigger, nil
+	}
+	return "", shell.Usagef("name it with --commit, or write --commit "+noCommit, "the commit of this %s job is not known", event)
+}
+
+// workspace returns the folder in which the CI system checks the repository out, or "".
+func workspace(getenv func(string) string) string {
+	return cmp.Or(getenv("CI_PROJECT_DIR"), getenv("GITHUB_WORKSPACE"))
 }
 
 // triggeringCommit reads the commit from GitHub's description of an event. It returns "" if that fails.
@@ -71,10 +97,33 @@ func triggeringCommit(file string) string {
 	return cmp.Or(event.Run.SHA, event.PullRequest.Head.SHA)
 }
 
-// checkedOut returns the commit of the working directory, or "" if that is not a checkout.
-func checkedOut(ctx context.Context) string {
-	out, _ := exec.CommandContext(ctx, "git", "rev-parse", "--verify", "HEAD").Output() // a failure prints nothing there
-	return strings.TrimSpace(string(out))
+// checkedOut returns the commit of the job's own repository in the working directory or the workspace, or "" if neither has
+// that repository. Commits that the job has made on top of the CI system's commit do not count, because they differ in each run.
+func checkedOut(ctx context.Context, getenv func(string) string) string {
+	named := cmp.Or(getenv("CI_COMMIT_SHA"), getenv("GITHUB_SHA"))
+	repository := strings.ToLower(cmp.Or(getenv("CI_PROJECT_PATH"), getenv("GITHUB_REPOSITORY")))
+	for _, dir := range []string{".", cmp.Or(workspace(getenv), ".")} {
+		git := func(args ...string) string {
+			out, _ := exec.CommandContext(ctx, "git", append([]string{"-C", dir}, args...)...).Output() // A failure prints nothing there.
+			return strings.TrimSpace(string(out))
+		}
+		head, origin := git("rev-parse", "--verify", "HEAD"), strings.ToLower(git("config", "remote.origin.url"))
+		origin = strings.ReplaceAll(strings.TrimSuffix(strings.TrimSuffix(origin, "/"), ".git"), ":", "/")
+		if head == "" || origin != "" && repository != "" && !strings.HasSuffix(origin, "/"+repository) {
+			continue
+		}
+		for entry := range strings.Lines(git("reflog", "--no-show-signature", "--format=%H %gs")) {
+			id, action, _ := strings.Cut(entry, " ")
+			if id == named {
+				return named
+			}
+			if !strings.HasPrefix(action, "commit") {
+				break
+			}
+		}
+		return head
+	}
+	return ""
 }
 
 // describeCommit adds the title and the author, if the working directory is a checkout that has the commit.

@@ -4,6 +4,7 @@ package servicecmd
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -57,6 +58,44 @@ func TestIndirectGitHubJobRecordsTheCommitThatItBuilt(t *testing.T) {
 		require.NoError(t, err, name)
 		require.Equal(t, c.want, got.ID, name)
 	}
+}
+
+func TestJobRecordsTheCommitOfItsWorkspace(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(t.TempDir())
+	git := func(args ...string) string {
+		args = append([]string{"-C", dir, "-c", "user.name=Dev", "-c", "user.email=dev@example.org", "-c", "commit.gpgsign=false"}, args...)
+		out, err := exec.Command("git", args...).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return strings.TrimSpace(string(out))
+	}
+	commit := func(title string) string {
+		git("commit", "--allow-empty", "-m", title)
+		return git("rev-parse", "HEAD")
+	}
+	git("init")
+	chosen, newest := commit("chosen"), commit("newest")
+	expect := func(want, why string) {
+		t.Helper()
+		for _, variables := range []map[string]string{
+			{"GITHUB_SHA": newest, "GITHUB_EVENT_NAME": "workflow_dispatch", "GITHUB_WORKSPACE": dir, "GITHUB_REPOSITORY": "acme/shop"},
+			{"CI_COMMIT_SHA": newest, "CI_PROJECT_DIR": dir, "CI_PROJECT_PATH": "acme/shop"},
+		} {
+			getenv := func(name string) string { return variables[name] }
+			got, err := commitOf("", getenv, func() string { return checkedOut(t.Context(), getenv) })
+			require.NoError(t, err, why)
+			require.Equal(t, want, got.ID, why)
+		}
+	}
+	expect(newest, "the default checkout")
+	commit("raise the version")
+	expect(newest, "the job has made a commit of its own")
+	git("checkout", "--detach", chosen)
+	expect(chosen, "a person has chosen the commit")
+	git("remote", "add", "origin", "git@git.example.org:Acme/shop.git")
+	expect(chosen, "the remote is the job's repository")
+	git("remote", "set-url", "origin", "https://git.example.org/acme/settings")
+	expect(newest, "the workspace has another repository")
 }
 
 func TestOnlyAnOlderPipelineOfAnotherCommitIsOvertaken(t *testing.T) {
