@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
 // Grace periods of collection. A Put protects for Fresh, so twice that is the
@@ -223,28 +225,44 @@ func (c *collection) sweep(ctx context.Context) error {
 	if err := MayDelete(ctx, c.cfg.Store); err != nil {
 		return err
 	}
-	for _, b := range batch {
-		if !garbage[b.Digest] {
-			continue
-		}
-		c.report.Garbage++
-		if c.report.DryRun {
+	batch = slices.DeleteFunc(batch, func(b Blob) bool { return !garbage[b.Digest] })
+	if c.report.DryRun {
+		for _, b := range batch {
+			c.report.Garbage++
 			c.report.Reclaimed += b.Size
-			continue
 		}
-		if err := c.checkFence(ctx); err != nil {
+		return nil
+	}
+	atOnce := 1
+	if _, remote := c.cfg.Store.(*s3Store); remote {
+		atOnce = parallel.Requests
+	}
+	for some := range slices.Chunk(batch, atOnce) {
+		if err := c.delete(ctx, some); err != nil {
 			return err
 		}
-		gone, err := c.cfg.Store.Delete(ctx, b.Digest, c.cutoff)
-		if err != nil {
-			return err
-		}
-		if gone {
+	}
+	return nil
+}
+
+// delete checks the fence once, and then deletes the blobs concurrently.
+func (c *collection) delete(ctx context.Context, blobs []Blob) error {
+	c.report.Garbage += int64(len(blobs))
+	if err := c.checkFence(ctx); err != nil {
+		return err
+	}
+	gone := make([]bool, len(blobs))
+	err := parallel.Each(ctx, len(blobs), len(blobs), func(ctx context.Context, i int) (err error) {
+		gone[i], err = c.cfg.Store.Delete(ctx, blobs[i].Digest, c.cutoff)
+		return err
+	})
+	for i, b := range blobs {
+		if gone[i] {
 			c.report.Deleted++
 			c.report.Reclaimed += b.Size
 		}
 	}
-	return nil
+	return err
 }
 
 func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest]bool, error) {

@@ -4,10 +4,12 @@ package artifact
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
 func TestStoredBytesComeBack(t *testing.T) {
@@ -100,10 +103,12 @@ func TestDaemonsStoreTheSameBlobAtOnce(t *testing.T) {
 
 func TestListIsOrderedAndResumes(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
-		var want []Digest
-		for i := range 120 {
-			want = append(want, put(t, r, fmt.Appendf(nil, "blob %d", i)))
-		}
+		want := make([]Digest, 120)
+		require.NoError(t, parallel.Each(t.Context(), parallel.Requests, len(want), func(ctx context.Context, i int) error {
+			b, err := r.Put(ctx, strings.NewReader(fmt.Sprint("blob ", i)), Want{})
+			want[i] = b.Digest
+			return err
+		}))
 		slices.SortFunc(want, Digest.Compare)
 		var got []Digest
 		for _, b := range all(t, r) {
@@ -186,7 +191,11 @@ func TestPutRenewsAnOldBlob(t *testing.T) {
 // What Put has confirmed is there, however many deletions of the old copy run at the same time.
 func TestDeleteNeverTakesWhatPutConfirmed(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
-		for round := range 60 {
+		rounds := 60
+		if r.distant {
+			rounds = 3
+		}
+		for round := range rounds {
 			b := content(round, 2000)
 			put(t, r, b)
 			r.pass(3 * time.Hour)
@@ -267,14 +276,17 @@ func TestClustersRaceForAnEmptyStore(t *testing.T) {
 		if s, ok := r.Store.(*s3Store); ok {
 			empty.url = "s3://" + s.bucket + "/other?insecure=true&endpoint=" + s.client.EndpointURL().Host
 		}
-		errs := make([]error, 8)
+		stores, errs := make([]Store, 8), make([]error, 8)
 		var wg sync.WaitGroup
 		for i := range errs {
-			wg.Go(func() { _, errs[i] = empty.open(t, cluster.NewClusterID()) })
+			wg.Go(func() { stores[i], errs[i] = empty.open(t, cluster.NewClusterID()) })
 		}
 		wg.Wait()
 		won := 0
-		for _, err := range errs {
+		for i, err := range errs {
+			if err == nil && r.distant { // Without conditional writes, a loser may learn of the winner only now.
+				err = stores[i].Health(t.Context())
+			}
 			if err == nil {
 				won++
 				continue

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forgeyard/forgeyard/transport/tasks"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// copiesAtOnce hides the round trips to a bucket, of which each blob needs several.
-const copiesAtOnce = 8
+// copiesAtOnce hides the round trips to a bucket. Each large blob also needs its size in the spool.
+const copiesAtOnce = 16
 
 // Copy adds the blobs of one store to another, those of the kept area included. Both must come from Open, and no daemon may use
 // the source. Copy can be repeated, and skips what it has copied. It leaves out damaged blobs, and returns their number.
@@ -37,27 +37,16 @@ func copyArea(ctx context.Context, to, from Store, damaged *atomic.Int64) error 
 	if _, err := from.Tidy(ctx, time.Time{}); err != nil { // List omits the blobs of an interrupted Delete
 		return err
 	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var copies tasks.Children
-	room := make(chan struct{}, copiesAtOnce)
-	err := from.List(ctx, Digest{}, func(b Blob) error {
-		room <- struct{}{}
-		copies.Go(func() {
-			defer func() { <-room }()
-			if err := copyBlob(ctx, to, from, b); errors.Is(err, ErrCorrupt) {
-				damaged.Add(1)
-			} else if err != nil {
-				fail(err)
+	copies := parallel.NewGroup(ctx, copiesAtOnce)
+	return copies.Wait(from.List(ctx, Digest{}, func(b Blob) error {
+		return copies.Go(func(ctx context.Context) error {
+			if err := copyBlob(ctx, to, from, b); !errors.Is(err, ErrCorrupt) {
+				return err
 			}
+			damaged.Add(1)
+			return nil
 		})
-		return ctx.Err()
-	})
-	if err != nil {
-		fail(err)
-	}
-	copies.Wait()
-	return context.Cause(ctx)
+	}))
 }
 
 func copyBlob(ctx context.Context, to, from Store, b Blob) error {

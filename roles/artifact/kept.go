@@ -53,7 +53,7 @@ func keptArea(s Store) (Store, error) {
 		}
 		return k, nil
 	case *s3Store:
-		k := &s3Store{client: s.client, bucket: s.bucket, prefix: s.prefix, area: kept, spool: s.spool, owner: s.owner, site: s.site}
+		k := &s3Store{client: s.client, traffic: s.traffic, bucket: s.bucket, prefix: s.prefix, area: kept, spool: s.spool, owner: s.owner, site: s.site}
 		k.admit.check = s.admit.pass
 		return k, nil
 	}

@@ -21,7 +21,9 @@ const recheckTimeout = 10 * time.Second
 // unreadable begins the note of a read that failed with EIO. A network file system also gives EIO for an intact blob.
 const unreadable = "unreadable: "
 
-func damageNote(d Digest) string { return "damaged-" + d.Hex() }
+const damagePrefix = "damaged-"
+
+func damageNote(d Digest) string { return damagePrefix + d.Hex() }
 
 // damageNoting is a kept area that remembers damage.
 type damageNoting struct {
@@ -80,7 +82,7 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 func (k damageNoting) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	b, err := k.Store.Put(ctx, r, want)
-	if err != nil {
+	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove { // Stat can always recheck a small blob, and removes its note.
 		return b, err
 	}
 	if note, err := k.notes.ReadNote(ctx, damageNote(b.Digest)); note == nil || err != nil {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Tail is where a read of a log ended.
@@ -16,8 +18,15 @@ type Tail struct {
 	Expired  bool  // the lease has expired: more comes only if its agent returns
 }
 
-// readPage is how many chunks are looked up at a time.
-const readPage = 64
+const (
+	// readPage is how many chunks are looked up in the database at a time.
+	readPage = 2048
+	// A reader fetches at most aheadChunks chunks, or aheadBytes, beyond those that it has delivered.
+	aheadChunks = 96
+	aheadBytes  = 16 * MaxChunk
+	// aheadAtFirst applies until the first chunk has arrived, so that the first output does not queue behind the rest.
+	aheadAtFirst = 8
+)
 
 // chunk is one row of a log.
 type chunk struct {
@@ -38,29 +47,71 @@ func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start
 		if err != nil {
 			return tail, err
 		}
-		for _, c := range page {
-			raw, err := l.chunk(ctx, c)
+		err = l.fetchInOrder(ctx, page, func(c chunk, raw []byte, err error) error {
 			if err != nil {
-				return tail, fmt.Errorf("read the log of lease %s at %d: %w", lease, c.start, err)
+				return fmt.Errorf("read the log of lease %s at %d: %w", lease, c.start, err)
 			}
 			skip := max(0, tail.End-c.start)
 			if err := fn(c.start+skip, raw[skip:]); err != nil {
-				return tail, err
+				return err
 			}
 			tail.End = c.start + int64(c.length)
+			return nil
+		})
+		if err != nil {
+			return tail, err
 		}
-		if len(page) < readPage {
+		if len(page) < l.pageSize {
 			tail.Complete, tail.Expired = s.final && tail.End >= s.end, s.expired
 			return tail, nil
 		}
 	}
 }
 
+// fetch is the download of one chunk. Its result is set when done is closed.
+type fetch struct {
+	done chan struct{}
+	raw  []byte
+	err  error
+}
+
+// fetchInOrder calls deliver with the result of each chunk as soon as it and those before it have arrived, until deliver fails.
+func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(chunk, []byte, error) error) error {
+	var fetching tasks.Children
+	defer fetching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	start := func(c chunk) *fetch {
+		f := &fetch{done: make(chan struct{}), err: ErrUnavailable} // The error stays only after a panic, which Wait passes on.
+		fetching.Go(func() {
+			defer close(f.done)
+			f.raw, f.err = l.chunk(ctx, c)
+		})
+		return f
+	}
+	var window []*fetch // window[0] belongs to the chunk that is delivered next.
+	for i, c := range chunks {
+		limit := min(len(chunks)-i, aheadChunks)
+		if i == 0 {
+			limit = min(limit, aheadAtFirst)
+		}
+		for len(window) < limit && chunks[i+len(window)].start-c.start < aheadBytes {
+			window = append(window, start(chunks[i+len(window)]))
+		}
+		<-window[0].done
+		if err := deliver(c, window[0].raw, window[0].err); err != nil {
+			return err
+		}
+		window[0], window = nil, window[1:]
+	}
+	return nil
+}
+
 // page reads the log's state before its rows: what the state promises, they have.
 func (l *Logs) page(ctx context.Context, lease string, from int64) (s logState, page []chunk, err error) {
 	err = l.db.Batch(ctx, func(q *pgx.Batch) {
 		q.Queue(readStateSQL, lease).QueryRow(s.scan)
-		q.Queue(chunksSQL, lease, from, readPage).Query(func(rows pgx.Rows) (err error) {
+		q.Queue(chunksSQL, lease, from, l.pageSize).Query(func(rows pgx.Rows) (err error) {
 			page, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (c chunk, err error) {
 				return c, row.Scan(&c.start, &c.length, &c.digest)
 			})

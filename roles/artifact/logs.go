@@ -32,6 +32,8 @@ type Logs struct {
 	db    Database
 	enc   *zstd.Encoder
 	dec   *zstd.Decoder
+
+	pageSize int // pageSize is readPage, except in tests.
 }
 
 // NewLogs makes the logs of one process.
@@ -44,7 +46,7 @@ func NewLogs(s Store, db Database) (*Logs, error) {
 	if err != nil {
 		return nil, fmt.Errorf("logs: %w", err)
 	}
-	return &Logs{store: s, db: db, enc: enc, dec: dec}, nil
+	return &Logs{store: s, db: db, enc: enc, dec: dec, pageSize: readPage}, nil
 }
 
 // Close frees the codec; no call may follow.

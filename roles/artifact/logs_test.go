@@ -67,7 +67,8 @@ func logLogIsReadAsItWasWritten(t *testing.T, p *plane) {
 			require.EqualValues(t, want.Len()+len(b), add(int64(want.Len()), b), "chunk %d", i)
 			want.Write(b)
 		}
-		for range readPage + 3 {
+		reader.pageSize = aheadAtFirst + 2
+		for range reader.pageSize + 3 {
 			add(int64(want.Len()), []byte("line\n"))
 			want.WriteString("line\n")
 		}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -26,6 +27,19 @@ type Options struct {
 	TLS    *tls.Config  // trust of an s3 store; nil = the system's
 	Logger *slog.Logger // nil = discard
 	Site   Site         // decides about claiming and deleting; nil allows both
+
+	// Failed is called whenever a request to an s3 store fails. It may be nil, and must not block.
+	Failed func()
+}
+
+func (o Options) withDefaults() Options {
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Spool == "" {
+		o.Spool = os.TempDir()
+	}
+	return o
 }
 
 // Credentials of an s3 store.
@@ -51,12 +65,7 @@ func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Option
 	if cluster.IsZero() {
 		return nil, errors.New("artifact: no cluster id")
 	}
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.DiscardHandler)
-	}
-	if opts.Spool == "" {
-		opts.Spool = os.TempDir()
-	}
+	opts = opts.withDefaults()
 	s, err := open(rawURL, cluster, opts)
 	if err != nil {
 		return nil, err
@@ -97,18 +106,18 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 type admission struct {
 	check func(context.Context) error
 	mu    sync.Mutex
-	seen  bool
+	seen  atomic.Bool
 }
+
+func (a *admission) passed() bool { return a.seen.Load() }
 
 func (a *admission) pass(ctx context.Context) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.seen {
+	if a.passed() {
 		return nil
 	}
-	if err := a.check(ctx); err != nil {
-		return err
-	}
-	a.seen = true
-	return nil
+	err := a.check(ctx)
+	a.seen.Store(err == nil)
+	return err
 }

@@ -47,6 +47,8 @@ type rig struct {
 	own  fsm.ClusterID
 	pass func(time.Duration) // ages everything that is stored
 	rot  func(Digest)        // flips a bit of a stored blob
+
+	distant bool // distant is set if requests are slow or limited.
 }
 
 func (r *rig) open(t testing.TB, own fsm.ClusterID) (Store, error) {
@@ -70,7 +72,17 @@ func eachStore(t *testing.T, test func(*testing.T, *rig)) {
 	if realServer != nil {
 		t.Run("minio", func(t *testing.T) { test(t, realServer(t)) })
 	}
+	for name, vendor := range vendors {
+		t.Run(name, func(t *testing.T) {
+			r := newVendorRig(t, vendor()).rig
+			r.distant = true
+			test(t, r)
+		})
+	}
 }
+
+// vendors is set only under the tag e2e, because these buckets make the tests wait.
+var vendors map[string]func() interceptor
 
 // realServer is set only under the tag e2e.
 var realServer func(testing.TB) *rig
@@ -121,7 +133,10 @@ type s3Rig struct {
 
 const bucket = "yard"
 
-func newS3Rig(t testing.TB) *s3Rig {
+func newS3Rig(t testing.TB) *s3Rig { return newVendorRig(t, nil) }
+
+// newVendorRig is like newS3Rig, but shows every request to vendor first, from the claim of the bucket on.
+func newVendorRig(t testing.TB, vendor interceptor) *s3Rig {
 	s := &s3Rig{clock: &fakeClock{now: time.Date(2031, 1, 2, 3, 4, 5, 0, time.FixedZone("GMT", 0))}}
 	s.backend = s3mem.New(s3mem.WithTimeSource(s.clock))
 	require.NoError(t, s.backend.CreateBucket(bucket))
@@ -130,6 +145,10 @@ func newS3Rig(t testing.TB) *s3Rig {
 		s.mu.Lock()
 		before := s.before
 		s.mu.Unlock()
+		w.Header().Set("Date", s.clock.Now().Format(http.TimeFormat))
+		if vendor != nil && vendor(w, r) {
+			return
+		}
 		if before == nil || !before(w, r) {
 			fake.ServeHTTP(w, r)
 		}

@@ -1,7 +1,7 @@
 // The S3 store: objects in a bucket.
 //
 //	<prefix>/cluster                      the id of the cluster that owns the store
-//	<prefix>/clock                        rewritten to learn the store's time
+//	<prefix>/clock                        rewritten now and then, to learn whether writes work
 //	<prefix>/blobs/sha256/ab/cdef…/nonce  one copy of one blob
 //	<prefix>/kept/sha256/ab/cdef…/nonce   one copy of a blob of a release or a deployment
 //
@@ -13,12 +13,8 @@
 package artifact
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
-	"errors"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -26,25 +22,19 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact/model"
-	"github.com/forgeyard/forgeyard/roles/internal/s3client"
-)
-
-// Sizes of uploads, in bytes.
-const (
-	spoolAbove = 1 << 20  // from here on an upload is hashed on disk instead of in memory
-	wholeBelow = 16 << 20 // up to here it is sent in one request, above in parts
 )
 
 type s3Store struct {
-	client *minio.Core
-	close  func()
-	bucket string
-	prefix string // "" or ends with "/"
-	area   area
-	spool  string
-	owner  fsm.ClusterID
-	site   Site // may be nil
-	admit  admission
+	client  *minio.Core
+	traffic *observer
+	close   func()
+	bucket  string
+	prefix  string // "" or ends with "/"
+	area    area
+	spool   string
+	owner   fsm.ClusterID
+	site    Site // may be nil
+	admit   admission
 }
 
 // copyOf is one stored copy of a blob.
@@ -70,112 +60,6 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 	return d, err == nil
 }
 
-// Put: see Store.
-func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
-	if err := s.admit.pass(ctx); err != nil {
-		return Blob{}, err
-	}
-	in := newIntake(ctx, r, want)
-	body, err := s.hold(in)
-	if err != nil {
-		return Blob{}, err
-	}
-	defer body.Close()
-	d, err := in.digest()
-	if err != nil {
-		return Blob{}, err
-	}
-	old, found, err := s.newest(ctx, d)
-	if err != nil {
-		return Blob{}, err
-	}
-	damaged := found && old.Size != in.size
-	if found && !damaged {
-		now, err := s.Now(ctx)
-		if err != nil {
-			return Blob{}, err
-		}
-		if now.Sub(old.Modified) < Fresh {
-			err := readThrough(ctx, s, d)
-			if err == nil {
-				return old.Blob, nil
-			}
-			damaged = errors.Is(err, ErrCorrupt)
-		}
-	}
-	key := s.folder(d) + rand.Text()
-	if in.size <= wholeBelow {
-		var md5 string
-		if md5, err = s3client.ContentMD5(io.NewSectionReader(body, 0, in.size)); err != nil {
-			return Blob{}, explainFile(err)
-		}
-		_, err = s.client.PutObject(ctx, s.bucket, key, body, in.size, md5, d.Hex(), putOptions())
-	} else {
-		_, err = s.client.Client.PutObject(ctx, s.bucket, key, body, in.size, putOptions())
-	}
-	if err != nil {
-		return Blob{}, explainS3(err)
-	}
-	info, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
-	if err != nil {
-		return Blob{}, explainS3(err)
-	}
-	if info.Size != in.size {
-		return Blob{}, errors.Join(ErrUnavailable.Because("the artifact store kept %d of %d bytes", info.Size, in.size), s.remove(ctx, key))
-	}
-	if damaged { // a reader could not tell which of two copies from the same second is the newer one
-		if err := s.remove(ctx, old.key); err != nil {
-			return Blob{}, err
-		}
-	}
-	return Blob{Digest: d, Size: in.size, Modified: info.LastModified}, nil
-}
-
-// putOptions have each request checked by a hash of its whole body, which every
-// server knows, and not by signatures between pieces of it, which some do not.
-func putOptions() minio.PutObjectOptions {
-	return minio.PutObjectOptions{ContentType: "application/octet-stream", DisableContentSha256: true, SendContentMd5: true}
-}
-
-// held is an upload that is hashed and can be sent, and sent again.
-type held interface {
-	io.ReadSeeker
-	io.ReaderAt
-	io.Closer
-}
-
-type inMemory struct{ *bytes.Reader }
-
-func (inMemory) Close() error { return nil }
-
-type onDisk struct{ *os.File }
-
-func (f onDisk) Close() error { return errors.Join(f.File.Close(), os.Remove(f.Name())) }
-
-// hold reads an upload to its end: the key is the digest, which is known only then.
-func (s *s3Store) hold(in *intake) (held, error) {
-	var start bytes.Buffer
-	if _, err := io.CopyN(&start, in, spoolAbove); errors.Is(err, io.EOF) {
-		return inMemory{bytes.NewReader(start.Bytes())}, nil
-	} else if err != nil {
-		return nil, unmark(err)
-	}
-	if err := os.MkdirAll(s.spool, 0o700); err != nil {
-		return nil, explainFile(err)
-	}
-	f, err := os.CreateTemp(s.spool, "forgeyard-upload-*")
-	if err != nil {
-		return nil, explainFile(err)
-	}
-	if _, err = io.Copy(f, io.MultiReader(&start, in)); err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		return nil, errors.Join(unmark(err), onDisk{f}.Close())
-	}
-	return onDisk{f}, nil
-}
-
 // attempts bounds how often a read looks for a copy: the one it found may be
 // surplus and deleted before it is opened.
 const attempts = 3
@@ -190,16 +74,20 @@ func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, erro
 		if !found {
 			break
 		}
-		body, info, _, err := s.client.GetObject(ctx, s.bucket, c.key, minio.GetObjectOptions{})
-		if err != nil {
-			if isNoKey(err) {
-				continue
-			}
-			return nil, 0, explainS3(err)
+		if body, err := s.openCopy(ctx, c); !isNoKey(err) {
+			return body, c.Size, explainS3(err)
 		}
-		return verify(body, c.Blob, explainS3), info.Size, nil
 	}
 	return nil, 0, ErrMissing.Because("the artifact store has no blob %s", d)
+}
+
+// openCopy returns a reader that verifies the copy, or the library's error.
+func (s *s3Store) openCopy(ctx context.Context, c copyOf) (io.ReadCloser, error) {
+	body, _, _, err := s.client.GetObject(ctx, s.bucket, c.key, minio.GetObjectOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return verify(body, c.Blob, explainS3), nil
 }
 
 // Stat: see Store.
@@ -284,30 +172,11 @@ func (s *s3Store) Now(ctx context.Context) (time.Time, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return time.Time{}, err
 	}
-	return s.now(ctx)
-}
-
-func (s *s3Store) now(ctx context.Context) (time.Time, error) {
-	key := s.prefix + "clock"
-	if _, err := s.client.Client.PutObject(ctx, s.bucket, key, strings.NewReader("now\n"), 4, putOptions()); err != nil {
-		return time.Time{}, explainS3(err)
+	ctx, clock := withServerClock(ctx)
+	if err := s.checkMarker(ctx); err != nil {
+		return time.Time{}, err
 	}
-	info, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
-	if err != nil {
-		return time.Time{}, explainS3(err)
-	}
-	return info.LastModified, nil
-}
-
-// Health: see Store.
-func (s *s3Store) Health(ctx context.Context) error {
-	if err := s.admit.pass(ctx); err != nil {
-		return err
-	}
-	if _, err := s.now(ctx); err != nil {
-		return err
-	}
-	return s.checkMarker(ctx)
+	return clock.now()
 }
 
 // Close: see Store.

@@ -4,9 +4,12 @@ package artifact
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
 // Delete: see Store.
@@ -75,11 +78,26 @@ func (s *s3Store) abortUploads(ctx context.Context, notAfter time.Time) (aborted
 
 // removeSurplus keeps the newest copy of each blob, whatever its age, and every
 // copy that a Put may still rely on.
-func (s *s3Store) removeSurplus(ctx context.Context, notAfter time.Time) (removed int, err error) {
+func (s *s3Store) removeSurplus(ctx context.Context, notAfter time.Time) (int, error) {
+	var removed atomic.Int64
+	removals := parallel.NewGroup(ctx, parallel.Requests)
+	err := removals.Wait(s.listSurplus(ctx, notAfter, func(c copyOf) error {
+		return removals.Go(func(ctx context.Context) error {
+			err := s.remove(ctx, c.key)
+			if err == nil {
+				removed.Add(1)
+			}
+			return err
+		})
+	}))
+	return int(removed.Load()), explainS3(err)
+}
+
+func (s *s3Store) listSurplus(ctx context.Context, notAfter time.Time, fn func(copyOf) error) error {
 	var newest copyOf
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.blobs(), Recursive: true}) {
 		if o.Err != nil {
-			return removed, explainS3(o.Err)
+			return explainS3(o.Err)
 		}
 		d, ok := s.parseKey(o.Key)
 		if !ok {
@@ -96,10 +114,9 @@ func (s *s3Store) removeSurplus(ctx context.Context, notAfter time.Time) (remove
 		if c.Modified.After(notAfter) {
 			continue
 		}
-		if err := s.remove(ctx, c.key); err != nil {
-			return removed, err
+		if err := fn(c); err != nil {
+			return err
 		}
-		removed++
 	}
-	return removed, explainContext(ctx)
+	return explainContext(ctx)
 }

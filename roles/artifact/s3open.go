@@ -1,4 +1,4 @@
-// Reaching an S3 store: its URL, credentials, deadlines, marker, and what its errors mean.
+// Opening an S3 store: its URL, its credentials and its marker.
 
 package artifact
 
@@ -6,29 +6,16 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
-	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
-)
-
-// Bounds of one request to an S3 store. A transfer may take any time as long as bytes move.
-const (
-	s3Dial    = 3 * time.Second
-	s3Answer  = 10 * time.Second // from the end of the request to the header of the answer
-	s3Stall   = 20 * time.Second // without one byte moving
-	s3Retries = 3                // of a request, with growing pauses of less than a second
-	s3Idle    = 30 * time.Second // before an unused connection is closed
-	s3Piece   = 64 << 10         // bytes that are written under one deadline
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
@@ -50,8 +37,9 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 	}
 	region := s3client.Region(q.Get("region"), endpoint)
 	transport := newTransport(opts)
+	traffic := &observer{next: transport, logger: opts.Logger, failed: opts.Failed}
 	client, err := minio.NewCore(endpoint, &minio.Options{
-		Creds: chooseCredentials(opts, endpoint, region), Secure: insecure != "true", Transport: transport, Region: region,
+		Creds: chooseCredentials(opts, endpoint, region), Secure: insecure != "true", Transport: traffic, Region: region,
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
@@ -61,50 +49,12 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &s3Store{client: client, close: transport.CloseIdleConnections, bucket: u.Host, prefix: prefix, area: collected, spool: opts.Spool, owner: owner}
+	s := &s3Store{
+		client: client, traffic: traffic, close: transport.CloseIdleConnections,
+		bucket: u.Host, prefix: prefix, area: collected, spool: opts.Spool, owner: owner,
+	}
 	s.site, s.admit.check = opts.Site, s.claim
 	return s, nil
-}
-
-func newTransport(opts Options) *http.Transport {
-	dialer := &net.Dialer{Timeout: s3Dial, Control: limitUnsent}
-	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment,
-		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			c, err := dialer.DialContext(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return &movingConn{c}, nil
-		},
-		TLSClientConfig: opts.TLS, TLSHandshakeTimeout: s3Dial, ResponseHeaderTimeout: s3Answer,
-		MaxIdleConnsPerHost: 16, IdleConnTimeout: s3Idle, DisableCompression: true,
-	}
-}
-
-// movingConn breaks when no byte moves for s3Stall, so that a silent server ends no caller's patience but its own.
-type movingConn struct{ net.Conn }
-
-func (c *movingConn) Read(p []byte) (int, error) {
-	if err := c.SetReadDeadline(time.Now().Add(s3Stall)); err != nil {
-		return 0, err
-	}
-	return c.Conn.Read(p)
-}
-
-// Write renews the read deadline too: net/http waits for the answer all the while it sends the request.
-func (c *movingConn) Write(p []byte) (written int, err error) {
-	for piece := range slices.Chunk(p, s3Piece) {
-		if err := c.SetDeadline(time.Now().Add(s3Stall)); err != nil {
-			return written, err
-		}
-		n, err := c.Conn.Write(piece)
-		written += n
-		if err != nil {
-			return written, err
-		}
-	}
-	return written, nil
 }
 
 func chooseCredentials(opts Options, endpoint, region string) *credentials.Credentials {
@@ -150,24 +100,42 @@ func (s *s3Store) claim(ctx context.Context) error {
 	if err := mayClaim(ctx, s.site); err != nil {
 		return err
 	}
-	opts := putOptions()
-	opts.SetMatchETagExcept("*")
-	text := s.owner.String() + "\n"
-	_, err = s.client.Client.PutObject(ctx, s.bucket, s.marker(), strings.NewReader(text), int64(len(text)), opts)
-	if err != nil && !lostToAnother(err) {
-		return explainS3(err)
+	written := s.writeMarker(ctx)
+	if err := s.checkMarker(ctx); written == nil || !errors.Is(err, errMarkerless) {
+		return err
 	}
-	return s.checkMarker(ctx)
+	return explainS3(written)
+}
+
+// markerSettles is how long a cluster waits for a rival's marker in a bucket without conditional writes.
+const markerSettles = 2 * time.Second
+
+// writeMarker writes the marker unless there is one. Without conditional writes the last of two clusters wins. The other
+// learns that from reading the marker after a pause, or else at its next health check.
+func (s *s3Store) writeMarker(ctx context.Context) error {
+	text, opts := []byte(s.owner.String()+"\n"), putOptions()
+	opts.SetMatchETagExcept("*")
+	switch err := s.putNamed(ctx, markerName, text, opts); {
+	case lostToAnother(err):
+		return nil
+	case !s3client.Unimplemented(err):
+		return err
+	}
+	if err := s.checkMarker(ctx); !errors.Is(err, errMarkerless) {
+		return err
+	}
+	if err := s.putNamed(ctx, markerName, text, putOptions()); err != nil {
+		return err
+	}
+	return backoff.Sleep(ctx, markerSettles)
 }
 
 // errMarkerless tells claim that nobody owns the place. To everyone else it is
 // ErrUnavailable: a store that was in use and has no marker may be just being restored.
 var errMarkerless = errors.New("no object with the cluster's marker")
 
-func (s *s3Store) marker() string { return s.prefix + markerName }
-
 func (s *s3Store) checkMarker(ctx context.Context) error {
-	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.marker(), minio.GetObjectOptions{})
+	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.prefix+markerName, minio.GetObjectOptions{})
 	if isNoKey(err) {
 		return ErrUnavailable.Wrap(errMarkerless, "the artifact store's marker is gone")
 	}
@@ -183,36 +151,4 @@ func (s *s3Store) checkMarker(ctx context.Context) error {
 		return ErrOtherCluster.Because("bucket %s belongs under %q to cluster %.40q", s.bucket, s.prefix, other)
 	}
 	return nil
-}
-
-// explainS3 gives an error of the client its place among the store's errors.
-func explainS3(err error) error {
-	var known *cluster.Error
-	if err == nil || errors.As(err, &known) {
-		return err
-	}
-	switch answer := minio.ToErrorResponse(err); answer.Code {
-	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket", "AuthorizationHeaderMalformed",
-		"InvalidToken", "AllAccessDisabled", "AccountProblem", "PermanentRedirect", "InvalidBucketName":
-		return ErrRefused.Wrap(err, "")
-	case "XMinioStorageFull", "QuotaExceeded":
-		return ErrFull.Wrap(err, "")
-	}
-	return ErrUnavailable.Wrap(err, "")
-}
-
-// explainContext is the error of a listing that ended with its context, which the client does not report.
-func explainContext(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return ErrUnavailable.Wrap(err, "")
-	}
-	return nil
-}
-
-func isNoKey(err error) bool { return err != nil && minio.ToErrorResponse(err).Code == minio.NoSuchKey }
-
-// lostToAnother reports whether a conditional put found the object made by another.
-func lostToAnother(err error) bool {
-	code := minio.ToErrorResponse(err).Code
-	return code == "PreconditionFailed" || code == "ConditionalRequestConflict"
 }

@@ -4,7 +4,6 @@
 package artifact
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -141,8 +140,7 @@ func (s *s3Store) WriteNote(ctx context.Context, name string, text []byte) error
 	if err := s.admit.pass(ctx); err != nil {
 		return err
 	}
-	_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(text), int64(len(text)), putOptions())
-	return explainS3(err)
+	return explainS3(s.putNamed(ctx, name, text, putOptions()))
 }
 
 // RemoveNote: see Notes.

@@ -129,8 +129,10 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			if !begun {
 				begin()
 			}
-			_, err := w.Write(raw)
-			return err
+			if _, err := w.Write(raw); err != nil {
+				return err
+			}
+			return flush(out) // The next chunk may be a round trip to a bucket away.
 		})
 		next = max(next, tail.End)
 		switch {
@@ -141,7 +143,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		case !begun:
 			begin() // an empty log is an answer too
 		}
-		if err := out.Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		if err := flush(out); err != nil {
 			return access.Abort(err)
 		}
 		if tail.Complete || !follow || p.finished() {
@@ -157,6 +159,13 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			return access.Abort(err)
 		}
 	}
+}
+
+func flush(out *http.ResponseController) error {
+	if err := out.Flush(); !errors.Is(err, http.ErrNotSupported) {
+		return err
+	}
+	return nil
 }
 
 func newLogPace() *rate.Limiter { return rate.NewLimiter(rate.Every(logPace), logBurst) }

@@ -1,0 +1,91 @@
+// What the errors of the S3 client mean. The cause is part of the message, because only the message reaches a client.
+
+package artifact
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/s3client"
+)
+
+// explainS3 gives an error of the client its place among the store's errors.
+func explainS3(err error) error {
+	var known *cluster.Error
+	if err == nil || errors.As(err, &known) {
+		return err
+	}
+	if answer := minio.ToErrorResponse(err); answer.StatusCode != 0 {
+		return explainAnswer(answer).Because("the artifact store answered %s", s3client.Describe(answer))
+	}
+	return explainConnection(err)
+}
+
+// explainAnswer returns the error and the hint for a refusal.
+func explainAnswer(answer minio.ErrorResponse) *cluster.Error {
+	if advice := s3client.RegionAdvice(answer); advice != "" {
+		return ErrRefused.Hinted("%s, cas.url", advice)
+	}
+	switch answer.Code {
+	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "Unauthorized":
+		return ErrRefused.Hinted("check the bucket's policy and the daemon's keys; forgeyard fleet apply installs those of files/daemon/environment")
+	case "NoSuchBucket", "InvalidBucketName":
+		return ErrRefused.Hinted("create the bucket, or correct its name in cas.url")
+	case "AllAccessDisabled", "AccountProblem":
+		return ErrRefused
+	case "XMinioStorageFull", "QuotaExceeded":
+		return ErrFull
+	case "RequestTimeTooSkewed":
+		return ErrUnavailable.Hinted("correct the clock of the daemon's machine")
+	}
+	if answer.StatusCode == http.StatusRequestEntityTooLarge {
+		return ErrRefused.Hinted("a proxy in front of the bucket limits the size of requests; for nginx, set client_max_body_size 0")
+	}
+	return ErrUnavailable
+}
+
+// explainConnection describes a request that got no answer.
+func explainConnection(err error) error {
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		err = request.Err // The URL is long, and says nothing about the cause.
+	}
+	_, lookupFailed := errors.AsType[*net.DNSError](err)
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	_, plainHTTP := errors.AsType[tls.RecordHeaderError](err)
+	failure := ErrUnavailable
+	switch timeout, ok := errors.AsType[net.Error](err); {
+	case errors.Is(err, context.Canceled):
+		return ErrUnavailable.Wrap(err, "")
+	case lookupFailed:
+		failure = failure.Hinted("check the endpoint in cas.url, and the name servers of the daemon's machine")
+	case ok && timeout.Timeout():
+		return ErrUnavailable.Wrap(err, "the artifact store did not answer in time")
+	case untrusted:
+		failure = failure.Hinted("give the bucket a valid certificate, or add its authority to those that the daemon's machine trusts")
+	case plainHTTP, errors.Is(err, http.ErrSchemeMismatch):
+		failure = failure.Hinted("the endpoint does not speak TLS; correct its port, or add insecure=true to cas.url")
+	}
+	return failure.Because("%s: %v", ErrUnavailable.Message, err)
+}
+
+// explainContext is the error of a listing that ended with its context, which the client does not report.
+func explainContext(ctx context.Context) error { return explainS3(ctx.Err()) }
+
+func isNoKey(err error) bool { return err != nil && minio.ToErrorResponse(err).Code == minio.NoSuchKey }
+
+func isThrottled(err error) bool {
+	return minio.ToErrorResponse(err).StatusCode == http.StatusTooManyRequests
+}
+
+// lostToAnother reports whether a conditional put found the object made by another.
+func lostToAnother(err error) bool {
+	code := minio.ToErrorResponse(err).Code
+	return code == "PreconditionFailed" || code == "ConditionalRequestConflict"
+}

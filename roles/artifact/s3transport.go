@@ -1,0 +1,163 @@
+// The HTTP transport of the S3 store: its timeouts, and what it learns from the server's answers.
+
+package artifact
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/lookup"
+)
+
+// Bounds of one request to an S3 store. A transfer may take any time as long as bytes move.
+const (
+	s3Dial    = 3 * time.Second
+	s3Answer  = 8 * time.Second  // from the end of the request to the header of the answer; all attempts fit into a client's 30 s
+	s3Stall   = 20 * time.Second // without one byte moving
+	s3Retries = 3                // of a request, with growing pauses of less than a second
+	s3Idle    = 30 * time.Second // before an unused connection is closed
+	s3Piece   = 64 << 10         // bytes that are written under one deadline
+	s3Unused  = 128              // idle connections, enough for the concurrent requests of a log and an upload
+
+	maxThrottlePause = 5 * time.Second
+	logFailuresEvery = 10 * time.Second
+)
+
+func newTransport(opts Options) *http.Transport {
+	dialer, names := &net.Dialer{Timeout: s3Dial, Control: limitUnsent}, &lookup.Cache{}
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := names.Dial(ctx, addr, func(ctx context.Context, ip string) (net.Conn, error) { return dialer.DialContext(ctx, network, ip) })
+			if err != nil {
+				return nil, err
+			}
+			return &movingConn{c}, nil
+		},
+		TLSClientConfig: opts.TLS, TLSHandshakeTimeout: s3Dial, ResponseHeaderTimeout: s3Answer,
+		MaxIdleConnsPerHost: s3Unused, IdleConnTimeout: s3Idle, DisableCompression: true,
+	}
+}
+
+// movingConn breaks when no byte moves for s3Stall, so that a silent server ends no caller's patience but its own.
+type movingConn struct{ net.Conn }
+
+func (c *movingConn) Read(p []byte) (int, error) {
+	if err := c.SetReadDeadline(time.Now().Add(s3Stall)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Read(p)
+}
+
+// Write renews the read deadline too: net/http waits for the answer all the while it sends the request.
+func (c *movingConn) Write(p []byte) (written int, err error) {
+	for piece := range slices.Chunk(p, s3Piece) {
+		if err := c.SetDeadline(time.Now().Add(s3Stall)); err != nil {
+			return written, err
+		}
+		n, err := c.Conn.Write(piece)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// observer is a round tripper that reads the server's clock, slows down after a 429, and reports failures.
+type observer struct {
+	next   http.RoundTripper
+	logger *slog.Logger
+	failed func() // failed may be nil.
+
+	mu     sync.Mutex
+	wrote  time.Time // wrote is when a write last succeeded. It is zero if one has failed since.
+	logged time.Time
+}
+
+// RoundTrip implements http.RoundTripper.
+func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := o.next.RoundTrip(r)
+	if err != nil {
+		if !errors.Is(r.Context().Err(), context.Canceled) {
+			o.reportFailure(r, err.Error())
+		}
+		return nil, err
+	}
+	if clock, ok := r.Context().Value(serverClockKey{}).(*serverClock); ok {
+		clock.read(resp)
+	}
+	switch status := resp.StatusCode; {
+	case status < 300 && r.Method == http.MethodPut:
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.wrote = time.Now()
+	case status < 300, status == http.StatusNotFound, status == http.StatusPreconditionFailed, status == http.StatusConflict:
+	case status == http.StatusNotImplemented && r.Header.Get("If-None-Match") != "": // The caller repeats it without the condition.
+	case status == http.StatusTooManyRequests:
+		// The library's retries would all fall into the same second, in which some vendors accept only one write to a key.
+		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))                                        // Without a number, the pause is one second.
+		_ = backoff.Sleep(r.Context(), min(time.Duration(max(seconds, 1))*time.Second, maxThrottlePause)) // The library checks the context.
+	default:
+		o.reportFailure(r, resp.Status)
+	}
+	return resp, nil
+}
+
+func (o *observer) reportFailure(r *http.Request, cause string) {
+	o.mu.Lock()
+	if r.Method == http.MethodPut {
+		o.wrote = time.Time{}
+	}
+	due := time.Since(o.logged) >= logFailuresEvery
+	if due {
+		o.logged = time.Now()
+	}
+	o.mu.Unlock()
+	if due {
+		o.logger.Warn("a request to the artifact store has failed", "method", r.Method, "path", r.URL.Path, "error", cause)
+	}
+	if o.failed != nil {
+		o.failed()
+	}
+}
+
+// wroteWithin reports whether the last write has succeeded, and is more recent than d.
+func (o *observer) wroteWithin(d time.Duration) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return time.Since(o.wrote) < d
+}
+
+// serverClock holds the Date header of the last answer to a request with its context.
+type serverClock struct{ date atomic.Pointer[time.Time] }
+
+type serverClockKey struct{}
+
+func withServerClock(ctx context.Context) (context.Context, *serverClock) {
+	clock := &serverClock{}
+	return context.WithValue(ctx, serverClockKey{}, clock), clock
+}
+
+func (c *serverClock) read(resp *http.Response) {
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
+		c.date.Store(&date)
+	}
+}
+
+func (c *serverClock) now() (time.Time, error) {
+	if date := c.date.Load(); date != nil {
+		return *date, nil
+	}
+	return time.Time{}, ErrRefused.Because("the artifact store's answers have no Date header, so the age of its files is unknown").
+		Hinted("make the proxy in front of the bucket pass that header on")
+}

@@ -1,0 +1,110 @@
+// Looking up many blobs of the kept area with few round trips.
+
+package artifact
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
+)
+
+const (
+	// listingPage is the number of keys in one answer of a listing.
+	listingPage = 1000
+	// worthAPage is the number of blobs that a page must settle to be faster than concurrent requests for each.
+	worthAPage = 2 * parallel.Requests
+)
+
+// StatAll is Stat for many blobs. The result lacks those for which Stat would return ErrMissing.
+func StatAll(ctx context.Context, k Kept, digests []Digest) (map[Digest]Blob, error) {
+	digests = slices.Compact(slices.SortedFunc(slices.Values(digests), Digest.Compare))
+	area, _ := k.(damageNoting)
+	bucket, ok := area.Store.(*s3Store)
+	if !ok || len(digests) <= parallel.Requests {
+		return statEach(ctx, k, digests, map[Digest]Blob{})
+	}
+	found, unsettled, err := bucket.scan(ctx, digests)
+	if err != nil {
+		return nil, err
+	}
+	if found, err = statEach(ctx, bucket, unsettled, found); err != nil {
+		return nil, err
+	}
+	noted, err := bucket.damageNotes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	noted = slices.DeleteFunc(noted, func(d Digest) bool { _, wanted := found[d]; return !wanted })
+	return statEach(ctx, k, noted, found)
+}
+
+// statEach updates found with the result of Stat for each digest, and returns it.
+func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Blob) (map[Digest]Blob, error) {
+	var mu sync.Mutex
+	return found, parallel.Each(ctx, parallel.Requests, len(digests), func(ctx context.Context, i int) error {
+		b, err := k.Stat(ctx, digests[i])
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case errors.Is(err, ErrMissing):
+			delete(found, digests[i])
+		case err != nil:
+			return err
+		default:
+			found[digests[i]] = b
+		}
+		return nil
+	})
+}
+
+// scan looks for sorted digests in one listing of the area. In a store so large that the pages are mostly of other blobs,
+// it stops after a page and returns the digests that the listing has not passed.
+func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]Blob, unsettled []Digest, err error) {
+	if err := s.admit.pass(ctx); err != nil {
+		return nil, nil, err
+	}
+	found = map[Digest]Blob{}
+	listed, before := 0, len(wanted)
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.blobs(), Recursive: true, MaxKeys: listingPage}) {
+		if o.Err != nil {
+			return nil, nil, explainS3(o.Err)
+		}
+		if d, ok := s.parseKey(o.Key); ok {
+			next, isWanted := slices.BinarySearchFunc(wanted, d, Digest.Compare)
+			if wanted = wanted[next:]; isWanted && !o.LastModified.Before(found[d].Modified) {
+				found[d] = Blob{Digest: d, Size: o.Size, Modified: o.LastModified}
+			}
+		}
+		if len(wanted) == 0 {
+			break
+		}
+		if listed++; listed%listingPage == 0 {
+			if before-len(wanted) < worthAPage {
+				return found, wanted, nil
+			}
+			before = len(wanted)
+		}
+	}
+	return found, nil, explainContext(ctx)
+}
+
+// damageNotes returns the digests that have a note of damage.
+func (s *s3Store) damageNotes(ctx context.Context) (noted []Digest, err error) {
+	prefix := s.prefix + damagePrefix
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
+		if o.Err != nil {
+			return nil, explainS3(o.Err)
+		}
+		if d, malformed := model.ParseHex(strings.TrimPrefix(o.Key, prefix)); malformed == nil {
+			noted = append(noted, d)
+		}
+	}
+	return noted, explainContext(ctx)
+}

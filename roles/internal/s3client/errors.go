@@ -1,0 +1,48 @@
+// Describing a server's refusal for the operator.
+
+package s3client
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+)
+
+var markup = regexp.MustCompile(`<[^>]*>`)
+
+// Describe returns the status, the code and the message of an answer in one line. A proxy's error page loses its markup.
+func Describe(answer minio.ErrorResponse) string {
+	text := strings.TrimSpace(fmt.Sprintf("%d %s", answer.StatusCode, http.StatusText(answer.StatusCode)))
+	if answer.Code != "" && !strings.Contains(answer.Code, " ") { // The library puts the status line in place of a missing code.
+		text += fmt.Sprintf(" (%.64s)", answer.Code)
+	}
+	message := strings.Join(strings.Fields(markup.ReplaceAllString(answer.Message, " ")), " ")
+	if message = strings.TrimSpace(strings.ReplaceAll(message, text, "")); message != "" {
+		text += fmt.Sprintf(": %.300s", message)
+	}
+	return text
+}
+
+// RegionAdvice returns what to add to a bucket's URL if the answer says that the request named the wrong region, or else "".
+func RegionAdvice(answer minio.ErrorResponse) string {
+	switch answer.Code {
+	case "AuthorizationHeaderMalformed", "InvalidRegion", "InvalidRegionName", "PermanentRedirect", "IllegalLocationConstraintException":
+	default:
+		if answer.StatusCode != http.StatusMovedPermanently {
+			return ""
+		}
+	}
+	if answer.Region == "" {
+		return "add the bucket's region to its URL, as region=NAME"
+	}
+	return fmt.Sprintf("the bucket is in the region %.64s; add region=%.64[1]s to its URL", answer.Region)
+}
+
+// Unimplemented reports whether the server lacks a feature that a request needs, such as conditional writes.
+func Unimplemented(err error) bool {
+	answer := minio.ToErrorResponse(err)
+	return answer.StatusCode == http.StatusNotImplemented || answer.Code == "NotImplemented"
+}
