@@ -109,6 +109,8 @@ type Route struct {
 	// than JSON; 0 is a JSON route under the server's body limit. An upload may
 	// take any time as long as bytes keep coming.
 	Upload int64
+	// Unparsed marks an upload whose handler only stores the body. Small ones need little memory, so more may run at a time.
+	Unparsed bool
 	// LargeBody raises the server's body limit, in bytes, for a route that is no upload: it keeps a request's deadlines.
 	LargeBody int64
 	// Stream marks an answer without an end (server-sent events). It may last

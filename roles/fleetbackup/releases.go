@@ -4,8 +4,8 @@ package fleetbackup
 
 import (
 	"context"
-	"errors"
 	"math"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -47,29 +47,39 @@ func (s *service) lostReleases(ctx context.Context) (model.LostReleases, error) 
 		if err != nil || len(page) == 0 {
 			return lost, err
 		}
-		present := map[string]bool{} // neighbouring releases share most of their files
-		for _, r := range page {
-			before = r.Ordinal
-			switch err := r.findFiles(ctx, kept, present); {
-			case errors.Is(err, artifact.ErrMissing):
-				if lost.Count++; lost.Count <= maxListed {
-					lost.Newest = append(lost.Newest, r.Name)
-				}
-			case err != nil:
-				return lost, err
-			}
+		incomplete, err := lackingFiles(ctx, kept, page)
+		if err != nil {
+			return lost, err
 		}
+		before = page[len(page)-1].Ordinal
+		lost.Count += len(incomplete)
+		lost.Newest = append(lost.Newest, incomplete[:min(len(incomplete), maxListed-len(lost.Newest))]...)
 	}
 }
 
-func (r release) findFiles(ctx context.Context, kept artifact.Kept, present map[string]bool) error {
-	for _, text := range r.Digests {
-		if digest, malformed := artifact.ParseDigest(text); malformed == nil && !present[text] { // any other text names no blob
-			if _, err := kept.Stat(ctx, digest); err != nil {
-				return err
-			}
-			present[text] = true
+// lackingFiles returns the names of the releases of which the store lacks a file.
+func lackingFiles(ctx context.Context, kept artifact.Kept, releases []release) (names []string, err error) {
+	var all []artifact.Digest
+	for _, r := range releases {
+		all = append(all, r.digests()...)
+	}
+	stored, err := artifact.StatAll(ctx, kept, all)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range releases {
+		if slices.ContainsFunc(r.digests(), func(d artifact.Digest) bool { _, found := stored[d]; return !found }) {
+			names = append(names, r.Name)
 		}
 	}
-	return nil
+	return names, nil
+}
+
+func (r release) digests() (digests []artifact.Digest) {
+	for _, text := range r.Digests {
+		if digest, malformed := artifact.ParseDigest(text); malformed == nil { // Any other text names no blob.
+			digests = append(digests, digest)
+		}
+	}
+	return digests
 }

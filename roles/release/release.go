@@ -83,6 +83,12 @@ func New(cfg Config) (Parts, error) {
 	served := api.Config{
 		DB: cfg.Store, Blobs: cfg.Blobs, Files: files, Publishers: names, View: cfg.Cluster.View, Runnable: cfg.Runnable,
 		Admit: cfg.Admit, Changed: func() { cfg.Bus.Notify(events.Promotions) }, Logger: cfg.Logger,
+		CheckPublisher: func(ctx context.Context, name string) error {
+			if bucket, ok := cfg.Publishers[name].(*publish.S3); ok {
+				return bucket.CheckConditions(ctx)
+			}
+			return nil
+		},
 	}
 	role := c.Spec()
 	if cfg.Retention > 0 {

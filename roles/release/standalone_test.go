@@ -201,3 +201,17 @@ func (s *standalone) request(method, path, body string) (int, string) {
 	require.NoError(s.t, err)
 	return resp.StatusCode, string(text)
 }
+
+func TestChannelRefusesABucketWithoutConditionalWrites(t *testing.T) {
+	t.Parallel()
+	s := newStandalone(t, "")
+	s.s3.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Header.Get("If-None-Match")+r.Header.Get("If-Match") == "" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		w.WriteHeader(http.StatusNotImplemented)
+	})
+	s.refused("channel set app/stable --publish bucket", "publisher bucket cannot be used", "conditional writes", "501")
+	s.ok("channel set app/stable --publish downloads")
+}

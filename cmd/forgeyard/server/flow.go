@@ -47,7 +47,14 @@ func (s *Server) flow(route access.Route) http.Handler {
 	case route.Stream:
 		return admit(s.streams, s.stream(route.Handler))
 	case route.Upload > 0:
-		return admit(s.uploads, upload(route.Handler))
+		large, small := admit(s.uploads, upload(route.Handler)), admit(s.small, upload(route.Handler))
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if route.Unparsed && r.ContentLength >= 0 && r.ContentLength < smallUpload {
+				small.ServeHTTP(w, r)
+			} else {
+				large.ServeHTTP(w, r)
+			}
+		})
 	}
 	return route.Handler
 }

@@ -38,6 +38,12 @@ const (
 	LastBytes     = 200 * time.Millisecond // for clients to take the last answers
 )
 
+// An unparsed upload below smallUpload bytes counts against maxSmallUploads instead of MaxUploads.
+const (
+	smallUpload     = 1 << 20
+	maxSmallUploads = 128
+)
+
 // ErrNotLoopback (FY-API-010): the API's address can be reached from other machines, in plain text.
 var ErrNotLoopback = &access.Fault{
 	Status: http.StatusForbidden, Code: "FY-API-010", Message: "without TLS the API listens on loopback only",
@@ -81,6 +87,7 @@ type Server struct {
 	wait     sync.WaitGroup
 	failed   chan error
 	uploads  chan struct{} // a place each
+	small    chan struct{} // the same for small uploads
 	streams  chan struct{} // a place each
 
 	stopping context.Context // ends when Close begins: streams end with it
@@ -120,7 +127,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, origin: http.NewCrossOriginProtection(), metrics: metrics, failed: make(chan error, 2),
-		uploads: make(chan struct{}, MaxUploads), streams: make(chan struct{}, MaxStreams),
+		uploads: make(chan struct{}, MaxUploads), small: make(chan struct{}, maxSmallUploads), streams: make(chan struct{}, MaxStreams),
 	}
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.shared = append(s.own(), cfg.Routes...)

@@ -42,6 +42,9 @@ type Config struct {
 	Admit      func(context.Context, model.Intent) (revision string, err error)
 	Changed    func() // called after a commit that wrote events or made work
 	Logger     *slog.Logger
+
+	// CheckPublisher returns why a publisher can never serve a channel, or nil. It may be nil.
+	CheckPublisher func(ctx context.Context, name string) error
 }
 
 type api struct{ Config }
@@ -71,7 +74,7 @@ func Routes(cfg Config) []access.Route {
 		Summary: "Upload a file for a release", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.Upload](),
 		Parameters: []access.Parameter{digestParameter},
 	})
-	upload.Upload = model.MaxFileSize
+	upload.Upload, upload.Unparsed = model.MaxFileSize, true
 	create := post("/v1/releases", access.ReleaseCreate, access.Write, "release.create", a.withRole(a.create), &access.Doc{
 		Summary: "Create a release", Request: access.JSONOf[model.CreateRequest](), Response: access.JSONOf[model.Release](),
 	})

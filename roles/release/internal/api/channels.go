@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -74,6 +75,9 @@ func (a api) setChannel(w http.ResponseWriter, r *http.Request) (int, any, error
 		return 0, nil, err
 	}
 	err = a.checkSettings(in)
+	if err == nil && in.Publishers != nil {
+		err = a.checkPublishers(r.Context(), *in.Publishers)
+	}
 	if err == nil && in.After != nil {
 		*in.After, err = a.checkGate(r.Context(), n, *in.After)
 	}
@@ -125,6 +129,24 @@ func (a api) checkSettings(in model.ChannelRequest) error {
 				Hinted("publishers are defined under release.publishers in the configuration of every daemon")
 		case slices.Contains((*in.Publishers)[:i], name):
 			return model.ErrChannel.Because("publisher %s is named twice", name)
+		}
+	}
+	return nil
+}
+
+// publisherCheckTimeout lets a channel be set while one of its publishers is down.
+const publisherCheckTimeout = 6 * time.Second
+
+func (a api) checkPublishers(ctx context.Context, names []string) error {
+	if a.CheckPublisher == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, publisherCheckTimeout)
+	defer cancel()
+	for _, name := range names {
+		if err := a.CheckPublisher(ctx, name); err != nil {
+			return model.ErrChannel.Because("publisher %s cannot be used: %v", name, err).
+				Hinted("publish to a directory, or to a bucket with conditional writes; the artifact store does not need them")
 		}
 	}
 	return nil

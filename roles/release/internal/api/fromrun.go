@@ -44,12 +44,15 @@ func (a api) copyRun(ctx context.Context, run string, picks []model.Selection) (
 	if err != nil {
 		return nil, err
 	}
-	for _, o := range outputs {
-		if files, err = a.copyOutput(ctx, o, files); err != nil {
-			return nil, fmt.Errorf("output %s: %w", o, err)
+	err = a.storeAll(ctx, func(put putFile) (err error) {
+		for _, o := range outputs {
+			if files, err = a.copyOutput(ctx, o, files, put); err != nil {
+				return fmt.Errorf("output %s: %w", o, err)
+			}
 		}
-	}
-	return files, nil
+		return nil
+	})
+	return files, err
 }
 
 // outputsOf lists the artifacts of a run that has succeeded. A skipped job decides nothing: if a failure
@@ -105,7 +108,7 @@ func pick(outputs []output, picks []model.Selection) (picked []output, err error
 }
 
 // copyOutput appends the files of one artifact. A file keeps its base name; a directory gives its contents.
-func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]model.File, error) {
+func (a api) copyOutput(ctx context.Context, o output, files []model.File, put putFile) ([]model.File, error) {
 	digest, err := artifact.DigestFromBytes(o.Digest)
 	if err != nil {
 		return nil, err
@@ -116,7 +119,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 	}
 	defer body.Close()
 	if o.Image {
-		layout, err := a.pushedLayout(ctx, o, body)
+		layout, err := a.pushedLayout(ctx, o, body, put)
 		return append(files, layout...), err
 	}
 	z, err := zstd.NewReader(body, zstd.WithDecoderConcurrency(1))
@@ -151,7 +154,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File) ([]mo
 		if h.Mode&0o100 != 0 {
 			f.Mode = model.Executable
 		}
-		blob, err := a.Files.Put(ctx, archive, artifact.Want{Limit: model.MaxFileSize})
+		blob, err := put(archive)
 		if err != nil {
 			return nil, err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -29,16 +30,16 @@ import (
 
 // pushedLayout returns the files of an output that is an image, in a folder of its name. Its blobs are in the kept area
 // already, where the run keeps them until the release does.
-func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files []model.File, err error) {
-	add := func(name string, blob artifact.Blob) {
-		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: blob.Digest, Size: blob.Size, Mode: model.Regular})
+func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put putFile) (files []model.File, err error) {
+	add := func(name string, d artifact.Digest, size int64) {
+		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: d, Size: size, Mode: model.Regular})
 	}
 	for name, body := range map[string]io.Reader{v1.ImageIndexFile: index, v1.ImageLayoutFile: strings.NewReader(container.LayoutMarker)} {
-		blob, err := a.Files.Put(ctx, body, artifact.Want{Limit: model.MaxFileSize})
+		f, err := put(body)
 		if err != nil {
 			return nil, err
 		}
-		add(name, blob)
+		add(name, f.Digest, f.Size)
 	}
 	var digests []string
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
@@ -50,16 +51,22 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader) (files
 	if len(digests) == 0 {
 		return nil, errRunDeleted
 	}
-	for _, text := range digests {
-		digest, err := artifact.ParseDigest(text)
-		if err != nil {
+	parsed := make([]artifact.Digest, len(digests))
+	for i, text := range digests {
+		if parsed[i], err = artifact.ParseDigest(text); err != nil {
 			return nil, err
 		}
-		blob, err := a.Files.Stat(ctx, digest) // a store that was restored from an older copy may lack it
-		if err != nil {
-			return nil, err
+	}
+	stored, err := artifact.StatAll(ctx, a.Files, parsed)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range parsed {
+		blob, found := stored[d]
+		if !found { // A store that was restored from an older copy may lack it.
+			return nil, artifact.ErrMissing.Because("the artifact store has no intact blob %s", d).Hinted("build the image again")
 		}
-		add(container.BlobPath(text), blob)
+		add(container.BlobPath(d.String()), d, blob.Size)
 	}
 	return files, nil
 }
@@ -74,14 +81,17 @@ func mayDescribeService(f model.File) bool {
 // expandImages replaces each archive that a service's file names as its image by a folder of the same name. Any other
 // archive stays as it is, since a release may exist to publish it.
 func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File, error) {
-	for _, f := range slices.Clone(files) {
-		if !mayDescribeService(f) {
-			continue
-		}
-		name, err := a.imageOf(ctx, f)
-		if err != nil {
-			return nil, err
-		}
+	documents := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !mayDescribeService(f) })
+	images := make([]string, len(documents))
+	err := parallel.Each(ctx, parallel.Requests, len(documents), func(ctx context.Context, i int) (err error) {
+		images[i], err = a.imageOf(ctx, documents[i])
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for n, f := range documents {
+		name := images[n]
 		i := slices.IndexFunc(files, func(f model.File) bool { return f.Name == name })
 		if i < 0 {
 			continue
@@ -128,9 +138,10 @@ func (a api) expand(ctx context.Context, archive model.File) ([]model.File, erro
 		return nil, err
 	}
 	defer body.Close()
-	layout, err := imagefile.Expand(body, func(r io.Reader) (model.File, error) {
-		blob, err := a.Files.Put(ctx, r, artifact.Want{Limit: model.MaxFileSize})
-		return model.File{Digest: blob.Digest, Size: blob.Size, Mode: model.Regular}, err
+	var layout []model.File
+	err = a.storeAll(ctx, func(put putFile) (err error) {
+		layout, err = imagefile.Expand(body, put)
+		return err
 	})
 	for i, f := range layout {
 		layout[i].Name = archive.Name + "/" + f.Name

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -59,13 +60,53 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 	return ordinals
 }
 
-// protect keeps an old upload from being collected before a release names it. That means writing the file again, unless
-// a recent release has it. The caller must then hold that release while it inserts the new one.
-func (a api) protect(ctx context.Context, d artifact.Digest, recent recentFiles) (artifact.Blob, error) {
-	if _, held := recent.holders[d]; held {
-		return a.Files.Stat(ctx, d)
+// layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
+const layersAtOnce = 8
+
+// protect returns the blob of each file. It keeps an old upload from being collected before a release names it, by writing the
+// file again, unless a recent release has it. The caller must then hold that release while it inserts the new one.
+func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
+	if len(files) == 0 {
+		return nil, nil
 	}
-	return artifact.Renew(ctx, renewable{a.Files, a.Blobs}, d)
+	var digests []artifact.Digest
+	for _, f := range files {
+		digests = append(digests, f.Digest)
+	}
+	stored, err := artifact.StatAll(ctx, a.Files, digests)
+	if err != nil {
+		return nil, err
+	}
+	now, err := a.Blobs.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var old []model.File
+	for _, f := range files {
+		blob, found := stored[f.Digest]
+		if !found {
+			return nil, refuseFile(f, artifact.ErrMissing)
+		}
+		_, held := recent.holders[f.Digest]
+		if !held && now.Sub(blob.Modified) >= artifact.Fresh && !slices.ContainsFunc(old, func(o model.File) bool { return o.Digest == f.Digest }) {
+			old = append(old, f)
+		}
+	}
+	return stored, parallel.Each(ctx, parallel.Requests/2, len(old), func(ctx context.Context, i int) error {
+		_, err := artifact.Renew(ctx, renewable{a.Files, a.Blobs}, old[i].Digest)
+		return refuseFile(old[i], err)
+	})
+}
+
+// refuseFile tells the client to upload a file that the store lacks. It returns any other error unchanged.
+func refuseFile(f model.File, err error) error {
+	switch {
+	case errors.Is(err, artifact.ErrMissing):
+		return model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
+	case errors.Is(err, artifact.ErrCorrupt):
+		return model.ErrFiles.Because("the stored copy of file %q is damaged", f.Name).Hinted("send its bytes to POST /v1/release-files again")
+	}
+	return err
 }
 
 // describeImage verifies the layout in a folder of a new release. Later releases use its layers in place of their own,
@@ -85,18 +126,19 @@ func (a api) describeImage(ctx context.Context, files []model.File, folder strin
 	image := &model.Image{Folder: folder, ID: platforms.ID(), Layers: []model.Layer{}}
 	for _, p := range platforms {
 		for _, layer := range p.Layers {
-			if slices.Contains(image.Layers, layer) {
-				continue
+			if !slices.Contains(image.Layers, layer) {
+				image.Layers = append(image.Layers, layer)
 			}
-			if layer.Digest != layer.DiffID && !slices.Contains(recent.layers, layer) {
-				if err := a.verifyLayer(ctx, layer); err != nil {
-					return nil, refuseImage(fmt.Errorf("layer %s: %w", layer.Digest, err))
-				}
-			}
-			image.Layers = append(image.Layers, layer)
 		}
 	}
-	return image, nil
+	return image, parallel.Each(ctx, layersAtOnce, len(image.Layers), func(ctx context.Context, i int) error {
+		if layer := image.Layers[i]; layer.Digest != layer.DiffID && !slices.Contains(recent.layers, layer) {
+			if err := a.verifyLayer(ctx, layer); err != nil {
+				return refuseImage(fmt.Errorf("layer %s: %w", layer.Digest, err))
+			}
+		}
+		return nil
+	})
 }
 
 // refuseImage blames the request for an error, unless the artifact store has failed.

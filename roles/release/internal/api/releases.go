@@ -151,21 +151,16 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentF
 	if err := model.CheckFiles(files); err != nil {
 		return nil, err
 	}
-	for i, f := range in.Files {
-		blob, err := a.protect(ctx, f.Digest, recent)
-		switch {
-		case errors.Is(err, artifact.ErrMissing):
-			return nil, model.ErrFiles.Because("file %q has not been uploaded", f.Name).Hinted("send its bytes to POST /v1/release-files first")
-		case errors.Is(err, artifact.ErrCorrupt):
-			return nil, model.ErrFiles.Because("the stored copy of file %q is damaged", f.Name).Hinted("send its bytes to POST /v1/release-files again")
-		case err != nil:
-			return nil, err
-		case f.Size != 0 && f.Size != blob.Size:
-			return nil, model.ErrFiles.Because("file %q has %d bytes, not %d", f.Name, blob.Size, f.Size)
-		}
-		files[i].Size = blob.Size
+	stored, err := a.protect(ctx, in.Files, recent)
+	if err != nil {
+		return nil, err
 	}
-	files, err := a.expandImages(ctx, files)
+	for i, f := range in.Files {
+		if files[i].Size = stored[f.Digest].Size; f.Size != 0 && f.Size != files[i].Size {
+			return nil, model.ErrFiles.Because("file %q has %d bytes, not %d", f.Name, files[i].Size, f.Size)
+		}
+	}
+	files, err = a.expandImages(ctx, files)
 	slices.SortFunc(files, func(x, y model.File) int { return cmp.Compare(x.Name, y.Name) })
 	return files, err
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -20,6 +21,12 @@ import (
 const (
 	callTimeout = 30 * time.Second
 	slowestRate = 256 << 10 // bytes a second; a publisher that buffers a file may take this much longer after its last read
+)
+
+// Files below smallFile bytes are published filesAtOnce at a time, to hide the round trips to the store and the publisher.
+const (
+	smallFile   = slowestRate
+	filesAtOnce = 16
 )
 
 // resolve finds out what became of an earlier write. It first rewrites the pointer under this epoch with its
@@ -48,16 +55,29 @@ func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool,
 
 // storeFiles stores the release's files and their checksums.
 func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bool, err error) {
-	put := func(f model.File, open model.Opener) error {
+	put := func(ctx context.Context, f model.File, open model.Opener) error {
 		if err := a.authorised(); err != nil {
 			return err
 		}
-		return upload(a.calls, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, open, func(ctx context.Context, open model.Opener) error {
+		return upload(ctx, callTimeout+time.Duration(f.Size/slowestRate)*time.Second, open, func(ctx context.Context, open model.Opener) error {
 			return publisher.PutFile(ctx, a.p.pointer.Project, a.p.pointer.Version, f, open)
 		})
 	}
+	// Large files go one at a time, because their timeout assumes that each has the link to itself.
+	var small, large []model.File
 	for _, f := range a.p.pointer.Files {
-		if err := put(f, a.opener(f)); err != nil {
+		if f.Size < smallFile {
+			small = append(small, f)
+		} else {
+			large = append(large, f)
+		}
+	}
+	err = parallel.Each(a.calls, filesAtOnce, len(small), func(ctx context.Context, i int) error { return put(ctx, small[i], a.opener(small[i])) })
+	if err != nil {
+		return false, err
+	}
+	for _, f := range large {
+		if err := put(a.calls, f, a.opener(f)); err != nil {
 			return false, err
 		}
 	}
@@ -65,7 +85,7 @@ func (a attempt) storeFiles(_ *publication, publisher model.Publisher) (moved bo
 	if sums == nil {
 		return false, nil
 	}
-	return false, put(f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
+	return false, put(a.calls, f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(sums)), nil })
 }
 
 // checksums returns the file that publishers get with a release. Its content is nil if the release has its own.

@@ -146,6 +146,31 @@ func TestBucketThatIgnoresConditionsIsRefused(t *testing.T) {
 	}
 }
 
+func TestBucketWithoutConditionsIsRefusedWithTheReason(t *testing.T) {
+	server := s3test.New(t)
+	require.NoError(t, newBucket(t, server.URL).CheckConditions(t.Context()))
+	server.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(http.StatusNotImplemented) })
+	require.ErrorContains(t, newBucket(t, server.URL).CheckConditions(t.Context()), "does not implement conditional writes")
+	require.ErrorIs(t, putText(t.Context(), newBucket(t, server.URL), "x"), model.ErrRefused)
+
+	server.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(http.StatusBadGateway) })
+	require.NoError(t, newBucket(t, server.URL).CheckConditions(t.Context()), "a bucket that is down may be suitable")
+}
+
+func TestThrottledProbeIsRepeated(t *testing.T) {
+	t.Parallel()
+	server := s3test.New(t)
+	var writes atomic.Int32
+	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method == http.MethodPut && writes.Add(1) == 2 { // The second write of the probe follows the first at once.
+			w.WriteHeader(http.StatusTooManyRequests)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+	require.NoError(t, putText(t.Context(), newBucket(t, server.URL), "x"))
+}
+
 func TestBucketThatMatchesNoETagIsRefused(t *testing.T) {
 	server := s3test.New(t)
 	server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {

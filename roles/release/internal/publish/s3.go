@@ -16,6 +16,7 @@ import (
 	"path"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -23,10 +24,17 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // digestHeader holds an object's SHA-256, so that an existing file is compared without a download.
 const digestHeader = "X-Amz-Meta-Sha256"
+
+// Some vendors accept one write a second to a key, but the probe and a pointer are written several times in a row.
+const (
+	throttlePause     = time.Second
+	throttledAttempts = 3
+)
 
 // S3 publishes into a bucket.
 type S3 struct {
@@ -34,6 +42,7 @@ type S3 struct {
 	bucket string
 	prefix string
 
+	probing  chan struct{} // probing holds a value while a probe runs.
 	probed   atomic.Bool
 	unquoted atomic.Bool // the server needs If-Match without quotes
 }
@@ -60,7 +69,7 @@ func NewS3(rawURL string, keys artifact.Credentials, transport http.RoundTripper
 	if err != nil {
 		return nil, fmt.Errorf("the URL's endpoint: %w", err)
 	}
-	return &S3{client: client, bucket: u.Host, prefix: strings.Trim(u.Path, "/")}, nil
+	return &S3{client: client, bucket: u.Host, prefix: strings.Trim(u.Path, "/"), probing: make(chan struct{}, 1)}, nil
 }
 
 func (s *S3) key(parts ...string) string { return path.Join(s.prefix, path.Join(parts...)) }
@@ -143,7 +152,13 @@ func (s *S3) SwapPointer(ctx context.Context, p model.Pointer, old model.Revisio
 func (s *S3) putJSON(ctx context.Context, key string, body []byte, c condition) error {
 	open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 	f := model.File{Size: int64(len(body)), Digest: artifact.DigestOf(body)}
-	return s.put(ctx, key, f, open, c, minio.PutObjectOptions{ContentType: "application/json", CacheControl: "no-cache"})
+	for attempt := 1; ; attempt++ {
+		err := s.put(ctx, key, f, open, c, minio.PutObjectOptions{ContentType: "application/json", CacheControl: "no-cache"})
+		// A write that got 429 was not applied, so it is safe to repeat.
+		if minio.ToErrorResponse(err).StatusCode != http.StatusTooManyRequests || attempt == throttledAttempts || backoff.Sleep(ctx, throttlePause) != nil {
+			return err
+		}
+	}
 }
 
 // put reads the content twice: first for Content-MD5, without which a bucket with Object Lock refuses it.
@@ -181,8 +196,13 @@ func (s *S3) classify(key string, err error) error {
 	case err == nil, errors.Is(err, model.ErrRefused):
 		return err
 	case isMissing(err), isConflict(err), answer.Code == "RequestTimeout": // a concurrent write, or a slow one
+	case s3client.Unimplemented(err):
+		return model.Refusef("%w: its server does not implement conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced: %s: %s",
+			errConditions, s.where(key), s3client.Describe(answer))
+	case s3client.RegionAdvice(answer) != "":
+		return model.Refusef("%s: %s; %s", s.where(key), s3client.Describe(answer), s3client.RegionAdvice(answer))
 	case permanent(answer.StatusCode):
-		return model.Refusef("%s: %s: %w", s.where(key), answer.Code, err)
+		return model.Refusef("%s: %s", s.where(key), s3client.Describe(answer))
 	}
 	return fmt.Errorf("%s: %w", s.where(key), err)
 }

@@ -47,9 +47,30 @@ func (u unquoting) RoundTrip(r *http.Request) (*http.Response, error) {
 
 const probeBody = "{}\n"
 
+// errConditions marks a refusal because of how the server treats conditional writes.
+var errConditions = errors.New("the bucket is unsuitable")
+
+// CheckConditions returns an error if the server's conditional writes cannot fence a pointer. It returns nil if they can, and
+// also if that cannot be found out now.
+func (s *S3) CheckConditions(ctx context.Context) error {
+	if err := s.probe(ctx); errors.Is(err, errConditions) {
+		return err
+	}
+	return nil
+}
+
 // probe checks once that the server accepts a write whose condition holds, and refuses those whose condition does not.
 // Without the first no pointer could move twice; without the second a paused coordinator could not be stopped.
 func (s *S3) probe(ctx context.Context) error {
+	if s.probed.Load() {
+		return nil
+	}
+	select { // Concurrent probes would disturb each other.
+	case s.probing <- struct{}{}:
+		defer func() { <-s.probing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	if s.probed.Load() {
 		return nil
 	}
@@ -64,7 +85,8 @@ func (s *S3) probe(ctx context.Context) error {
 	for _, wrong := range []model.Revision{"", "00000000000000000000000000000000"} {
 		switch err := s.putJSON(ctx, key, []byte(probeBody), condition{wrong, unquoted}); {
 		case err == nil:
-			return model.Refusef("the server of bucket %s ignores conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced", s.bucket)
+			return model.Refusef("%w: the server of bucket %s ignores conditional writes (If-Match, If-None-Match), so its pointers cannot be fenced",
+				errConditions, s.bucket)
 		case !isConflict(err):
 			return s.classify(key, err)
 		}
@@ -94,6 +116,6 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 	case after.ETag != before.ETag:
 		return false, errors.New("another probe wrote it meanwhile")
 	}
-	return false, model.Refusef("the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move",
-		s.bucket)
+	return false, model.Refusef("%w: the server of bucket %s refuses a write whose If-Match is right, with and without quotes, so its pointers could not move",
+		errConditions, s.bucket)
 }

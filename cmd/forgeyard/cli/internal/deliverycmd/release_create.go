@@ -93,10 +93,6 @@ func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.F
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range found {
-		if err := f.Upload(ctx, c, func(int64) {}); err != nil {
-			return nil, err
-		}
-	}
-	return releasefiles.Entries(found), nil
+	uploader := releasefiles.Uploader{Client: c, Meter: &releasefiles.Meter{App: a.App}}
+	return releasefiles.Entries(found), uploader.Upload(ctx, found)
 }

@@ -71,8 +71,14 @@ func (m *Meter) add(n int64) {
 func (m *Meter) erase() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.clearLine()
+	m.visible = false
+}
+
+// clearLine removes the meter from the terminal. The caller holds m.mu.
+func (m *Meter) clearLine() {
 	if m.drawn {
 		_, _ = fmt.Fprint(m.App.IO.Err, "\r", shell.EraseBelow)
 	}
-	m.visible, m.drawn = false, false
+	m.drawn = false
 }

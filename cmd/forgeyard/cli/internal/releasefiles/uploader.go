@@ -9,16 +9,31 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// parallelUploads hides the round trips of small files, and leaves most of a daemon's places to others.
-const parallelUploads = 4
+// Concurrent uploads hide the round trips to the daemon and to its store. The limits leave most of a daemon's slots to others.
+const (
+	smallFile   = 1 << 20 // bytes
+	smallAtOnce = 32
+	largeAtOnce = 8
+)
+
+// A daemon that has no free slot for an upload answers with codeBusy. The upload is then repeated, until no file has
+// been stored for busyPatience.
+const (
+	codeBusy     = "FY-API-013"
+	busyPatience = time.Minute
+)
+
+const awaitedUpload = "the daemon to write the uploaded files to the artifact store; if this goes on, see: forgeyard cluster doctor"
 
 // Uploader sends the files of one shipment.
 type Uploader struct {
@@ -30,6 +45,7 @@ type Uploader struct {
 	mu        sync.Mutex
 	streams   []*io.PipeWriter
 	sent      []artifact.Digest
+	lastSent  time.Time
 }
 
 func (u *Uploader) has(d artifact.Digest) bool {
@@ -41,7 +57,14 @@ func (u *Uploader) has(d artifact.Digest) bool {
 func (u *Uploader) markSent(d artifact.Digest) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.sent = append(u.sent, d)
+	u.sent, u.lastSent = append(u.sent, d), time.Now()
+}
+
+// stalled reports whether an upload that began at a time has waited in vain for a busy daemon.
+func (u *Uploader) stalled(began time.Time) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return min(time.Since(began), time.Since(u.lastSent)) > busyPatience
 }
 
 // layerWith returns the fleet's newest layer with this uncompressed content.
@@ -86,7 +109,7 @@ func (u *Uploader) endStreams() {
 		w.CloseWithError(errors.New("the layer is incomplete"))
 	}
 	u.mu.Unlock()
-	u.streaming.Wait()
+	_ = u.Meter.Awaiting(awaitedUpload, func() error { u.streaming.Wait(); return nil }) // It returns only that nil.
 }
 
 // Upload sends the files that the fleet lacks, several at a time. After an error, another call sends the rest.
@@ -101,16 +124,37 @@ func (u *Uploader) Upload(ctx context.Context, files []File) error {
 	}
 	u.Meter.expect(size)
 	uploads, ctx := errgroup.WithContext(ctx)
-	uploads.SetLimit(parallelUploads)
+	small, large := make(chan struct{}, smallAtOnce), make(chan struct{}, largeAtOnce)
 	for _, f := range missing {
+		slots := large
+		if f.Size < smallFile {
+			slots = small
+		}
 		uploads.Go(func() error {
-			var counted atomic.Int64
-			err := f.Upload(ctx, u.Client, func(sent int64) { u.Meter.add(sent - counted.Swap(sent)) })
-			if err == nil {
-				u.markSent(f.Digest)
+			select {
+			case slots <- struct{}{}:
+				defer func() { <-slots }()
+				return u.send(ctx, f)
+			case <-ctx.Done():
+				return ctx.Err()
 			}
-			return err
 		})
 	}
-	return uploads.Wait()
+	return u.Meter.Awaiting(awaitedUpload, uploads.Wait)
+}
+
+// send uploads one file. It waits for a busy daemon, because one of an earlier release has fewer slots than this client uses.
+func (u *Uploader) send(ctx context.Context, f File) error {
+	var counted atomic.Int64
+	pause := backoff.Pause{First: 50 * time.Millisecond, Limit: time.Second}
+	for began := time.Now(); ; {
+		err := f.Upload(ctx, u.Client, func(sent int64) { u.Meter.add(sent - counted.Swap(sent)) })
+		if err == nil {
+			u.markSent(f.Digest)
+		}
+		refused, ok := errors.AsType[*client.Error](err)
+		if !ok || refused.Problem.Code != codeBusy || u.stalled(began) || pause.Sleep(ctx) != nil {
+			return err
+		}
+	}
 }

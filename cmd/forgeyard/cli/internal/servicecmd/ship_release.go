@@ -134,8 +134,10 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 	err = s.persist(ctx, func() (err error) { // creating a release again with the same files succeeds
 		ctx, cancel := context.WithTimeout(ctx, time.Minute+access.StoreTime(size)) // the daemon reads new layers to verify them
 		defer cancel()
-		r, err = shipment.To.Client.CreateRelease(ctx, in)
-		return err
+		return shipment.To.Meter.Awaiting("the daemon to check the release's files in the artifact store", func() (err error) {
+			r, err = shipment.To.Client.CreateRelease(ctx, in)
+			return err
+		})
 	})
 	return r, err
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-const parallelDownloads = 4
+// parallelDownloads hides the round trips between the daemon and a bucket.
+const parallelDownloads = 16
 
 // downloaded is where a file waits until it is placed.
 func (s Job) downloaded(f model.File) string {

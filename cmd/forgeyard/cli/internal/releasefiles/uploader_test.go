@@ -1,0 +1,83 @@
+// Uploads to a daemon that has few slots, or waits for its store. Time is virtual.
+
+package releasefiles
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// slowDaemon stores a file in a fixed time, and refuses the uploads for which it has no slot.
+type slowDaemon struct {
+	slots           chan struct{}
+	takes           time.Duration
+	stored, refused atomic.Int32
+}
+
+func (d *slowDaemon) RoundTrip(r *http.Request) (*http.Response, error) {
+	defer r.Body.Close()
+	w := httptest.NewRecorder()
+	select {
+	case d.slots <- struct{}{}:
+		_, _ = io.Copy(io.Discard, r.Body)
+		<-time.After(d.takes)
+		<-d.slots
+		d.stored.Add(1)
+		fmt.Fprint(w, "{}")
+	default:
+		d.refused.Add(1)
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprintf(w, `{"error": {"code": %q}}`, codeBusy)
+	}
+	return w.Result(), nil
+}
+
+// upload sends small files, and returns the time that took and what the user was told.
+func (d *slowDaemon) upload(t *testing.T, count int) (time.Duration, string) {
+	c, err := client.NewWithTransport([]string{"http://daemon"}, d)
+	require.NoError(t, err)
+	var files []File
+	for i := range count {
+		files = append(files, inMemory(fmt.Sprint(i), fmt.Append(nil, i)))
+	}
+	var said bytes.Buffer
+	u, began := Uploader{Client: c, Meter: &Meter{App: &shell.App{IO: shell.IO{Err: &said}}}}, time.Now()
+	require.NoError(t, u.Upload(t.Context(), files))
+	require.EqualValues(t, count, d.stored.Load())
+	return time.Since(began), said.String()
+}
+
+func TestSmallFilesAreUploadedConcurrently(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		took, said := (&slowDaemon{slots: make(chan struct{}, 128), takes: time.Second}).upload(t, 10*smallAtOnce)
+		require.Equal(t, 10*time.Second, took)
+		require.NotContains(t, said, "waiting")
+	})
+}
+
+func TestUploadsWaitForADaemonWithFewSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &slowDaemon{slots: make(chan struct{}, 16), takes: time.Second}
+		d.upload(t, 1000)
+		require.Positive(t, d.refused.Load())
+	})
+}
+
+func TestUserIsToldWhatAnUploadWaitsFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, said := (&slowDaemon{slots: make(chan struct{}, 1), takes: 20 * time.Second}).upload(t, 1)
+		require.Equal(t, "waiting for "+awaitedUpload+"\n", said)
+	})
+}

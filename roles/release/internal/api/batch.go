@@ -1,0 +1,45 @@
+// Storing the files of an archive, which can only be read one after the other, without waiting for each.
+
+package api
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// bufferedBelow is the size in bytes below which a file is held in memory and stored in the background.
+const bufferedBelow = 1 << 20
+
+// putFile stores what r yields, and returns it as a regular file without a name.
+type putFile = func(r io.Reader) (model.File, error)
+
+// storeAll calls produce, and returns when every file that produce has put is stored.
+func (a api) storeAll(ctx context.Context, produce func(putFile) error) error {
+	background := parallel.NewGroup(ctx, parallel.Requests)
+	begun := map[artifact.Digest]bool{}
+	return background.Wait(produce(func(r io.Reader) (model.File, error) {
+		var start bytes.Buffer
+		switch _, err := io.CopyN(&start, r, bufferedBelow); {
+		case err == nil:
+			blob, err := a.Files.Put(ctx, io.MultiReader(&start, r), artifact.Want{Limit: model.MaxFileSize})
+			return model.File{Digest: blob.Digest, Size: blob.Size, Mode: model.Regular}, err
+		case !errors.Is(err, io.EOF):
+			return model.File{}, err
+		}
+		f := model.File{Digest: artifact.DigestOf(start.Bytes()), Size: int64(start.Len()), Mode: model.Regular}
+		if begun[f.Digest] {
+			return f, nil
+		}
+		begun[f.Digest] = true
+		return f, background.Go(func(ctx context.Context) error {
+			_, err := a.Files.Put(ctx, &start, artifact.Want{Digest: f.Digest})
+			return err
+		})
+	}))
+}
