@@ -26,13 +26,14 @@ type NodeFacts struct {
 	// CannotReach has the last error for each member that this node's own probes do not reach.
 	CannotReach map[string]string `json:"cannot_reach,omitempty"`
 
-	Machine        MachineFacts `json:"machine"`
-	SnapshotEvery  uint64       `json:"snapshot_every"` // log entries
-	ConfigWarnings []string     `json:"config_warnings,omitempty"`
-	Unready        []Unready    `json:"unready,omitempty"`
-	Actors         []ActorFact  `json:"actors,omitempty"` // only those that are stuck or have failed
-	ContentError   string       `json:"content_error,omitempty"`
-	PostgresError  string       `json:"postgres_error,omitempty"`
+	Machine        MachineFacts  `json:"machine"`
+	SnapshotEvery  uint64        `json:"snapshot_every"` // log entries
+	ConfigWarnings []string      `json:"config_warnings,omitempty"`
+	Unready        []Unready     `json:"unready,omitempty"`
+	Actors         []ActorFact   `json:"actors,omitempty"` // only those that are stuck or have failed
+	ContentError   string        `json:"content_error,omitempty"`
+	ContentLatency time.Duration `json:"content_latency_ns,omitempty"` // of one request to a bucket, at the last probe
+	PostgresError  string        `json:"postgres_error,omitempty"`
 	// Connected has the expiry of the certificate of each agent and host that is connected to the node, by agent/NAME or host/NAME.
 	Connected  map[string]time.Time `json:"connected,omitempty"`
 	StoreSpace Space                `json:"store_space,omitzero"` // absent unless the artifact store is a directory

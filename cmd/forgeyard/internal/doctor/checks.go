@@ -35,6 +35,7 @@ const (
 	codeDurability      = "FY-CHECK-036"
 	codeStoreSpace      = "FY-CHECK-049"
 	codeNoRetention     = "FY-CHECK-051"
+	codeStoreSlow       = "FY-CHECK-065"
 	codeNobodyTold      = "FY-CHECK-052"
 	codeConnections     = "FY-CHECK-072"
 )
@@ -79,7 +80,7 @@ func checks() []check {
 
 		{id: "disk", category: diagnosis.Storage, local: true, find: eachNode(disk)},
 		{id: "snapshots", category: diagnosis.Storage, local: true, find: eachNode(snapshots)},
-		{id: "content-store", category: diagnosis.Storage, find: eachNode(artifactStore)},
+		{id: "content-store", category: diagnosis.Storage, find: contentStore},
 		{id: "store-space", category: diagnosis.Storage, find: storeSpace},
 		{id: "store-site", category: diagnosis.Storage, skip: noDatabaseOrQuorum, find: fromStatus(health.CodeStoreSite)},
 

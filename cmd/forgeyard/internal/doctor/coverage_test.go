@@ -81,6 +81,7 @@ var coverage = map[string]struct {
 	"FY-CHECK-050":   {failure, model.FleetFailing, otherFinding, ""},
 	"FY-CHECK-051":   {note, "", "", advice},
 	"FY-CHECK-052":   {note, "", "", advice},
+	"FY-CHECK-065":   {note, "", "", advice},
 	"FY-CHECK-070":   {note, "", "", advice},
 	"FY-CHECK-071":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-CHECK-072":   {warning, "", "", advice},

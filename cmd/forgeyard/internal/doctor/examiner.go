@@ -130,7 +130,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	})
 	if e.host.Blobs != nil {
 		store := e.inspectStore(ctx)
-		n.StoreSpace, n.ContentError = store.space, store.problem
+		n.StoreSpace, n.ContentError, n.ContentLatency = store.space, store.problem, store.latency
 	}
 	n.Connected = e.connected()
 	wg.Wait()

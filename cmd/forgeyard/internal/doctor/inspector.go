@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
@@ -57,9 +58,16 @@ func (e *Examiner) machine(ctx context.Context) diagnosis.MachineFacts {
 type storeFacts struct {
 	space   diagnosis.Space
 	problem string
+	latency time.Duration
 }
 
 func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
+	if probed, isBucket := e.cfg.Site.BucketCondition(); isBucket {
+		if probed.Health != nil {
+			return storeFacts{problem: describeFailure(probed.Health)}
+		}
+		return storeFacts{latency: probed.Latency}
+	}
 	return e.store.await(ctx, e.cfg.Go, func() (facts storeFacts) {
 		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout) // other askers may wait for the result too
 		defer cancel()
@@ -72,4 +80,12 @@ func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
 		}
 		return facts
 	}, storeFacts{problem: "no answer within " + describeTimeout.String()})
+}
+
+// describeFailure returns a bucket's error with its hint, which depends on the cause.
+func describeFailure(err error) string {
+	if failure, ok := errors.AsType[*cluster.Error](err); ok && failure.Hint != "" && failure.Hint != artifact.ErrUnavailable.Hint {
+		return err.Error() + "; " + failure.Hint
+	}
+	return err.Error()
 }

@@ -19,6 +19,7 @@ const (
 	diskWarning      = 256 << 20 // bytes free
 	diskFailure      = 16 << 20
 	slowFsync        = 250 * time.Millisecond
+	slowStore        = 200 * time.Millisecond
 	wantedUDPBuffer  = 7 << 20 // what quic-go asks for
 	manyRestarts     = 3
 
@@ -116,6 +117,10 @@ func snapshots(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	return nil
 }
 
+func contentStore(in Input) []health.Finding {
+	return append(eachNode(artifactStore)(in), eachNode(storeLatency)(in)...)
+}
+
 func artifactStore(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	if n.ContentError == "" {
 		return nil
@@ -123,6 +128,17 @@ func artifactStore(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
 	return []health.Finding{{
 		Code: CodeContentStore, Severity: failure, Summary: "the artifact store cannot be used", Evidence: n.ContentError,
 		Fix: "check that the store is mounted or reachable, and the setting cas.url: forgeyard config show",
+	}}
+}
+
+func storeLatency(n diagnosis.NodeFacts, _ time.Time) []health.Finding {
+	if n.ContentLatency < slowStore {
+		return nil
+	}
+	return []health.Finding{{
+		Code: codeStoreSlow, Severity: note, Summary: "the artifact store works, but is slow",
+		Evidence: fmt.Sprintf("a request to the bucket took %s", n.ContentLatency.Round(time.Millisecond)),
+		Fix:      "nothing, unless releases and logs take too long; then use a bucket that is nearer to the daemons",
 	}}
 }
 

@@ -118,8 +118,13 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 	if e.host.Blobs == nil {
 		return nil
 	}
+	probed, isBucket := e.cfg.Site.BucketCondition()
+	err := errors.Join(probed.Health, probed.Ownership) // At most one is set.
+	if !isBucket {
+		err = e.cfg.Site.Owns(ctx)
+	}
 	var fault *cluster.Error
-	switch err := e.cfg.Site.Owns(ctx); {
+	switch {
 	case !errors.As(err, &fault):
 	case errors.Is(fault, storesite.ErrOtherSite):
 		return []health.Finding{{
@@ -128,7 +133,9 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 		}}
 	case strings.HasPrefix(fault.Code, "FY-CAS-"): // not the database's
 		n := e.viewFacts()
-		n.ContentError = err.Error()
+		if n.ContentError = err.Error(); isBucket {
+			n.ContentError = describeFailure(err)
+		}
 		return Symptoms(n)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
@@ -18,7 +19,7 @@ const (
 	answerNote   = "answer"
 )
 
-// How long a question waits. Every daemon looks for one each second.
+// How long a question waits. In a directory, every daemon looks for one each second.
 const (
 	Patience = 2500 * time.Millisecond
 	// Glance is for a plan, which a client awaits for three seconds at most.
@@ -26,6 +27,21 @@ const (
 
 	lookEvery = 100 * time.Millisecond
 )
+
+// Each request to a bucket is billed, so a site looks for a question only every bucketPoll, and the asker waits longer.
+const (
+	bucketPoll     = 15 * time.Second
+	bucketPatience = bucketPoll + 5*time.Second
+)
+
+// pollsBucket reports whether a daemon that last looked for a question so long ago must look again. The leader answers for
+// its site, and so does every daemon that knows of none.
+func pollsBucket(v cluster.View, self fsm.NodeID, stale bool, since time.Duration) bool {
+	if v.Feature < fsm.Feature9 { // A copy of this site may run the previous release, which waits only for Patience.
+		return true
+	}
+	return since >= bucketPoll && (v.KnownLeader == self || v.KnownLeader.IsZero() || stale)
+}
 
 type question struct {
 	ID   string              `json:"id"`
@@ -45,11 +61,15 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 		return "", err
 	}
 	var a answer
+	pause := lookEvery
+	if patience >= bucketPatience {
+		pause = time.Second
+	}
 	for end := time.Now().Add(patience); user == "" && time.Now().Before(end); {
 		select {
 		case <-ctx.Done():
 			return "", ctx.Err()
-		case <-time.After(lookEvery):
+		case <-time.After(pause):
 		}
 		if err := readNote(ctx, notes, answerNote, &a); err != nil {
 			return "", err
@@ -74,13 +94,23 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 // Answer tells other sites that this one uses the store, until ctx ends. It needs neither PostgreSQL nor a quorum.
 func (k *Keeper) Answer(ctx context.Context) {
 	var answered string
+	var looked time.Time
 	everySecond(ctx, func() {
+		now := time.Now()
+		if isBucket(k.URL) {
+			if v := k.View(); !pollsBucket(v, k.Self.Node, v.Stale(now), now.Sub(looked)) {
+				return
+			}
+		}
+		looked = now
 		var q question
 		if readNote(ctx, k.notes, questionNote, &q) != nil || q.ID == "" || q.ID == answered || slices.Contains(q.From, k.Self.Incarnation) {
 			return
 		}
 		if writeNote(ctx, k.notes, answerNote, answer{Question: q.ID, Node: k.Self.Name, Process: k.Self.Incarnation}) == nil {
 			answered = q.ID
+		} else {
+			looked = time.Time{} // The asker will not wait for the next poll.
 		}
 	})
 }

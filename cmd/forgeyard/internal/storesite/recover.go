@@ -75,6 +75,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 		return p, err
 	}
 	err = k.name(ctx, notes, p.Site, record{Highest: p.Store.Highest})
+	k.suspect.Store(true)
 	p.Done = err == nil
 	return p, err
 }

@@ -84,16 +84,21 @@ type Keeper struct {
 	View func() cluster.View
 	URL  string // cas.url
 
+	blobs artifact.Store
 	notes artifact.Notes
 	alone atomic.Pointer[time.Time] // when other sites were last asked for and none answered
+
+	condition atomic.Pointer[Condition] // condition is the last probe of a bucket.
+	suspect   atomic.Bool               // suspect is set if that probe may be outdated.
 }
 
 // Open opens the store under this site's rules.
 func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.Store, err error) {
-	opts.Site = k
+	opts.Site, opts.Failed = k, func() { k.suspect.Store(true) }
 	if s, err = artifact.Open(ctx, k.URL, k.Self.Cluster, opts); err != nil {
 		return nil, err
 	}
+	k.blobs = s
 	k.notes, err = artifact.NotesIn(s)
 	return s, err
 }
@@ -176,10 +181,14 @@ func (k *Keeper) MayDelete(ctx context.Context) error {
 	if err := k.Owns(ctx); err != nil {
 		return err
 	}
-	if at := k.alone.Load(); at != nil && time.Since(*at) < aloneFor {
+	patience := Patience
+	if isBucket(k.URL) {
+		patience = bucketPatience
+	}
+	if at := k.alone.Load(); at != nil && time.Since(*at) < max(aloneFor, 10*patience) {
 		return nil
 	}
-	user, err := ask(ctx, k.notes, k.Processes, Patience)
+	user, err := ask(ctx, k.notes, k.Processes, patience)
 	if err != nil {
 		return err
 	}
@@ -201,7 +210,12 @@ func (k *Keeper) Processes() []fsm.IncarnationID {
 }
 
 // Follow writes this site's name into the store at the start and after each recovery, until ctx ends.
+// It also probes a bucket.
 func (k *Keeper) Follow(ctx context.Context) {
+	if isBucket(k.URL) {
+		everySecond(ctx, func() { k.probeIfDue(ctx) }) // The probe calls Owns.
+		return
+	}
 	settled := ^fsm.Generation(0) // so the first look does not wait for a view
 	everySecond(ctx, func() {
 		if generation := k.View().Generation; generation != settled {

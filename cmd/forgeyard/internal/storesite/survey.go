@@ -53,6 +53,9 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	timeout := patience + time.Second
 	if patience >= Patience {
 		timeout = 6 * patience
+		if isBucket(s.URL) {
+			timeout += bucketPatience
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -100,7 +103,13 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 		return out, err
 	}
 	out = model.StoreSurvey{Site: found.StoreSite, Highest: found.Highest}
-	if patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name) {
+	switch {
+	case isBucket(s.URL) && patience < Patience:
+		out.Notes = []string{fmt.Sprintf("the recovery itself will wait %s to learn whether another site uses the bucket", bucketPatience)}
+		return out, nil
+	case isBucket(s.URL):
+		patience = bucketPatience
+	case patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name):
 		patience *= 2 // a second site is likely, and its daemons may be busy
 	}
 	own := s.Processes

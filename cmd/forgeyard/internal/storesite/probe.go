@@ -1,0 +1,71 @@
+// The background probe of a bucket. Requests to a bucket are slow and billed, so doctor reports this probe's last result.
+
+package storesite
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+const (
+	probeEvery = 4 * time.Minute
+	// reprobeEvery applies after a failed probe, and after any other request to the bucket has failed.
+	reprobeEvery = 3 * time.Second
+	probeTimeout = 15 * time.Second
+)
+
+// Condition is the result of a probe. The zero value stands for a bucket that has not been probed yet.
+type Condition struct {
+	Health    error         // Health is the result of the store's method of that name.
+	Ownership error         // Ownership is the result of Keeper.Owns. It is nil if Health is not.
+	Latency   time.Duration // Latency estimates the time of one request. It is zero if Health is an error.
+
+	at         time.Time
+	generation fsm.Generation
+}
+
+func isBucket(storeURL string) bool { return strings.HasPrefix(storeURL, "s3:") }
+
+// BucketCondition returns the result of the last probe. ok is false if the store is a directory, which the caller may check itself.
+func (k *Keeper) BucketCondition() (c Condition, ok bool) {
+	if k == nil || !isBucket(k.URL) {
+		return c, false
+	}
+	if last := k.condition.Load(); last != nil {
+		c = *last
+	}
+	return c, true
+}
+
+// due reports whether c must be replaced. suspect is set if something since that probe may have changed its result.
+func (c Condition) due(now time.Time, generation fsm.Generation, suspect bool) bool {
+	if suspect || c.Health != nil || c.Ownership != nil {
+		return now.Sub(c.at) >= reprobeEvery
+	}
+	return generation != c.generation || now.Sub(c.at) >= probeEvery
+}
+
+func (k *Keeper) probeIfDue(ctx context.Context) {
+	last, _ := k.BucketCondition()
+	c := Condition{generation: k.View().Generation}
+	if !last.due(time.Now(), c.generation, k.suspect.Load()) {
+		return
+	}
+	k.suspect.Store(false)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	began := time.Now()
+	if c.Health = k.blobs.Health(ctx); c.Health == nil {
+		checked := time.Now()
+		c.Ownership = k.Owns(ctx)
+		// The first call may have to connect and to write, and the second also asks PostgreSQL.
+		if c.Latency = checked.Sub(began); c.Ownership == nil {
+			c.Latency = min(c.Latency, time.Since(checked))
+		}
+	}
+	c.at = time.Now()
+	k.condition.Store(&c)
+}
