@@ -30,6 +30,7 @@ type Snapshot struct {
 	PostgreSQL int            // the major version of pg_dump
 	Generation fsm.Generation // the highest one in any snapshot of this fleet
 	Others     string         // describes the newest other snapshots
+	Newer      string         // the id of the fleet's newest snapshot, unless that is this one
 
 	Raft, Folder, SecretKeys []byte
 	Binary                   string // its path
@@ -77,6 +78,9 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 		if len(others) < 5 && (err != nil || other.ID != chosen.ID) {
 			others = append(others, fmt.Sprintf("%s (%s UTC)", other.ShortID(), other.Time.Format(time.DateTime)))
 		}
+	}
+	if err == nil && len(l.Complete) > 0 && l.Complete[0].ID != chosen.ID {
+		s.Newer = l.Complete[0].ShortID()
 	}
 	s.ID, s.Build, s.Others = chosen.ShortID(), chosen.Version, strings.Join(others, ", ")
 	return err

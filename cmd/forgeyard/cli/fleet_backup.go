@@ -131,7 +131,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if s.repository == "" && (r.Address == "" || r.Address != state.Repository) {
 		return state, shell.Usagef("add --init REPOSITORY, or use the current copy of the folder", "this folder has no backup whose keys could be changed")
 	}
-	savedAddress := r.Address
+	saved := r
 	givenPassword, err := f.changeRepository(ctx, &r, s.repository, s.secrets)
 	if err != nil {
 		return state, err
@@ -148,7 +148,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	// Only --init takes a given password. If that does not open the fleet's present repository, the saved one stays.
 	candidates := []setup.Recovery{r}
 	if s.repository != "" && givenPassword != "" && givenPassword != r.Password() {
-		if candidates[0] = r.WithPassword(givenPassword); r.Address == savedAddress {
+		if candidates[0] = r.WithPassword(givenPassword); r.Address == saved.Address {
 			candidates = append(candidates, r)
 		}
 	}
@@ -167,6 +167,9 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	}
 	if givenPassword != "" && givenPassword != r.Password() {
 		f.Note("the fleet's backup keeps its own password, and ignores the RESTIC_PASSWORD of %s", s.secrets)
+	}
+	if warning := backups.StaleKeysWarning(saved, r); warning != "" {
+		f.Note("warning: %s", warning)
 	}
 	if err := r.Write(file); err != nil {
 		return state, shell.Usagef("copy "+files.RecoveryFile()+" instead", "the backup is set up, but its recovery file was not written: %s", err.Error())

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -84,6 +85,9 @@ func (a *app) initCommand() *cobra.Command {
 			written, err := f.Write(c.Context())
 			if err != nil {
 				return setupError(err)
+			}
+			for _, warning := range installer.BucketWarnings(c.Context(), f.CAS, a.IO.Getenv) {
+				a.Note("warning: %s", warning)
 			}
 			doc := initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written}
 			onlyServices := len(f.Agents) == 0 && len(f.DeployHosts) > 0

@@ -14,6 +14,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -62,7 +63,11 @@ func (in Installer) Plan(ctx context.Context, hosts []string) (plan.Plan, error)
 
 // applying returns the decision of an apply. moved has the new addresses of a move.
 func (in Installer) applying(ctx context.Context, moved []string) decision {
+	tryBucket := sync.OnceValue(func() []string { return daemonsAccess(in.Folder).warnings(ctx) })
 	return func(f plan.Facts) plan.Plan {
+		if in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member }) {
+			f.Notes = slices.Concat(f.Notes, tryBucket()) // Once a daemon runs, doctor knows better.
+		}
 		f.Admissions, f.NoAdmissions = observer{in}.admissions(ctx, f)
 		if addsDaemon := f.Admissions != nil; addsDaemon {
 			f.Notes = append(f.Notes, in.Database.ConnectionNotes(ctx, in.Folder)...)

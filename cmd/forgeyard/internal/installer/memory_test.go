@@ -56,6 +56,8 @@ type memory struct {
 	snapshot []byte // the folder's archive
 	recovery setup.Recovery
 
+	newerSnapshot []byte // the archive in a later snapshot, which is fetched only by its id
+
 	undrainErr error // the answer to every request to undrain an agent
 
 	changes     []string
@@ -300,11 +302,18 @@ func (*memory) Rehearse(context.Context, setup.Database, string, fleetbackup.Sna
 	return nil
 }
 
-func (w *memory) Fetch(_ context.Context, r setup.Recovery, _, _ string) (s fleetbackup.Snapshot, err error) {
+const newerID = "4567cdef"
+
+func (w *memory) Fetch(_ context.Context, r setup.Recovery, id, _ string) (s fleetbackup.Snapshot, err error) {
 	if r.Password() != w.recovery.Password() {
 		return s, fleetbackup.ErrPassword
 	}
 	s = fleetbackup.Snapshot{FleetSnapshot: model.FleetSnapshot{ID: "0123abcd"}, PostgreSQL: 17, Folder: w.snapshot, Binary: os.DevNull}
+	if id == newerID {
+		s.ID, s.Folder = id, w.newerSnapshot
+	} else if w.newerSnapshot != nil {
+		s.Newer = newerID
+	}
 	s.Raft, err = fsm.NewState().EncodeSnapshot()
 	return s, err
 }

@@ -137,6 +137,9 @@ func (r *Restore) resume(ctx context.Context) error {
 	if err := r.fetch(ctx, id); err != nil {
 		return err
 	}
+	if newer := r.snapshot.Newer; newer != "" {
+		r.in.Note("warning: the newer snapshot %s exists, and what it has beyond %s will be lost; %s", newer, id, beginAgain)
+	}
 	_, err := r.moveStore(ctx)
 	return err
 }

@@ -3,7 +3,6 @@
 package installer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,15 +18,21 @@ import (
 const bucketAdvice = "create the bucket, or correct --cas; keys other than the backup's go into files/daemon/environment of the folder, " +
 	"before the backup is taken"
 
+const takeoverNote = "the restored fleet takes over the bucket of the artifact store, and its garbage collection deletes what was stored there " +
+	"after the snapshot; for a rehearsal beside a fleet that will run again, copy the bucket, and name the copy with --cas"
+
 // moveStore makes the folder name the store that the operator has asked for, and checks that a bucket can be used.
 func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
+	if r.hasBucket() && (r.opts.Store == "" || r.opts.Store == setup.StoreURL(r.in.Folder)) {
+		notes = []string{takeoverNote}
+	}
 	if r.opts.Store == "" {
-		return r.bucketNotes(ctx), nil
+		return append(notes, r.bucketNotes(ctx)...), nil
 	}
 	if err := setup.MoveStore(r.in.Folder, r.opts.Store); err != nil {
 		return nil, err
 	}
-	notes = []string{"the artifact store will be " + r.opts.Store}
+	notes = append(notes, "the artifact store will be "+r.opts.Store)
 	if r.hasBucket() {
 		shared, err := setup.ShareBackupKeys(r.in.Folder, r.opts.Recovery)
 		if err != nil {
@@ -43,12 +48,12 @@ func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 	return notes, r.reopen(r.in.Folder.Dir)
 }
 
-func (r *Restore) hasBucket() bool { return strings.HasPrefix(setup.StoreURL(r.in.Folder), "s3:") }
+func (r *Restore) hasBucket() bool { return daemonsAccess(r.in.Folder).isBucket() }
 
 // bucketNotes says when the bucket of the snapshot's fleet is gone. A bucket that the daemons reach by their machines' role
 // cannot be checked from here.
 func (r *Restore) bucketNotes(ctx context.Context) []string {
-	if !r.hasBucket() || setup.DaemonVariables(r.in.Folder)["AWS_ACCESS_KEY_ID"] == "" {
+	if !r.hasBucket() || !daemonsAccess(r.in.Folder).hasKeys() {
 		return nil
 	}
 	if err := r.bucketHealth(ctx); err != nil {
@@ -76,10 +81,46 @@ func (r *Restore) checkBucket(ctx context.Context) error {
 	case empty && !r.snapshot.HasStore():
 		return plan.ErrRestore.Because("%s is empty, and the snapshot has no artifact store", r.opts.Store).
 			Hinted("copy the old bucket's objects there first; if they are lost, leave out --cas, and " + beginEmpty)
-	case err != nil && !empty:
-		return plan.ErrRestore.Because("%s cannot be used: %v", r.opts.Store, err).Hinted(bucketAdvice)
+	case err == nil || empty:
+		err = daemonsAccess(r.in.Folder).try(ctx)
+	}
+	if err != nil {
+		return plan.ErrRestore.Because("%s cannot be used: %s", r.opts.Store, withHint(err)).Hinted(bucketAdvice)
 	}
 	return nil
+}
+
+// checkLiveReleases fails if the files are not in the snapshot, and the bucket lacks one that a restored fleet would need at once.
+func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err error) {
+	const unchecked = "the files of the live releases were not looked for in the bucket: "
+	switch {
+	case !r.hasBucket() || r.snapshot.HasStore():
+		return nil, nil
+	case r.opts.Store == "" && !daemonsAccess(r.in.Folder).hasKeys():
+		return []string{unchecked + "files/daemon/environment has no keys for it"}, nil
+	}
+	checked, incomplete, err := r.incompleteReleases(ctx)
+	switch {
+	case err != nil:
+		return []string{unchecked + err.Error()}, ctx.Err()
+	case len(incomplete) > 0:
+		return nil, plan.ErrRestore.Because("the snapshot %s can be restored, but the bucket lacks files of these live releases: %.1000s",
+			r.snapshot.ID, strings.Join(incomplete, ", ")).Hinted("ship them again, or bring the files back from a copy or an earlier version of the bucket")
+	}
+	return []string{fmt.Sprintf("the bucket has all files of the live releases (%d)", checked)}, nil
+}
+
+func (r *Restore) incompleteReleases(ctx context.Context) (checked int, incomplete []string, err error) {
+	bucket, err := r.openBucket(ctx, onlooker{})
+	if err != nil {
+		return 0, nil, err
+	}
+	defer bucket.Close()
+	kept, err := artifact.KeptIn(bucket)
+	if err != nil {
+		return 0, nil, err
+	}
+	return r.snapshot.IncompleteReleases(ctx, kept)
 }
 
 var errUnclaimed = errors.New("no cluster has used the store")
@@ -90,22 +131,10 @@ type onlooker struct{}
 func (onlooker) MayClaim(context.Context) error  { return errUnclaimed }
 func (onlooker) MayDelete(context.Context) error { return errors.ErrUnsupported }
 
-// openBucket uses the daemons' keys and region, so that it fails where the daemons would.
 func (r *Restore) openBucket(ctx context.Context, site artifact.Site) (artifact.Store, error) {
-	env, options := setup.DaemonVariables(r.in.Folder), artifact.Options{Site: site, Spool: r.scratch.Name()}
-	if env["AWS_ACCESS_KEY_ID"] != "" {
-		keys := artifact.Credentials{AccessKey: env["AWS_ACCESS_KEY_ID"], SecretKey: env["AWS_SECRET_ACCESS_KEY"], SessionToken: env["AWS_SESSION_TOKEN"]}
-		options.Credentials = func() (artifact.Credentials, error) { return keys, nil }
-	}
-	address, err := url.Parse(setup.StoreURL(r.in.Folder))
-	if err != nil {
-		return nil, err
-	}
-	if query, region := address.Query(), cmp.Or(env["AWS_REGION"], env["AWS_DEFAULT_REGION"]); region != "" && !query.Has("region") {
-		query.Set("region", region)
-		address.RawQuery = query.Encode()
-	}
-	return artifact.Open(ctx, address.String(), r.opts.Recovery.Cluster, options)
+	address, options := daemonsAccess(r.in.Folder).resolve()
+	options.Site, options.Spool = site, r.scratch.Name()
+	return artifact.Open(ctx, address, r.opts.Recovery.Cluster, options)
 }
 
 // fillBucket uploads the snapshot's store from a folder.

@@ -179,6 +179,11 @@ func (r *Restore) Drill(ctx context.Context) (RestorePlan, error) {
 	if _, err := r.fetchStore(ctx, true); err != nil {
 		return p, err
 	}
+	notes, err := r.checkLiveReleases(ctx)
+	if err != nil {
+		return p, err
+	}
+	p.Notes = append(p.Notes, notes...)
 	if r.opts.Database.Admin == "" {
 		p.Notes = append(p.Notes, "the dump was not loaded; add --postgres to try it in a scratch database")
 		return p, nil
@@ -225,6 +230,10 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	if err != nil {
 		return p, err
 	}
+	for _, m := range facts.Machines { // An earlier restore that was given up has left no snapshot of its generation.
+		r.progress.Ticket.Above = max(r.progress.Ticket.Above, m.State.Generation)
+	}
+	p.Notes = append(p.Notes, r.authorityNotes(ctx, facts.Machines)...)
 	facts.Drill = drill
 	decided, err := plan.Restore(facts)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -67,6 +68,9 @@ type State struct {
 	Texts    map[string]string      // of configurations and units
 	Units    map[setup.Unit]Process // those that run
 
+	Generation  fsm.Generation // the highest one that its keeper or its agents have obeyed
+	Authorities [][]byte       // the ca.crt of each of its roles
+
 	Lacks     []string // programs that the fleet's backup needs
 	TakenUIDs []int
 	Addresses []netip.Addr // Addresses are those of its interfaces. A machine without the program ip reports none.
@@ -116,6 +120,13 @@ func parseState(out []byte) State {
 		case "node":
 			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf refuses the rest
 			s.Node = NodeOf(certificate)
+		case "generation":
+			if seen, err := strconv.ParseUint(value, 10, 53); err == nil { // A recovery could not exceed a higher one.
+				s.Generation = max(s.Generation, fsm.Generation(seen))
+			}
+		case "authorities":
+			bundle, _ := base64.StdEncoding.DecodeString(value) // It only causes a note.
+			s.Authorities = append(s.Authorities, bundle)
 		case "member":
 			s.Member = true
 		case "file":

@@ -5,11 +5,13 @@ package machine
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 func TestNameThatSSHRedirectsIsNotThisMachine(t *testing.T) {
@@ -38,6 +40,20 @@ func TestScriptsReportTheVersionAndTheVolumes(t *testing.T) {
 	state, err := Shell{}.Inspect(t.Context(), "a", nil)
 	require.NoError(t, err)
 	require.Equal(t, version, state.Version)
+
+	require.Zero(t, state.Generation)
+	for file, want := range map[string]fsm.Generation{
+		`var/lib/forgeyard-host/environments/db/filled/state.json {"stamp":{"generation":3,"epoch":9}}`: 3,
+		`var/lib/forgeyard-agent/highwater.json {"SchedulerLeader":{"generation":12,"epoch":7}}`:        12,
+	} {
+		path, text, _ := strings.Cut(site+"/"+file, " ")
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		state, err = Shell{}.Inspect(t.Context(), "a", nil)
+		require.NoError(t, err)
+		require.Equal(t, want, state.Generation)
+		require.NoError(t, os.Remove(path))
+	}
 
 	for _, dir := range []string{"db/filled/volumes/rows/base", "db/formatted/volumes/rows/lost+found", "db/empty/data", "web/files/data/uploads"} {
 		require.NoError(t, os.MkdirAll(filepath.Join(site, "var/lib/forgeyard-host/environments", dir), 0o700))

@@ -17,6 +17,13 @@ for path; do
 done
 [ ! -e "$home/folder-version" ] || echo "folder $(cat "$home/folder-version")"
 [ ! -f "$root/var/lib/forgeyard/identity/node.crt" ] || echo "node $(base64 -w 0 <"$root/var/lib/forgeyard/identity/node.crt")"
+for file in "$root"/var/lib/forgeyard/identity/ca.crt "$root"/etc/forgeyard-*/ca.crt; do
+	[ ! -f "$file" ] || echo "authorities $(base64 -w 0 <"$file")"
+done
+{
+	grep -sho '"stamp":{"generation":[0-9]*' "$root"/var/lib/forgeyard-host/environments/*/*/state.json || true
+	grep -sho '"generation":[0-9]*' "$root"/var/lib/forgeyard-*/highwater.json || true
+} | sed 's/.*:/generation /'
 echo "platform linux/$(uname -m | sed "s/x86_64/amd64/; s/aarch64/arm64/")"
 ip -o address 2>/dev/null | awk '{ sub("/.*", "", $4); print "address " $4 }'
 command -v restic >/dev/null || echo "lacks restic"

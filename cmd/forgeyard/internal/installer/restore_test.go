@@ -1,0 +1,102 @@
+// What a restore learns from everything that is newer than its snapshot.
+
+package installer
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+func TestRestoreExceedsTheGenerationThatSurvivorsHaveSeen(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.backUp(dir)
+		w.lose()
+		w.machines["h"].Generation = 7
+		r := w.newRestore(dir, nil)
+		defer r.Close()
+		_, err := r.Plan(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 7, r.progress.Ticket.Above)
+	})
+}
+
+func TestRestoreNotesARetiredAuthority(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		notes := func(dir string) string {
+			r := w.newRestore(dir, nil)
+			defer r.Close()
+			p, err := r.Drill(t.Context())
+			require.NoError(t, err)
+			return strings.Join(p.Notes, "\n")
+		}
+		w.backUp(dir)
+		before, old := w.snapshot, trustedBy(dir)
+		time.Sleep(24 * time.Hour)
+		rotation, err := pki.StartRotation(filepath.Join(dir, "pki"), pki.Validity{})
+		require.NoError(t, err)
+		require.NotContains(t, notes(dir), "retired", "the rotation has only begun")
+		require.False(t, hasRetired(trustedBy(dir), old), "a machine that has missed the rotation proves nothing")
+		require.NoError(t, rotation.Switch())
+		require.NoError(t, rotation.Finish())
+		require.Contains(t, notes(dir), "retired certificate authority, which the folder")
+
+		elsewhere := filepath.Join(t.TempDir(), "new")
+		require.NotContains(t, notes(elsewhere), "retired")
+		w.machines["h"].Authorities = [][]byte{trustedBy(dir)}
+		require.Contains(t, notes(elsewhere), "retired certificate authority, which h no longer trusts")
+
+		w.machines["h"].Authorities = nil
+		archive, err := setup.Fleet{Dir: dir}.Backup().Archive(w.recovery)
+		require.NoError(t, err)
+		w.snapshot, w.newerSnapshot = before, archive.Content
+		require.Contains(t, notes(elsewhere), "which the newest snapshot no longer trusts")
+	})
+}
+
+func TestContinuedRestoreNamesANewerSnapshot(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.backUp(dir)
+		w.lose()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		w.changes, w.interruptAt, w.interrupt = nil, 1, cancel
+		_, err := w.restore(ctx, dir, nil)
+		require.ErrorIs(t, err, context.Canceled)
+
+		w.newerSnapshot = w.snapshot
+		r := w.newRestore(dir, nil)
+		defer r.Close()
+		var said string
+		r.in.Note = func(format string, args ...any) { said += fmt.Sprintf(format, args...) }
+		require.True(t, r.Continues())
+		require.NoError(t, r.resume(t.Context()))
+		require.Contains(t, said, "the newer snapshot "+newerID+" exists")
+	})
+}
+
+func TestReplacingSharedKeysWarnsOfTheDaemonsCopy(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		keys := func(id string) (r setup.Recovery) {
+			r.Secrets = map[string]string{"AWS_ACCESS_KEY_ID": id, "AWS_SECRET_ACCESS_KEY": id + "-secret"}
+			return r
+		}
+		file := filepath.Join(dir, "files/daemon/environment")
+		require.NoError(t, os.WriteFile(file, []byte("AWS_ACCESS_KEY_ID=old\nAWS_SECRET_ACCESS_KEY='old-secret'\n"), 0o600))
+		require.Empty(t, Backups{Installer: w.open(dir)}.StaleKeysWarning(keys("old"), keys("new")), "the store is a directory")
+		edit(t, dir, "settings.ron", "file:///store", "s3://store?endpoint=127.0.0.1:1")
+		backups := Backups{Installer: w.open(dir)}
+		require.Contains(t, backups.StaleKeysWarning(keys("old"), keys("new")), file)
+		require.Empty(t, backups.StaleKeysWarning(keys("old"), keys("old")))
+		require.Empty(t, backups.StaleKeysWarning(keys("other"), keys("new")), "the daemons have keys of their own")
+	})
+}

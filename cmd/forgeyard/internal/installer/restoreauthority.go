@@ -1,0 +1,85 @@
+// Noticing that a restore brings back a certificate authority that a rotation has retired since the snapshot.
+
+package installer
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+const retiredAuthorityNote = "the snapshot brings back a retired certificate authority, which %s no longer trusts. " +
+	"Its key and all its certificates become valid again, so rotate it again after the restore: forgeyard pki rotate start"
+
+// authorityNotes compares the snapshot's authorities with those of everything that may be newer.
+func (r *Restore) authorityNotes(ctx context.Context, machines []plan.Machine) []string {
+	restored := trustedBy(r.in.Folder.Dir)
+	note := func(witness string) []string { return []string{fmt.Sprintf(retiredAuthorityNote, witness)} }
+	if hasRetired(restored, trustedBy(r.dir)) {
+		return note("the folder " + r.dir)
+	}
+	for _, m := range machines {
+		if slices.ContainsFunc(m.State.Authorities, func(bundle []byte) bool { return hasRetired(restored, bundle) }) {
+			return note(m.Host)
+		}
+	}
+	if r.snapshot.Newer != "" && hasRetired(restored, r.trustedBySnapshot(ctx, r.snapshot.Newer)) {
+		return note("the newest snapshot")
+	}
+	return nil
+}
+
+// trustedBy returns the ca.crt of a fleet's folder, or nil if there is none.
+func trustedBy(dir string) []byte {
+	bundle, _ := os.ReadFile(filepath.Join(dir, "pki", pki.CAFile))
+	return bundle
+}
+
+// trustedBySnapshot returns nil if the snapshot cannot be read, which may be why the operator has chosen another.
+func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
+	dir, err := os.MkdirTemp(r.scratch.Name(), "newest-")
+	if err != nil {
+		return nil
+	}
+	defer os.RemoveAll(dir)
+	s, err := r.in.Snapshots.Fetch(ctx, r.opts.Recovery, id, dir)
+	if err != nil {
+		return nil
+	}
+	folder, err := r.opts.Recovery.Unpack(s, filepath.Join(dir, "fleet"))
+	if err != nil {
+		return nil
+	}
+	return trustedBy(folder.Dir)
+}
+
+// hasRetired reports whether the bundle other has replaced an authority of the bundle restored. An authority that was only
+// extended keeps its key, and a bundle that merely predates a rotation has nothing newer.
+func hasRetired(restored, other []byte) bool {
+	others := parseBundle(other)
+	return slices.ContainsFunc(parseBundle(restored), func(ca *x509.Certificate) bool {
+		sameKey := func(c *x509.Certificate) bool {
+			return bytes.Equal(c.RawSubjectPublicKeyInfo, ca.RawSubjectPublicKeyInfo)
+		}
+		notOlder := func(c *x509.Certificate) bool { return !c.NotBefore.Before(ca.NotBefore) }
+		return !slices.ContainsFunc(others, sameKey) && slices.ContainsFunc(others, notOlder)
+	})
+}
+
+// parseBundle skips what it cannot read. Unlike pki.ParseAuthorities, it gives access to the certificates.
+func parseBundle(text []byte) (certs []*x509.Certificate) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+			certs = append(certs, cert)
+		}
+	}
+	return certs
+}
