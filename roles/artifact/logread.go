@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/transport/tasks"
+	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
 // Tail is where a read of a log ended.
@@ -68,43 +68,13 @@ func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start
 	}
 }
 
-// fetch is the download of one chunk. Its result is set when done is closed.
-type fetch struct {
-	done chan struct{}
-	raw  []byte
-	err  error
-}
-
 // fetchInOrder calls deliver with the result of each chunk as soon as it and those before it have arrived, until deliver fails.
 func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(chunk, []byte, error) error) error {
-	var fetching tasks.Children
-	defer fetching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	start := func(c chunk) *fetch {
-		f := &fetch{done: make(chan struct{}), err: ErrUnavailable} // The error stays only after a panic, which Wait passes on.
-		fetching.Go(func() {
-			defer close(f.done)
-			f.raw, f.err = l.chunk(ctx, c)
-		})
-		return f
+	mayStart := func(awaited, i int) bool {
+		return i-awaited < aheadChunks && chunks[i].start-chunks[awaited].start < aheadBytes && (awaited > 0 || i < aheadAtFirst)
 	}
-	var window []*fetch // window[0] belongs to the chunk that is delivered next.
-	for i, c := range chunks {
-		limit := min(len(chunks)-i, aheadChunks)
-		if i == 0 {
-			limit = min(limit, aheadAtFirst)
-		}
-		for len(window) < limit && chunks[i+len(window)].start-c.start < aheadBytes {
-			window = append(window, start(chunks[i+len(window)]))
-		}
-		<-window[0].done
-		if err := deliver(c, window[0].raw, window[0].err); err != nil {
-			return err
-		}
-		window[0], window = nil, window[1:]
-	}
-	return nil
+	fetch := func(ctx context.Context, i int) ([]byte, error) { return l.chunk(ctx, chunks[i]) }
+	return parallel.InOrder(ctx, len(chunks), mayStart, fetch, func(i int, raw []byte, err error) error { return deliver(chunks[i], raw, err) })
 }
 
 // page reads the log's state before its rows: what the state promises, they have.

@@ -21,12 +21,13 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 type s3Store struct {
 	client  *minio.Core
-	traffic *observer
+	traffic *s3http.Observer
 	close   func()
 	bucket  string
 	prefix  string // "" or ends with "/"
@@ -172,11 +173,12 @@ func (s *s3Store) Now(ctx context.Context) (time.Time, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return time.Time{}, err
 	}
-	ctx, clock := withServerClock(ctx)
+	ctx, clock := s3http.WithServerClock(ctx)
 	if err := s.checkMarker(ctx); err != nil {
 		return time.Time{}, err
 	}
-	return clock.now()
+	now, err := clock.Now()
+	return now, explainS3(err)
 }
 
 // Close: see Store.

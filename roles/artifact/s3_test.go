@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 )
 
 func answer(w http.ResponseWriter, status int, code string) bool {
@@ -186,7 +187,7 @@ func TestCallersDeadlineEndsACall(t *testing.T) {
 func TestAbandonedUploadsAreAborted(t *testing.T) {
 	r := newS3Rig(t)
 	key := r.s3().folder(DigestOf([]byte("x"))) + "NONCE"
-	_, err := r.s3().client.NewMultipartUpload(t.Context(), bucket, key, putOptions())
+	_, err := r.s3().client.NewMultipartUpload(t.Context(), bucket, key, s3http.PutOptions())
 	require.NoError(t, err)
 	n, err := r.Tidy(t.Context(), cutoff(t, r, MinGrace))
 	require.NoError(t, err)

@@ -4,7 +4,6 @@ package artifact
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 )
 
@@ -24,6 +24,9 @@ func explainS3(err error) error {
 	}
 	if answer := minio.ToErrorResponse(err); answer.StatusCode != 0 {
 		return explainAnswer(answer).Because("the artifact store answered %s", s3client.Describe(answer))
+	}
+	if errors.Is(err, s3http.ErrNoDate) || errors.Is(err, s3http.ErrUnlisted) {
+		return ErrRefused.Because("%v", err).Hinted("correct the proxy in front of the bucket, or use another bucket")
 	}
 	return explainConnection(err)
 }
@@ -56,23 +59,16 @@ func explainConnection(err error) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // The URL is long, and says nothing about the cause.
 	}
-	_, lookupFailed := errors.AsType[*net.DNSError](err)
-	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	_, plainHTTP := errors.AsType[tls.RecordHeaderError](err)
-	failure := ErrUnavailable
-	switch timeout, ok := errors.AsType[net.Error](err); {
+	timeout, ok := errors.AsType[net.Error](err)
+	switch advice := s3client.ConnectionAdvice(err); {
 	case errors.Is(err, context.Canceled):
 		return ErrUnavailable.Wrap(err, "")
-	case lookupFailed:
-		failure = failure.Hinted("check the endpoint in cas.url, and the name servers of the daemon's machine")
+	case advice != "":
+		return ErrUnavailable.Because("%s: %v", ErrUnavailable.Message, err).Hinted("%s", advice)
 	case ok && timeout.Timeout():
 		return ErrUnavailable.Wrap(err, "the artifact store did not answer in time")
-	case untrusted:
-		failure = failure.Hinted("give the bucket a valid certificate, or add its authority to those that the daemon's machine trusts")
-	case plainHTTP, errors.Is(err, http.ErrSchemeMismatch):
-		failure = failure.Hinted("the endpoint does not speak TLS; correct its port, or add insecure=true to cas.url")
 	}
-	return failure.Because("%s: %v", ErrUnavailable.Message, err)
+	return ErrUnavailable.Because("%s: %v", ErrUnavailable.Message, err)
 }
 
 // explainContext is the error of a listing that ended with its context, which the client does not report.

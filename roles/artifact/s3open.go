@@ -14,9 +14,13 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
+
+// s3Retries is the number of attempts of a request. The pauses between them grow, and are shorter than a second.
+const s3Retries = 3
 
 func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 	q := u.Query()
@@ -36,8 +40,8 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		endpoint = "s3.amazonaws.com"
 	}
 	region := s3client.Region(q.Get("region"), endpoint)
-	transport := newTransport(opts)
-	traffic := &observer{next: transport, logger: opts.Logger, failed: opts.Failed}
+	transport := s3http.NewTransport(opts.TLS)
+	traffic := &s3http.Observer{Next: transport, Logger: opts.Logger, Failed: opts.Failed}
 	client, err := minio.NewCore(endpoint, &minio.Options{
 		Creds: chooseCredentials(opts, endpoint, region), Secure: insecure != "true", Transport: traffic, Region: region,
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
@@ -59,29 +63,13 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 
 func chooseCredentials(opts Options, endpoint, region string) *credentials.Credentials {
 	if opts.Credentials != nil {
-		return credentials.New(&given{read: opts.Credentials})
+		return s3client.From(func() (credentials.Value, error) {
+			c, err := opts.Credentials()
+			return credentials.Value{AccessKeyID: c.AccessKey, SecretAccessKey: c.SecretKey, SessionToken: c.SessionToken}, err
+		})
 	}
 	return s3client.Credentials(endpoint, region)
 }
-
-// given are credentials read by the caller's function.
-type given struct{ read func() (Credentials, error) }
-
-// Retrieve implements credentials.Provider.
-func (g *given) Retrieve() (credentials.Value, error) {
-	c, err := g.read()
-	return credentials.Value{
-		AccessKeyID: c.AccessKey, SecretAccessKey: c.SecretKey, SessionToken: c.SessionToken, SignerType: credentials.SignatureV4,
-	}, err
-}
-
-// RetrieveWithCredContext implements credentials.Provider.
-func (g *given) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	return g.Retrieve()
-}
-
-// IsExpired implements credentials.Provider.
-func (g *given) IsExpired() bool { return false }
 
 // claim checks the marker, and makes it in a place that nobody has used. The
 // marker is put only where there is none, so of two clusters that meet at an
@@ -113,7 +101,7 @@ const markerSettles = 2 * time.Second
 // writeMarker writes the marker unless there is one. Without conditional writes the last of two clusters wins. The other
 // learns that from reading the marker after a pause, or else at its next health check.
 func (s *s3Store) writeMarker(ctx context.Context) error {
-	text, opts := []byte(s.owner.String()+"\n"), putOptions()
+	text, opts := []byte(s.owner.String()+"\n"), s3http.PutOptions()
 	opts.SetMatchETagExcept("*")
 	switch err := s.putNamed(ctx, markerName, text, opts); {
 	case lostToAnother(err):
@@ -124,7 +112,7 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 	if err := s.checkMarker(ctx); !errors.Is(err, errMarkerless) {
 		return err
 	}
-	if err := s.putNamed(ctx, markerName, text, putOptions()); err != nil {
+	if err := s.putNamed(ctx, markerName, text, s3http.PutOptions()); err != nil {
 		return err
 	}
 	return backoff.Sleep(ctx, markerSettles)

@@ -1,4 +1,4 @@
-// How the S3 store writes a blob: in one request, or in parts that are sent concurrently.
+// How the S3 store writes a blob, unless it has a fresh and intact copy.
 
 package artifact
 
@@ -8,23 +8,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
-	"os"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/s3utils"
 
-	"github.com/forgeyard/forgeyard/roles/internal/parallel"
-	"github.com/forgeyard/forgeyard/roles/internal/s3client"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 )
 
-const (
-	// spoolAbove is the size in bytes from which an upload is hashed on disk instead of in memory.
-	spoolAbove = 1 << 20
-	// partSize is the largest body of a request, in bytes. A larger blob is sent in parts.
-	partSize    = 8 << 20
-	maxParts    = 10_000
-	partsAtOnce = 16
-)
+// spoolAbove is the size in bytes from which a blob counts as large.
+const spoolAbove = s3http.SpoolAbove
 
 // Put: see Store.
 func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
@@ -32,9 +23,9 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		return Blob{}, err
 	}
 	in := newIntake(ctx, r, want)
-	body, err := s.hold(in)
+	body, err := s3http.Hold(in, s.spool) // The key is the digest, which is known only at the end.
 	if err != nil {
-		return Blob{}, err
+		return Blob{}, unmark(err)
 	}
 	defer body.Close()
 	d, err := in.digest()
@@ -62,7 +53,7 @@ const (
 )
 
 func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, copyState, error) {
-	listing, clock := withServerClock(ctx)
+	listing, clock := s3http.WithServerClock(ctx)
 	old, found, err := s.newest(listing, d)
 	if err != nil || !found {
 		return copyOf{}, absentOrOld, err
@@ -70,8 +61,8 @@ func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, co
 	if old.Size != size {
 		return old, damaged, nil
 	}
-	if now, err := clock.now(); err != nil || now.Sub(old.Modified) >= Fresh {
-		return old, absentOrOld, err
+	if now, err := clock.Now(); err != nil || now.Sub(old.Modified) >= Fresh {
+		return old, absentOrOld, explainS3(err)
 	}
 	body, err := s.openCopy(ctx, old)
 	if err == nil {
@@ -90,19 +81,14 @@ func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, co
 // addCopy stores b under a new key, and returns it with its time.
 func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, error) {
 	key := s.folder(b.Digest) + rand.Text()
-	writing, clock := withServerClock(ctx)
-	var err error
-	if b.Size <= partSize || s3utils.IsGoogleEndpoint(*s.client.EndpointURL()) { // The library never sends parts to Google either.
-		err = s.putWhole(writing, key, body, b)
-	} else {
-		err = s.putParts(ctx, key, body, b.Size)
-	}
+	writing, clock := s3http.WithServerClock(ctx)
+	err := s.object(key).Put(writing, body, b.Size, b.Digest.Hex())
 	if err != nil {
-		return Blob{}, err
+		return Blob{}, explainS3(err)
 	}
 	if b.Size < spoolAbove { // The server has verified the checksums, and one more request would be a third of the cost.
-		b.Modified, err = clock.now()
-		return b, err
+		b.Modified, err = clock.Now()
+		return b, explainS3(err)
 	}
 	info, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	if err != nil {
@@ -115,89 +101,12 @@ func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, 
 	return b, nil
 }
 
-func (s *s3Store) putWhole(ctx context.Context, key string, body io.ReaderAt, b Blob) error {
-	md5, err := s3client.ContentMD5(io.NewSectionReader(body, 0, b.Size))
-	if err != nil {
-		return explainFile(err)
-	}
-	_, err = s.client.PutObject(ctx, s.bucket, key, io.NewSectionReader(body, 0, b.Size), b.Size, md5, b.Digest.Hex(), putOptions())
-	return explainS3(err)
-}
-
-// putParts makes a multipart upload. The library sends parts with Content-MD5 concurrently only from buffers in memory.
-func (s *s3Store) putParts(ctx context.Context, key string, body io.ReaderAt, size int64) error {
-	id, err := s.client.NewMultipartUpload(ctx, s.bucket, key, putOptions())
-	if err != nil {
-		return explainS3(err)
-	}
-	each := max(partSize, size/maxParts+1)
-	parts := make([]minio.CompletePart, (size+each-1)/each)
-	err = parallel.Each(ctx, partsAtOnce, len(parts), func(ctx context.Context, i int) error {
-		start := int64(i) * each
-		length := min(each, size-start)
-		md5, err := s3client.ContentMD5(io.NewSectionReader(body, start, length))
-		if err != nil {
-			return explainFile(err)
-		}
-		part, err := s.client.PutObjectPart(ctx, s.bucket, key, id, i+1, io.NewSectionReader(body, start, length), length,
-			minio.PutObjectPartOptions{Md5Base64: md5, DisableContentSha256: true})
-		parts[i] = minio.CompletePart{PartNumber: i + 1, ETag: part.ETag}
-		return err
-	})
-	if err == nil {
-		_, err = s.client.CompleteMultipartUpload(ctx, s.bucket, key, id, parts, putOptions())
-	}
-	if err != nil {
-		aborting, cancel := context.WithTimeout(context.WithoutCancel(ctx), s3Dial)
-		defer cancel()
-		_ = s.client.AbortMultipartUpload(aborting, s.bucket, key, id) // Otherwise Tidy aborts it.
-	}
-	return explainS3(err)
+func (s *s3Store) object(key string) s3http.Object {
+	return s3http.Object{Client: s.client, Bucket: s.bucket, Key: key}
 }
 
 // putNamed writes a small object beside the blobs. It returns the library's error.
 func (s *s3Store) putNamed(ctx context.Context, name string, text []byte, opts minio.PutObjectOptions) error {
 	_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(text), int64(len(text)), opts)
 	return err
-}
-
-// putOptions have each request checked by a hash of its whole body, which every
-// server knows, and not by signatures between pieces of it, which some do not.
-func putOptions() minio.PutObjectOptions {
-	return minio.PutObjectOptions{ContentType: "application/octet-stream", DisableContentSha256: true, SendContentMd5: true}
-}
-
-// held is an upload that is hashed and can be sent, and sent again.
-type held interface {
-	io.ReaderAt
-	io.Closer
-}
-
-type inMemory struct{ *bytes.Reader }
-
-func (inMemory) Close() error { return nil }
-
-type onDisk struct{ *os.File }
-
-func (f onDisk) Close() error { return errors.Join(f.File.Close(), os.Remove(f.Name())) }
-
-// hold reads an upload to its end: the key is the digest, which is known only then.
-func (s *s3Store) hold(in *intake) (held, error) {
-	var start bytes.Buffer
-	if _, err := io.CopyN(&start, in, spoolAbove); errors.Is(err, io.EOF) {
-		return inMemory{bytes.NewReader(start.Bytes())}, nil
-	} else if err != nil {
-		return nil, unmark(err)
-	}
-	if err := os.MkdirAll(s.spool, 0o700); err != nil {
-		return nil, explainFile(err)
-	}
-	f, err := os.CreateTemp(s.spool, "forgeyard-upload-*")
-	if err != nil {
-		return nil, explainFile(err)
-	}
-	if _, err = io.Copy(f, io.MultiReader(&start, in)); err != nil {
-		return nil, errors.Join(unmark(err), onDisk{f}.Close())
-	}
-	return onDisk{f}, nil
 }

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 )
 
 // Site is one running copy of a cluster: its daemons and their database.
@@ -140,7 +142,7 @@ func (s *s3Store) WriteNote(ctx context.Context, name string, text []byte) error
 	if err := s.admit.pass(ctx); err != nil {
 		return err
 	}
-	return explainS3(s.putNamed(ctx, name, text, putOptions()))
+	return explainS3(s.putNamed(ctx, name, text, s3http.PutOptions()))
 }
 
 // RemoveNote: see Notes.

@@ -27,17 +27,24 @@ func StatAll(ctx context.Context, k Kept, digests []Digest) (map[Digest]Blob, er
 	digests = slices.Compact(slices.SortedFunc(slices.Values(digests), Digest.Compare))
 	area, _ := k.(damageNoting)
 	bucket, ok := area.Store.(*s3Store)
-	if !ok || len(digests) <= parallel.Requests {
+	if !ok {
 		return statEach(ctx, k, digests, map[Digest]Blob{})
 	}
-	found, unsettled, err := bucket.scan(ctx, digests)
-	if err != nil {
-		return nil, err
-	}
-	if found, err = statEach(ctx, bucket, unsettled, found); err != nil {
-		return nil, err
-	}
-	noted, err := bucket.damageNotes(ctx)
+	found := map[Digest]Blob{}
+	var noted []Digest
+	err := parallel.All(ctx, func(ctx context.Context) (err error) {
+		unsettled := digests
+		if len(digests) > parallel.Requests {
+			if found, unsettled, err = bucket.scan(ctx, digests); err != nil {
+				return err
+			}
+		}
+		_, err = statEach(ctx, bucket, unsettled, found)
+		return err
+	}, func(ctx context.Context) (err error) {
+		noted, err = bucket.damageNotes(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

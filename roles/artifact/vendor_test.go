@@ -22,6 +22,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -108,13 +109,13 @@ func TestPartsAreSentConcurrently(t *testing.T) {
 			}
 			select {
 			case <-both:
-			case <-time.After(s3Answer / 2):
+			case <-time.After(s3http.AnswerTimeout / 2):
 				t.Error("the second part waits for the first")
 			}
 		}
 		return false
 	})
-	b := content(1, partSize+1)
+	b := content(1, s3http.PartSize+1)
 	put(t, r, b)
 	require.EqualValues(t, 2, arrived.Load())
 	holds(t, r, b)

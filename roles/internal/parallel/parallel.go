@@ -65,3 +65,8 @@ func Each(ctx context.Context, limit, n int, f func(ctx context.Context, i int) 
 	}
 	return g.Wait(nil)
 }
+
+// All runs the functions at the same time, and returns the first error.
+func All(ctx context.Context, functions ...func(context.Context) error) error {
+	return Each(ctx, len(functions), len(functions), func(ctx context.Context, i int) error { return functions[i](ctx) })
+}

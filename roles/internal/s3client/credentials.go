@@ -84,3 +84,25 @@ func (a *ambient) IsExpired() bool {
 	}
 	return a.keys.IsExpired()
 }
+
+// From returns credentials that read supplies when they are first needed, and that never expire.
+func From(read func() (credentials.Value, error)) *credentials.Credentials {
+	return credentials.New(given(read))
+}
+
+type given func() (credentials.Value, error)
+
+// Retrieve implements credentials.Provider.
+func (read given) Retrieve() (credentials.Value, error) {
+	v, err := read()
+	v.SignerType = credentials.SignatureV4
+	return v, err
+}
+
+// RetrieveWithCredContext implements credentials.Provider.
+func (read given) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+	return read.Retrieve()
+}
+
+// IsExpired implements credentials.Provider.
+func (given) IsExpired() bool { return false }

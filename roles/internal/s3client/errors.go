@@ -3,7 +3,10 @@
 package s3client
 
 import (
+	"crypto/tls"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"regexp"
 	"strings"
@@ -39,6 +42,19 @@ func RegionAdvice(answer minio.ErrorResponse) string {
 		return "add the bucket's region to its URL, as region=NAME"
 	}
 	return fmt.Sprintf("the bucket is in the region %.64s; add region=%.64[1]s to its URL", answer.Region)
+}
+
+// ConnectionAdvice returns what to do about a failure of DNS or TLS, or "" for any other error.
+func ConnectionAdvice(err error) string {
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		return "check the endpoint in the bucket's URL, and the machine's name servers"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return "give the bucket a valid certificate, or add its authority to those that the machine trusts"
+	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
+		return "the endpoint does not speak TLS; correct its port, or add insecure=true to the bucket's URL"
+	}
+	return ""
 }
 
 // Unimplemented reports whether the server lacks a feature that a request needs, such as conditional writes.

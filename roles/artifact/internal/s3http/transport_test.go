@@ -1,6 +1,6 @@
 // A slow upload completes while bytes move, and a stalled one ends. Time is virtual.
 
-package artifact
+package s3http
 
 import (
 	"bytes"
@@ -34,7 +34,7 @@ func uploadSlowly(t *testing.T, readAtMost int) (*http.Response, error) {
 			}
 		}
 	}()
-	transport := newTransport(Options{})
+	transport := NewTransport(nil)
 	transport.Proxy = nil
 	transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return &movingConn{client}, nil }
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://127.0.0.1/blob", bytes.NewReader(make([]byte, size)))
@@ -48,7 +48,7 @@ func TestSlowUploadCompletes(t *testing.T) {
 		resp, err := uploadSlowly(t, 1<<30)
 		require.NoError(t, err)
 		require.NoError(t, resp.Body.Close())
-		require.Greater(t, time.Since(began), 10*s3Stall)
+		require.Greater(t, time.Since(began), 10*stallTimeout)
 	})
 }
 
@@ -57,6 +57,6 @@ func TestStalledUploadEnds(t *testing.T) {
 		began := time.Now()
 		_, err := uploadSlowly(t, 1<<20)
 		require.Error(t, err)
-		require.InDelta(t, 64+s3Stall.Seconds(), time.Since(began).Seconds(), 5)
+		require.InDelta(t, 64+stallTimeout.Seconds(), time.Since(began).Seconds(), 5)
 	})
 }

@@ -1,6 +1,6 @@
 // Keeping the kernel from taking a slow upload faster than it sends it.
 
-package artifact
+package s3http
 
 import (
 	"syscall"
@@ -12,6 +12,6 @@ import (
 // socket while the wait for the answer has begun. Bytes in flight are not limited, so a fast link stays fast.
 func limitUnsent(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 2*s3Piece) // uploads work without it
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 2*pieceSize) // uploads work without it
 	})
 }

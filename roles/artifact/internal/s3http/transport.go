@@ -1,9 +1,11 @@
-// The HTTP transport of the S3 store: its timeouts, and what it learns from the server's answers.
-
-package artifact
+// Package s3http has the parts of the S3 store that know nothing of blobs: its HTTP transport, and requests for plain objects.
+//
+// This file: the transport's timeouts, and what it learns from the server's answers.
+package s3http
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -20,20 +22,20 @@ import (
 
 // Bounds of one request to an S3 store. A transfer may take any time as long as bytes move.
 const (
-	s3Dial    = 3 * time.Second
-	s3Answer  = 8 * time.Second  // from the end of the request to the header of the answer; all attempts fit into a client's 30 s
-	s3Stall   = 20 * time.Second // without one byte moving
-	s3Retries = 3                // of a request, with growing pauses of less than a second
-	s3Idle    = 30 * time.Second // before an unused connection is closed
-	s3Piece   = 64 << 10         // bytes that are written under one deadline
-	s3Unused  = 128              // idle connections, enough for the concurrent requests of a log and an upload
+	dialTimeout   = 3 * time.Second
+	AnswerTimeout = 8 * time.Second  // from the end of the request to the header of the answer; all attempts fit into a client's 30 s
+	stallTimeout  = 20 * time.Second // without one byte moving
+	idleTimeout   = 30 * time.Second // before an unused connection is closed
+	pieceSize     = 64 << 10         // bytes that are written under one deadline
+	maxIdle       = 128              // idle connections, enough for the concurrent requests of a log and an upload
 
 	maxThrottlePause = 5 * time.Second
 	logFailuresEvery = 10 * time.Second
 )
 
-func newTransport(opts Options) *http.Transport {
-	dialer, names := &net.Dialer{Timeout: s3Dial, Control: limitUnsent}, &lookup.Cache{}
+// NewTransport returns a transport that gives up on a silent server. trust may be nil for the system's authorities.
+func NewTransport(trust *tls.Config) *http.Transport {
+	dialer, names := &net.Dialer{Timeout: dialTimeout, Control: limitUnsent}, &lookup.Cache{}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment,
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -43,16 +45,16 @@ func newTransport(opts Options) *http.Transport {
 			}
 			return &movingConn{c}, nil
 		},
-		TLSClientConfig: opts.TLS, TLSHandshakeTimeout: s3Dial, ResponseHeaderTimeout: s3Answer,
-		MaxIdleConnsPerHost: s3Unused, IdleConnTimeout: s3Idle, DisableCompression: true,
+		TLSClientConfig: trust, TLSHandshakeTimeout: dialTimeout, ResponseHeaderTimeout: AnswerTimeout,
+		MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: idleTimeout, DisableCompression: true,
 	}
 }
 
-// movingConn breaks when no byte moves for s3Stall, so that a silent server ends no caller's patience but its own.
+// movingConn breaks when no byte moves for stallTimeout, so that a silent server ends no caller's patience but its own.
 type movingConn struct{ net.Conn }
 
 func (c *movingConn) Read(p []byte) (int, error) {
-	if err := c.SetReadDeadline(time.Now().Add(s3Stall)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Read(p)
@@ -60,8 +62,8 @@ func (c *movingConn) Read(p []byte) (int, error) {
 
 // Write renews the read deadline too: net/http waits for the answer all the while it sends the request.
 func (c *movingConn) Write(p []byte) (written int, err error) {
-	for piece := range slices.Chunk(p, s3Piece) {
-		if err := c.SetDeadline(time.Now().Add(s3Stall)); err != nil {
+	for piece := range slices.Chunk(p, pieceSize) {
+		if err := c.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
 			return written, err
 		}
 		n, err := c.Conn.Write(piece)
@@ -73,11 +75,11 @@ func (c *movingConn) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// observer is a round tripper that reads the server's clock, slows down after a 429, and reports failures.
-type observer struct {
-	next   http.RoundTripper
-	logger *slog.Logger
-	failed func() // failed may be nil.
+// Observer is a round tripper that reads the server's clock, slows down after a 429, and reports failures.
+type Observer struct {
+	Next   http.RoundTripper
+	Logger *slog.Logger
+	Failed func() // Failed may be nil.
 
 	mu     sync.Mutex
 	wrote  time.Time // wrote is when a write last succeeded. It is zero if one has failed since.
@@ -85,15 +87,15 @@ type observer struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := o.next.RoundTrip(r)
+func (o *Observer) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := o.Next.RoundTrip(r)
 	if err != nil {
 		if !errors.Is(r.Context().Err(), context.Canceled) {
 			o.reportFailure(r, err.Error())
 		}
 		return nil, err
 	}
-	if clock, ok := r.Context().Value(serverClockKey{}).(*serverClock); ok {
+	if clock, ok := r.Context().Value(serverClockKey{}).(*ServerClock); ok {
 		clock.read(resp)
 	}
 	switch status := resp.StatusCode; {
@@ -113,7 +115,7 @@ func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func (o *observer) reportFailure(r *http.Request, cause string) {
+func (o *Observer) reportFailure(r *http.Request, cause string) {
 	o.mu.Lock()
 	if r.Method == http.MethodPut {
 		o.wrote = time.Time{}
@@ -124,40 +126,44 @@ func (o *observer) reportFailure(r *http.Request, cause string) {
 	}
 	o.mu.Unlock()
 	if due {
-		o.logger.Warn("a request to the artifact store has failed", "method", r.Method, "path", r.URL.Path, "error", cause)
+		o.Logger.Warn("a request to the artifact store has failed", "method", r.Method, "path", r.URL.Path, "error", cause)
 	}
-	if o.failed != nil {
-		o.failed()
+	if o.Failed != nil {
+		o.Failed()
 	}
 }
 
-// wroteWithin reports whether the last write has succeeded, and is more recent than d.
-func (o *observer) wroteWithin(d time.Duration) bool {
+// WroteWithin reports whether the last write has succeeded, and is more recent than d.
+func (o *Observer) WroteWithin(d time.Duration) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return time.Since(o.wrote) < d
 }
 
-// serverClock holds the Date header of the last answer to a request with its context.
-type serverClock struct{ date atomic.Pointer[time.Time] }
+// ServerClock holds the Date header of the last answer to a request with its context.
+type ServerClock struct{ date atomic.Pointer[time.Time] }
 
 type serverClockKey struct{}
 
-func withServerClock(ctx context.Context) (context.Context, *serverClock) {
-	clock := &serverClock{}
+// WithServerClock returns a context whose requests set the returned clock.
+func WithServerClock(ctx context.Context) (context.Context, *ServerClock) {
+	clock := &ServerClock{}
 	return context.WithValue(ctx, serverClockKey{}, clock), clock
 }
 
-func (c *serverClock) read(resp *http.Response) {
+func (c *ServerClock) read(resp *http.Response) {
 	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		c.date.Store(&date)
 	}
 }
 
-func (c *serverClock) now() (time.Time, error) {
+// ErrNoDate means that no answer has had a Date header.
+var ErrNoDate = errors.New("the artifact store's answers have no Date header, so the age of its files is unknown")
+
+// Now returns the server's time of the last answer, or ErrNoDate.
+func (c *ServerClock) Now() (time.Time, error) {
 	if date := c.date.Load(); date != nil {
 		return *date, nil
 	}
-	return time.Time{}, ErrRefused.Because("the artifact store's answers have no Date header, so the age of its files is unknown").
-		Hinted("make the proxy in front of the bucket pass that header on")
+	return time.Time{}, ErrNoDate
 }

@@ -2,7 +2,7 @@
 
 //go:build !linux
 
-package artifact
+package s3http
 
 import "syscall"
 

@@ -1,0 +1,45 @@
+// Fetching ahead of a reader that needs the results in order.
+
+package parallel
+
+import (
+	"context"
+	"errors"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+var errPanicked = errors.New("the call has panicked")
+
+// InOrder calls fetch for every index below n, and passes each result to deliver as soon as it and those before it are ready.
+// It starts the call for an index beyond the one that it waits for only if mayStart allows that. It stops when deliver fails.
+func InOrder[T any](
+	ctx context.Context, n int, mayStart func(awaited, i int) bool, fetch func(context.Context, int) (T, error), deliver func(int, T, error) error,
+) error {
+	type result struct {
+		done  chan struct{}
+		value T
+		err   error
+	}
+	var calls tasks.Children
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var window []*result // window[0] belongs to the awaited index.
+	for awaited := range n {
+		for i := awaited + len(window); i < n && (i == awaited || mayStart(awaited, i)); i++ {
+			r := &result{done: make(chan struct{}), err: errPanicked}
+			window = append(window, r)
+			calls.Go(func() {
+				defer close(r.done)
+				r.value, r.err = fetch(ctx, i)
+			})
+		}
+		<-window[0].done
+		if err := deliver(awaited, window[0].value, window[0].err); err != nil {
+			return err
+		}
+		window[0], window = nil, window[1:]
+	}
+	return nil
+}
