@@ -45,6 +45,8 @@ type Config struct {
 
 	// CheckPublisher returns why a publisher can never serve a channel, or nil. It may be nil.
 	CheckPublisher func(ctx context.Context, name string) error
+
+	uploads *recentUploads // uploads is set by Routes.
 }
 
 type api struct{ Config }
@@ -55,6 +57,7 @@ type handler func(http.ResponseWriter, *http.Request) (int, any, error)
 // The parameters of the routes, for their descriptions.
 var (
 	digestParameter  = access.Query[artifact.Digest]("digest", "The file is refused unless it has this digest.")
+	layerParameter   = access.Query[bool]("layer", "The file may be a layer of an image, so the daemon verifies it during the upload.")
 	projectParameter = access.Query[string]("project", "Only of this project.")
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")
 	afterParameter   = access.Query[string]("after", "The next of an earlier page.")
@@ -63,6 +66,7 @@ var (
 
 // Routes returns the release routes.
 func Routes(cfg Config) []access.Route {
+	cfg.uploads = &recentUploads{}
 	a := api{cfg}
 	get := func(pattern string, h handler, doc *access.Doc) access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.ReleaseRead, Handler: a.serve(h), Doc: doc}
@@ -72,7 +76,7 @@ func Routes(cfg Config) []access.Route {
 	}
 	upload := post("/v1/release-files", access.ReleaseCreate, access.Write, "", a.withRole(a.upload), &access.Doc{
 		Summary: "Upload a file for a release", Request: access.Content{Media: "application/octet-stream"}, Response: access.JSONOf[model.Upload](),
-		Parameters: []access.Parameter{digestParameter},
+		Parameters: []access.Parameter{digestParameter, layerParameter},
 	})
 	upload.Upload, upload.Unparsed = model.MaxFileSize, true
 	create := post("/v1/releases", access.ReleaseCreate, access.Write, "release.create", a.withRole(a.create), &access.Doc{

@@ -4,16 +4,53 @@ package api
 
 import (
 	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/fstest"
+	"time"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
+
+func TestUploadedLayerIsVerifiedWithoutADownload(t *testing.T) {
+	store, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
+	require.NoError(t, err)
+	defer store.Close()
+	a, plain := api{Config{Files: store, uploads: &recentUploads{}}}, bytes.Repeat([]byte("layer"), maxDocument)
+	var packed bytes.Buffer
+	z, err := gzip.NewWriterLevel(&packed, gzip.NoCompression)
+	require.NoError(t, err)
+	_, err = z.Write(plain)
+	require.NoError(t, errors.Join(err, z.Close()))
+	uploadAndDelete := func(content []byte) model.Layer {
+		_, _, err := a.upload(nil, httptest.NewRequest(http.MethodPost, "/?layer=true", bytes.NewReader(content)))
+		require.NoError(t, err)
+		gone, err := store.Delete(t.Context(), artifact.DigestOf(content), time.Now().Add(time.Hour))
+		require.True(t, gone, err)
+		return model.Layer{Digest: artifact.DigestOf(content), DiffID: artifact.DigestOf(plain), MediaType: v1.MediaTypeImageLayerGzip}
+	}
+	layer := uploadAndDelete(packed.Bytes())
+	require.NoError(t, a.verifyLayer(t.Context(), layer))
+
+	otherContent, otherType := layer, layer
+	otherContent.DiffID, otherType.MediaType = artifact.DigestOf(nil), v1.MediaTypeImageLayerZstd
+	for name, doubtful := range map[string]model.Layer{
+		"other content": otherContent, "another compression": otherType,
+		"cut off": uploadAndDelete(packed.Bytes()[:packed.Len()-1]), "not compressed": uploadAndDelete(plain),
+	} {
+		require.ErrorIs(t, a.verifyLayer(t.Context(), doubtful), artifact.ErrMissing, "%s: the stored layer decides", name)
+	}
+}
 
 func TestOnlyTheImageOfAServiceBecomesALayout(t *testing.T) {
 	store, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -73,11 +74,15 @@ func (a api) protect(ctx context.Context, files []model.File, recent recentFiles
 	for _, f := range files {
 		digests = append(digests, f.Digest)
 	}
-	stored, err := artifact.StatAll(ctx, a.Files, digests)
-	if err != nil {
-		return nil, err
-	}
-	now, err := a.Blobs.Now(ctx)
+	var stored map[artifact.Digest]artifact.Blob
+	var now time.Time
+	err := parallel.All(ctx, func(ctx context.Context) (err error) {
+		stored, err = artifact.StatAll(ctx, a.Files, digests)
+		return err
+	}, func(ctx context.Context) (err error) {
+		now, err = a.Blobs.Now(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +155,9 @@ func refuseImage(err error) error {
 }
 
 func (a api) verifyLayer(ctx context.Context, layer model.Layer) error {
+	if known := a.uploads.get(layer.Digest).diffID; !known.IsZero() && imagefile.IsGzipOf(layer, known) {
+		return nil
+	}
 	body, _, err := a.Files.Get(ctx, layer.Digest)
 	if err != nil {
 		return err
@@ -159,6 +167,9 @@ func (a api) verifyLayer(ctx context.Context, layer model.Layer) error {
 }
 
 func (a api) readFile(ctx context.Context, f model.File) ([]byte, error) {
+	if content := a.uploads.get(f.Digest).content; content != nil {
+		return slices.Clone(content), nil
+	}
 	body, _, err := a.Files.Get(ctx, f.Digest)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-// Releases: uploading files, creating a release, listing and showing.
+// Releases: creating a release, listing and showing.
 
 package api
 
@@ -20,21 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
-
-// upload stores the body. With ?digest= it stores nothing unless the body has that digest.
-func (a api) upload(_ http.ResponseWriter, r *http.Request) (int, any, error) {
-	if a.Files == nil {
-		return 0, nil, model.ErrNoStore
-	}
-	want := artifact.Want{Limit: model.MaxFileSize}
-	if text := r.URL.Query().Get("digest"); text != "" {
-		if err := want.Digest.UnmarshalText([]byte(text)); err != nil {
-			return 0, nil, access.ErrBadRequest.Because("%v", err)
-		}
-	}
-	blob, err := a.Files.Put(r.Context(), r.Body, want)
-	return http.StatusCreated, model.Upload{Meta: meta("ReleaseFile"), Digest: blob.Digest, Size: blob.Size}, err
-}
 
 func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.CreateRequest

@@ -81,3 +81,23 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 	}
 	return nil
 }
+
+// GzipDiffID returns the digest of what a layer in gzip decompresses to. It returns the zero digest for any other bytes, and for
+// a very large layer. Other compressions would need too much memory for each upload.
+func GzipDiffID(stored io.Reader) artifact.Digest {
+	const limit = 8 << 30
+	plain, err := gzip.NewReader(bufio.NewReaderSize(stored, 256<<10))
+	if err != nil {
+		return artifact.Digest{}
+	}
+	sum := sha256.New()
+	if n, err := io.Copy(sum, io.LimitReader(plain, limit)); err != nil || n == limit {
+		return artifact.Digest{}
+	}
+	return artifact.Digest(sum.Sum(nil))
+}
+
+// IsGzipOf reports whether VerifyLayer would accept a layer for whose bytes GzipDiffID has returned diffID.
+func IsGzipOf(layer model.Layer, diffID artifact.Digest) bool {
+	return layer.DiffID == diffID && compressionOfType(layer.MediaType) == "+gzip"
+}

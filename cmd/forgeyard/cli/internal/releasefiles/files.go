@@ -144,7 +144,11 @@ func digestOf(path string) (artifact.Digest, error) {
 // goroutine, even after Upload has returned.
 func (f File) Upload(ctx context.Context, c *client.Client, progress func(sent int64)) error {
 	return f.withContent(func(content io.ReaderAt) error {
-		_, err := c.UploadReleaseFile(ctx, f.Digest, io.NewSectionReader(reportingReader{content, progress}, 0, f.Size))
+		upload := c.UploadReleaseFile
+		if strings.HasSuffix(f.Name, blobEntry(f.Digest, f.Size).Name) {
+			upload = c.UploadLayer
+		}
+		_, err := upload(ctx, f.Digest, io.NewSectionReader(reportingReader{content, progress}, 0, f.Size))
 		return err
 	})
 }

@@ -1,0 +1,103 @@
+// Uploads of release files. What the daemon learns from their bytes saves it from downloading them again for the release.
+
+package api
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// The limits of what is remembered, in bytes.
+const (
+	maxDocument   = 64 << 10
+	maxRemembered = 8 << 20
+	entryOverhead = 128
+)
+
+// uploaded is what the daemon knows of a file's content.
+type uploaded struct {
+	content []byte          // content is nil for a file above maxDocument.
+	diffID  artifact.Digest // diffID is set for a layer that is compressed with gzip.
+}
+
+// recentUploads remembers uploads by digest, so its facts never become wrong. They do not say that the store still has a file.
+// A nil *recentUploads knows nothing.
+type recentUploads struct {
+	mu    sync.Mutex
+	files map[artifact.Digest]uploaded
+	size  int
+}
+
+func (r *recentUploads) add(d artifact.Digest, file uploaded) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.files == nil || r.size > maxRemembered {
+		r.files, r.size = map[artifact.Digest]uploaded{}, 0
+	}
+	r.files[d] = file
+	r.size += cap(file.content) + entryOverhead
+}
+
+func (r *recentUploads) get(d artifact.Digest) uploaded {
+	if r == nil {
+		return uploaded{}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.files[d]
+}
+
+// upload stores the body. With ?digest= it stores nothing unless the body has that digest.
+func (a api) upload(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	if a.Files == nil {
+		return 0, nil, model.ErrNoStore
+	}
+	want := artifact.Want{Limit: model.MaxFileSize}
+	if text := r.URL.Query().Get("digest"); text != "" {
+		if err := want.Digest.UnmarshalText([]byte(text)); err != nil {
+			return 0, nil, access.ErrBadRequest.Because("%v", err)
+		}
+	}
+	var blob artifact.Blob
+	var file uploaded
+	var err error
+	switch {
+	case r.ContentLength >= 0 && r.ContentLength <= maxDocument:
+		content := bytes.NewBuffer(make([]byte, 0, r.ContentLength))
+		blob, err = a.Files.Put(r.Context(), io.TeeReader(r.Body, content), want)
+		file.content = content.Bytes()
+	case r.URL.Query().Get("layer") == "true":
+		blob, file.diffID, err = a.putLayer(r.Context(), r.Body, want)
+	default:
+		blob, err = a.Files.Put(r.Context(), r.Body, want)
+	}
+	if err == nil {
+		a.uploads.add(blob.Digest, file)
+	}
+	return http.StatusCreated, model.Upload{Meta: meta("ReleaseFile"), Digest: blob.Digest, Size: blob.Size}, err
+}
+
+// putLayer stores a layer, and decompresses it meanwhile. diffID is zero if that has failed.
+func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) (blob artifact.Blob, diffID artifact.Digest, err error) {
+	copied, copying := io.Pipe()
+	hashing := tasks.Children{Abort: func(err error) { copied.CloseWithError(err) }}
+	defer hashing.Wait()
+	defer copying.Close()
+	hashing.Go(func() {
+		diffID = imagefile.GzipDiffID(copied)
+		_, _ = io.Copy(io.Discard, copied) // The upload goes on in any case.
+	})
+	blob, err = a.Files.Put(ctx, io.TeeReader(layer, copying), want)
+	_ = copying.Close() // It never fails.
+	hashing.Wait()
+	return blob, diffID, err
+}
