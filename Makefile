@@ -140,6 +140,7 @@ reference: ## rewrite docs/reference from the code: commands, settings, error co
 
 bench: build postgres programs ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)
+	@.ci/ensure-conda rclone rclone
 	@.ci/ensure-conda caddy caddy
 	$(WITHPG) .ci/bench $(ROWS)
 

@@ -203,7 +203,6 @@ func (s *standalone) request(method, path, body string) (int, string) {
 }
 
 func TestChannelRefusesABucketWithoutConditionalWrites(t *testing.T) {
-	t.Parallel()
 	s := newStandalone(t, "")
 	s.s3.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Header.Get("If-None-Match")+r.Header.Get("If-Match") == "" {
