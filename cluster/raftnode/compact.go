@@ -3,7 +3,6 @@
 package raftnode
 
 import (
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -114,8 +113,7 @@ func (n *Node) snapshot() {
 	if index := n.machine.current().Index; n.snapshotAt.Swap(index) == index {
 		return
 	}
-	err := n.await(n.stop, func() error { return n.answer(n.raft.Snapshot()) })
-	if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+	if err := n.lib.snapshot(n.stop); err != nil {
 		n.cfg.Logger.Warn("snapshot not taken", "error", err)
 	}
 }

@@ -126,30 +126,6 @@ func (c *Config) setDefaults() error {
 	return c.Timers.validate()
 }
 
-// library returns the Raft library's configuration.
-func (c *Config) library(notify chan<- bool) *raft.Config {
-	lib := raft.DefaultConfig()
-	lib.LocalID = serverID(c.Self.Node)
-	lib.HeartbeatTimeout = c.Timers.HeartbeatTimeout
-	lib.ElectionTimeout = c.Timers.ElectionTimeout
-	lib.LeaderLeaseTimeout = c.Timers.LeaderLeaseTimeout
-	lib.CommitTimeout = c.Timers.CommitTimeout
-	lib.SnapshotThreshold = c.Snapshots.Entries
-	lib.SnapshotInterval = snapshotInterval
-	lib.TrailingLogs = c.Snapshots.Trailing
-	lib.NotifyCh = notify
-	lib.Logger = storage.NewLogBridge(c.Logger)
-	lib.NoLegacyTelemetry = true
-	// A removed node keeps serving diagnostics; the transport refuses it, and
-	// without a vote it cannot campaign.
-	lib.ShutdownOnRemove = false
-	return lib
-}
-
-func serverID(n fsm.NodeID) raft.ServerID { return raft.ServerID(n.String()) }
-
-func serverAddress(n fsm.NodeID) raft.ServerAddress { return raft.ServerAddress(n.String()) }
-
 func openStore(c Config) (*storage.Store, error) {
 	return storage.Open(storage.Options{Self: c.Self, Dir: c.Dir, IdentityDir: c.IdentityDir, Bootstrap: c.Bootstrap, Logger: c.Logger, Now: c.Now})
 }

@@ -168,7 +168,7 @@ func damaged(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...str
 		fill(t, leader, 16, 16)
 		l.equal(f)
 		for range 2 {
-			require.NoError(t, m.node.raft.Snapshot().Error())
+			require.NoError(t, m.node.lib.raft.Snapshot().Error())
 			fill(t, leader, 4, 5)
 			l.equal(f)
 		}

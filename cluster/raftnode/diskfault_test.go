@@ -347,11 +347,11 @@ func TestSnapshotsDoNotLoop(t *testing.T) {
 		leader := f.leader()
 		m := f.others(leader)[0]
 		m.close()
-		short := leader.node.raft.ReloadableConfig()
+		short := leader.node.lib.raft.ReloadableConfig()
 		short.TrailingLogs = 16 // fewer than the follower lacks
-		require.NoError(t, leader.node.raft.ReloadConfig(short))
+		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 32, 4)
-		require.NoError(t, leader.node.raft.Snapshot().Error())
+		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
 		term := leader.node.View().RaftTerm
 
 		dir := filepath.Join(m.dir, "raft", storage.SnapshotsDir)

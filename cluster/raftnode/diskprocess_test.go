@@ -74,7 +74,7 @@ func runNode(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, n.Close()) }()
 	for i := 0; ctx.Err() == nil; i++ {
 		if i%20 == 19 {
-			_ = n.raft.Snapshot().Error() // a disk that refuses it has said so in the log
+			_ = n.lib.raft.Snapshot().Error() // a disk that refuses it has said so in the log
 		}
 		bounded, cancel := context.WithTimeout(ctx, time.Second)
 		commit, err := n.Propose(bounded, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{

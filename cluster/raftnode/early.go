@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
@@ -25,15 +24,15 @@ type consensus struct{ n *Node }
 // if they all belong to one term.
 func (c consensus) Standing() early.Standing {
 	n := c.n
-	term := n.raft.CurrentTerm()
-	s := early.Standing{Term: term, Voters: n.Suffrage().Voters, Position: n.endOfLog()}
-	leader, known := n.leader()
+	term := n.lib.term()
+	s := early.Standing{Term: term, Voters: n.Suffrage().Voters, Position: n.lib.lastPosition()}
+	leader, known := n.lib.leader()
 	if known {
 		s.Leader = leader
 		if m, member := n.machine.current().Member(leader); member {
 			s.Incarnation = m.Incarnation
 		}
-		s.Appended = later(n.cfg.Transport.Heard(leader), n.raft.LastContact())
+		s.Appended = later(n.cfg.Transport.Heard(leader), n.lib.lastContact())
 		if n.log.logWrite.since.Load() != nil {
 			s.Appended = n.cfg.Now() // an append is being written, which will change the log position and so the choice of candidate
 		}
@@ -41,24 +40,6 @@ func (c consensus) Standing() early.Standing {
 	canLead := n.failure.Load() == nil && n.stop.Err() == nil && n.condition().DiskFault == ""
 	s.Follows = known && canLead && c.Follows(term)
 	return s
-}
-
-// endOfLog returns the log position by which the candidate is chosen. The library exposes the last entry's term only
-// in its statistics.
-func (n *Node) endOfLog() early.Position {
-	stats := n.raft.Stats()
-	number := func(key string) uint64 {
-		v, err := strconv.ParseUint(stats[key], 10, 64)
-		if err != nil {
-			return 0 // never claim a longer log than is known
-		}
-		return v
-	}
-	log := early.Position{Term: number("last_log_term"), Index: number("last_log_index")}
-	if snapshot := number("last_snapshot_index"); snapshot > log.Index {
-		return early.Position{Term: number("last_snapshot_term"), Index: snapshot}
-	}
-	return log
 }
 
 func later(a, b time.Time) time.Time {

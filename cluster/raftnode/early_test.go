@@ -122,7 +122,7 @@ func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *mem
 	require.False(t, said.Gone)
 	require.Equal(t, leader.id, said.Case.Leader)
 	require.NotEqual(t, fsm.IncarnationID{}, said.Case.Incarnation)
-	require.Equal(t, follower.node.raft.LastIndex(), said.Position.Index)
+	require.Equal(t, follower.node.lib.raft.LastIndex(), said.Position.Index)
 }
 
 // An append that came after the last look calls the campaign off: the leader is there.

@@ -216,13 +216,13 @@ func TestBarrierBeforeLeadership(t *testing.T) {
 		last := leader.node.View().Index
 		// Every entry is committed, which takes an heir; the leader goes once both hold the log.
 		for _, n := range nodes {
-			f.eventually(func() bool { return n.raft.LastIndex() >= last })
+			f.eventually(func() bool { return n.lib.raft.LastIndex() >= last })
 		}
 		leader.close()
 		var heir *Node
 		f.eventually(func() bool {
 			for _, n := range nodes {
-				if n.raft.State() == raft.Leader {
+				if n.lib.raft.State() == raft.Leader {
 					heir = n
 				}
 			}
@@ -296,7 +296,7 @@ func TestUnknownEntryStopsApplying(t *testing.T) {
 		m.start(bootstrap)
 		f.leader()
 		before := m.node.View().Index
-		require.NoError(t, m.node.raft.Apply([]byte("from a newer build"), time.Second).Error())
+		require.NoError(t, m.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
 		f.eventually(func() bool { return m.node.Failure() != nil })
 		require.ErrorIs(t, m.node.Failure(), cluster.ErrNewerBuild)
 		require.Equal(t, cluster.IncompatibleVersion, cluster.KindOf(m.node.Failure()))
@@ -309,9 +309,9 @@ func TestUnknownEntryStopsApplying(t *testing.T) {
 		// A known entry behind it is not applied either, and no snapshot hides the gap.
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.NoError(t, err)
-		require.NoError(t, m.node.raft.Apply(data, time.Second).Error())
+		require.NoError(t, m.node.lib.raft.Apply(data, time.Second).Error())
 		require.Equal(t, before, m.node.View().Index)
-		require.Error(t, m.node.raft.Snapshot().Error())
+		require.Error(t, m.node.lib.raft.Snapshot().Error())
 	})
 }
 
@@ -322,7 +322,7 @@ func TestHungDiskStopsLeading(t *testing.T) {
 		var g gate
 		leader.start(gated(&g), func(c *Config) { c.StallLimit = 300 * time.Millisecond })
 		f.leader()
-		f.eventually(func() bool { return leader.node.raft.LastIndex() >= f.leader().node.raft.LastIndex() })
+		f.eventually(func() bool { return leader.node.lib.raft.LastIndex() >= f.leader().node.lib.raft.LastIndex() })
 		f.eventually(func() bool { // until the gated node leads
 			l := f.leader()
 			if l != leader {

@@ -36,7 +36,7 @@ func TestFieldFaultLeaderTransfer(t *testing.T) {
 			after, leads := leader.node.Leadership()
 			require.True(t, leads)
 			require.Equal(t, before, after)
-			require.Equal(t, raft.Follower, learner.node.raft.State())
+			require.Equal(t, raft.Follower, learner.node.lib.raft.State())
 			require.ErrorIs(t, learner.node.StepDown(t.Context(), "it never led"), cluster.ErrNotLeader)
 		})
 	})
@@ -131,7 +131,7 @@ func divergedTail(t *testing.T, uncommitted int) {
 		stale, rest, from := f.strand(uncommitted)
 		leader := f.leader(rest...)
 		fill(t, leader, 128, trailingLogs/128+2)
-		require.NoError(t, leader.node.raft.Snapshot().Error())
+		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
 		for _, o := range rest {
 			stale.link(o, true)
 		}
@@ -159,12 +159,12 @@ func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uin
 	for _, o := range rest {
 		stale.link(o, false)
 	}
-	from = stale.node.raft.LastIndex()
+	from = stale.node.lib.raft.LastIndex()
 	for range uncommitted { // nobody waits for them
-		stale.node.raft.Apply(proposalBytes(f.t, stale), 0)
+		stale.node.lib.raft.Apply(proposalBytes(f.t, stale), 0)
 	}
 	f.eventually(func() bool {
-		return stale.node.raft.LastIndex() >= from+uint64(uncommitted) && stale.node.raft.State() != raft.Leader
+		return stale.node.lib.raft.LastIndex() >= from+uint64(uncommitted) && stale.node.lib.raft.State() != raft.Leader
 	})
 	return stale, rest, from
 }

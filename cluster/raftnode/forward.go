@@ -58,7 +58,7 @@ func (n *Node) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context
 		look := time.NewTicker(leaderLook)
 		defer look.Stop()
 		for {
-			if now, known := n.leader(); known && now != leader {
+			if now, known := n.lib.leader(); known && now != leader {
 				end()
 			}
 			select {

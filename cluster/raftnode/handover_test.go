@@ -23,12 +23,12 @@ func wedge(t *testing.T, f *fleet, leader *member) {
 	t.Helper()
 	leader.raft.noHeir = make(chan struct{})
 	t.Cleanup(func() { close(leader.raft.noHeir) })
-	leader.node.raft.LeadershipTransfer()
+	leader.node.lib.raft.LeadershipTransfer()
 	f.eventually(func() bool {
-		return leader.node.raft.Apply(nil, time.Second).Error() == raft.ErrLeadershipTransferInProgress //nolint:errorlint // the library's own value
+		return leader.node.lib.raft.Apply(nil, time.Second).Error() == raft.ErrLeadershipTransferInProgress //nolint:errorlint // the library's own value
 	})
 	leader.connect(false)
-	f.eventually(func() bool { return leader.node.raft.State() != raft.Leader })
+	f.eventually(func() bool { return leader.node.lib.raft.State() != raft.Leader })
 	leader.connect(true)
 	for won := false; !won; {
 		next := f.holder()
@@ -36,7 +36,7 @@ func wedge(t *testing.T, f *fleet, leader *member) {
 			break
 		}
 		if next != nil {
-			_ = next.node.raft.LeadershipTransferToServer(serverID(leader.id), serverAddress(leader.id)).Error()
+			_ = next.node.lib.raft.LeadershipTransferToServer(serverID(leader.id), serverAddress(leader.id)).Error()
 		}
 		<-time.After(fast.HeartbeatTimeout)
 	}
@@ -45,7 +45,7 @@ func wedge(t *testing.T, f *fleet, leader *member) {
 // holder is the node that the library says leads; nil while none does.
 func (f *fleet) holder() *member {
 	for _, m := range f.nodes {
-		if m.node != nil && m.node.raft.State() == raft.Leader {
+		if m.node != nil && m.node.lib.raft.State() == raft.Leader {
 			return m
 		}
 	}
@@ -57,7 +57,7 @@ func TestLeaderTransferWedgedLeaderEnds(t *testing.T) {
 		leader := f.leader()
 		wedge(t, f, leader)
 		begin := time.Now()
-		require.ErrorIs(t, leader.node.raft.Apply(nil, time.Second).Error(), raft.ErrLeadershipTransferInProgress, "it is not wedged")
+		require.ErrorIs(t, leader.node.lib.raft.Apply(nil, time.Second).Error(), raft.ErrLeadershipTransferInProgress, "it is not wedged")
 		_, leads := leader.node.Leadership()
 		require.False(t, leads, "a leader that cannot pass its barrier must not count")
 
@@ -104,13 +104,13 @@ func TestHandOverIsNotRepeatedWithoutEnd(t *testing.T) {
 				f.grow(c.voters)
 				leader.raft.unfit = errLineCut
 				if c.voters == 1 {
-					require.NoError(t, leader.node.raft.Apply([]byte("from a newer build"), time.Second).Error())
+					require.NoError(t, leader.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
 				} else { // that entry would stop them all
 					leader.node.fail(cluster.ErrNewerBuild)
 				}
 				f.eventually(func() bool { return leader.node.Failure() != nil })
 				<-time.After(during)
-				require.Equal(t, raft.Leader, leader.node.raft.State())
+				require.Equal(t, raft.Leader, leader.node.lib.raft.State())
 				require.GreaterOrEqual(t, w.handovers.Load(), c.atLeast)
 				require.LessOrEqual(t, w.handovers.Load(), c.max)
 			})
@@ -126,12 +126,12 @@ func TestLeaderTransferThatFailsEndsNothing(t *testing.T) {
 		handed := make(chan error, 1)
 		go func() { handed <- leader.node.StepDown(t.Context(), "the test") }()
 		f.eventually(func() bool {
-			return leader.node.handover.since.Load() != nil || leader.node.raft.Barrier(0).Error() != nil
+			return leader.node.lib.refusals.since.Load() != nil || leader.node.lib.raft.Barrier(0).Error() != nil
 		})
-		require.ErrorIs(t, leader.node.barrier(), raft.ErrLeadershipTransferInProgress)
+		require.ErrorIs(t, leader.node.lib.barrier(), raft.ErrLeadershipTransferInProgress)
 		require.ErrorIs(t, <-handed, cluster.ErrNoQuorum)
 		close(leader.raft.noHeir) // a transport answers in the end
-		f.eventually(func() bool { return leader.node.barrier() == nil || leader.node.raft.State() != raft.Leader })
+		f.eventually(func() bool { return leader.node.lib.barrier() == nil || leader.node.lib.raft.State() != raft.Leader })
 		<-time.After(2 * leader.node.handoverLimit())
 		require.Empty(t, leader.exits)
 		f.propose(f.leader().node, fsm.SetMaintenance{State: fsm.ReadOnly})

@@ -61,7 +61,7 @@ func TestHungApplyHandsLeadershipOver(t *testing.T) {
 		require.Less(t, time.Since(begin), 330*time.Millisecond+leadershipPoll+3*fast.ElectionTimeout)
 		require.ErrorIs(t, leader.node.Failure(), ErrApplyStalled)
 		require.True(t, leader.node.Confirmed().IsZero())
-		require.NotEqual(t, raft.Leader, leader.node.raft.State())
+		require.NotEqual(t, raft.Leader, leader.node.lib.raft.State())
 		require.Empty(t, leader.exits, "it could hand over, so it stays as a follower")
 		f.propose(next.node, fsm.SetMaintenance{State: fsm.ReadOnly})
 
@@ -100,10 +100,10 @@ func TestHungApplyThatBlocksTheLibraryEnds(t *testing.T) {
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)})
 		require.NoError(t, err)
 		blocked := func() bool { // one more entry is not even stored
-			last := leader.node.raft.LastIndex()
-			leader.node.raft.Apply(data, time.Millisecond)
+			last := leader.node.lib.raft.LastIndex()
+			leader.node.lib.raft.Apply(data, time.Millisecond)
 			for range 50 {
-				if leader.node.raft.LastIndex() > last {
+				if leader.node.lib.raft.LastIndex() > last {
 					return false
 				}
 				<-time.After(time.Millisecond)
@@ -111,7 +111,7 @@ func TestHungApplyThatBlocksTheLibraryEnds(t *testing.T) {
 			return true
 		}
 		require.Eventually(t, blocked, patience, time.Millisecond)
-		require.Equal(t, raft.Leader, leader.node.raft.State())
+		require.Equal(t, raft.Leader, leader.node.lib.raft.State())
 		require.Contains(t, <-leader.exits, ErrApplyStalled.Code)
 		next := f.leader(f.others(leader)...)
 		require.NotEqual(t, leader.id, next.id)

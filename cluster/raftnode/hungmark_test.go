@@ -116,7 +116,7 @@ func TestClosedWhileItsMarkHangs(t *testing.T) {
 			require.FailNow(t, "it is not closed while its disk hangs")
 		}
 		select {
-		case <-n.ended:
+		case <-n.lib.stopped:
 		default:
 			require.FailNow(t, "the library runs on")
 		}

@@ -225,11 +225,11 @@ func TestInstalledSnapshotIsNotWrittenAgain(t *testing.T) {
 // leaveBehind writes so much that whoever was not there needs a snapshot.
 func (m *member) leaveBehind(entries int) {
 	m.f.t.Helper()
-	short := m.node.raft.ReloadableConfig()
+	short := m.node.lib.raft.ReloadableConfig()
 	short.TrailingLogs = 4
-	require.NoError(m.f.t, m.node.raft.ReloadConfig(short))
+	require.NoError(m.f.t, m.node.lib.raft.ReloadConfig(short))
 	fill(m.f.t, m, entries, 4)
-	require.NoError(m.f.t, m.node.raft.Snapshot().Error())
+	require.NoError(m.f.t, m.node.lib.raft.Snapshot().Error())
 }
 
 // TestStoreBehindAnInstalledSnapshot is the same for each log that such an end can

@@ -5,11 +5,8 @@ package raftnode
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
@@ -39,18 +36,12 @@ func (n *Node) Leadership() (cluster.Leadership, bool) {
 // established returns the term whose barrier has been applied here, and whether this node still leads it.
 func (n *Node) established() (term uint64, leads bool) {
 	term = n.readyTerm.Load()
-	return term, term != 0 && n.failure.Load() == nil && n.stop.Err() == nil && n.leads(term)
-}
-
-// leads reports whether this node is the Raft leader of exactly this term. It reads the term before and after the
-// state, to detect leadership that was lost and won again in between.
-func (n *Node) leads(term uint64) bool {
-	return n.raft.CurrentTerm() == term && n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term
+	return term, term != 0 && n.failure.Load() == nil && n.stop.Err() == nil && n.lib.leadsIn(term)
 }
 
 // Follows implements rafttransport.Engine.
 func (c consensus) Follows(term uint64) bool {
-	return c.n.raft.State() == raft.Follower && c.n.raft.CurrentTerm() == term
+	return c.n.lib.followsIn(term)
 }
 
 // RefusesPreVote implements rafttransport.Engine.
@@ -64,7 +55,7 @@ func (c consensus) RefusesPreVote(term uint64) bool {
 		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's campaign.
 		return age < 3*monitored.timers.Heartbeat // the longest time until that campaign
 	}
-	return age < c.n.cfg.Timers.HeartbeatTimeout && c.n.raft.CurrentTerm() == term
+	return age < c.n.cfg.Timers.HeartbeatTimeout && c.n.lib.term() == term
 }
 
 // drainNotifications reads the library's leadership channel. The library sends each transition before it sets up the
@@ -76,7 +67,7 @@ func (n *Node) drainNotifications(transitions <-chan bool) {
 			return
 		case leads := <-transitions:
 			if !leads {
-				n.appending(0) // release held-back appends now; sent later, they would delay the followers' election
+				noteAppending(n.cfg.Transport, 0) // release held-back appends now; sent later, they would delay the followers' election
 			}
 			n.hints.Notify()
 			n.turn()
@@ -105,9 +96,9 @@ func (n *Node) leadLoop() {
 		case <-n.turned:
 		case <-again.C:
 		}
-		term, pause := n.raft.CurrentTerm(), time.Duration(0)
+		term, pause := n.lib.term(), time.Duration(0)
 		switch ready := n.readyTerm.Load(); {
-		case !n.leads(term):
+		case !n.lib.leadsIn(term):
 			refused.Reset()
 			if ready != 0 && n.readyTerm.CompareAndSwap(ready, 0) {
 				n.hints.Notify()
@@ -123,7 +114,7 @@ func (n *Node) leadLoop() {
 }
 
 func (n *Node) leadershipPause() time.Duration {
-	if n.raft.State() == raft.Leader && (n.failure.Load() != nil || n.readyTerm.Load() != n.raft.CurrentTerm()) {
+	if n.lib.isLeader() && (n.failure.Load() != nil || n.readyTerm.Load() != n.lib.term()) {
 		return leadershipPoll
 	}
 	return tasks.Aligned(leadershipReload)
@@ -132,31 +123,17 @@ func (n *Node) leadershipPause() time.Duration {
 // establish waits for the barrier and then marks the term as ready. The wait has no timeout, because the state machine
 // may need long. It ends if leadership is lost or the node fails.
 func (n *Node) establish(term uint64) {
-	if err := n.await(n.sound, n.barrier); err != nil {
+	if err := n.lib.await(n.sound, n.lib.barrier); err != nil {
 		n.cfg.Logger.Info("leadership not established", "term", term, "error", err)
 		return
 	}
-	if !n.leads(term) {
+	if !n.lib.leadsIn(term) {
 		return
 	}
 	n.reports.Clear()
 	n.readyTerm.Store(term)
 	n.cfg.Logger.Info("leadership established", "term", term, "index", n.machine.current().Index)
 	n.hints.Notify()
-}
-
-// barrier returns once everything that was committed before it is applied.
-func (n *Node) barrier() error {
-	b := n.raft.Barrier(0)
-	err := n.answer(b)
-	n.noteHandover(err)
-	if err != nil {
-		return err
-	}
-	if i, ok := b.(raft.IndexFuture); ok {
-		n.machine.pass(i.Index())
-	}
-	return nil
 }
 
 // handOver transfers leadership away from a node whose state machine has stopped or hangs. Such a node has a valid log
@@ -167,14 +144,14 @@ func (n *Node) handOver() {
 	}
 	ctx, cancel := context.WithTimeout(n.stop, n.monitored.Load().timers.Election)
 	defer cancel()
-	if err := n.transfer(ctx, n.transferToBest); err != nil {
+	if err := n.transfer(ctx, n.transferTarget()); err != nil {
 		n.cfg.Logger.Warn("leadership could not be handed over", "error", err)
 	}
 }
 
 // StepDown implements cluster.Backend. Without another voter it does nothing.
 func (n *Node) StepDown(ctx context.Context, reason string) error {
-	if n.raft.State() != raft.Leader {
+	if !n.lib.isLeader() {
 		return cluster.ErrNotLeader
 	}
 	if !n.heir() {
@@ -183,7 +160,7 @@ func (n *Node) StepDown(ctx context.Context, reason string) error {
 	n.cfg.Logger.Info("stepping down", "reason", reason)
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	return n.transfer(ctx, n.transferToBest)
+	return n.transfer(ctx, n.transferTarget())
 }
 
 // TransferTo hands leadership to one voter. Leader only.
@@ -193,12 +170,12 @@ func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	return n.transfer(ctx, func() raft.Future { return n.raft.LeadershipTransferToServer(serverID(to), serverAddress(to)) })
+	return n.transfer(ctx, to)
 }
 
-// transferToBest asks the library for a transfer to the most advanced voter that can work and is not sick. The library
+// transferTarget returns the most advanced voter that can work and is not sick. The library
 // alone compares only the logs, which are equal in an idle fleet even if a disk hangs.
-func (n *Node) transferToBest() raft.Future {
+func (n *Node) transferTarget() fsm.NodeID {
 	view := n.View()
 	suitable := map[fsm.NodeID]bool{}
 	for _, r := range n.reports.List() {
@@ -211,10 +188,10 @@ func (n *Node) transferToBest() raft.Future {
 		return !suitable[p.Node] || !slices.Contains(voters, p.Node)
 	})
 	if len(peers) == 0 {
-		return n.raft.LeadershipTransfer()
+		return fsm.NodeID{}
 	}
 	best := slices.MaxFunc(peers, func(a, b rafttransport.Peer) int { return cmp.Compare(a.MatchIndex, b.MatchIndex) })
-	return n.raft.LeadershipTransferToServer(serverID(best.Node), serverAddress(best.Node))
+	return best.Node
 }
 
 // heir reports whether there is another voter.
@@ -222,21 +199,14 @@ func (n *Node) heir() bool { return len(n.Suffrage().Voters) > 1 }
 
 // transfer makes one leadership transfer request. The library cannot process the request while a log write hangs,
 // so transfer then fails at once.
-func (n *Node) transfer(ctx context.Context, request func() raft.Future) error {
+func (n *Node) transfer(ctx context.Context, target fsm.NodeID) error {
 	now := n.cfg.Now()
 	timeout := n.monitored.Load().timers.Election
 	n.handoverTimeout.Store(int64(timeout))
 	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > timeout {
 		return ErrStoreStalled.Because("leadership cannot be handed over")
 	}
-	err := n.await(ctx, func() error { return n.answer(request()) })
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, raft.ErrNotLeader):
-		return cluster.ErrNotLeader
-	}
-	return cluster.ErrNoQuorum.Wrap(err, "leadership was not handed over")
+	return n.lib.transferLeadership(ctx, target)
 }
 
 // Confirmed implements cluster.Backend. On the leader, a majority's acknowledgement counts only once the entries
@@ -255,7 +225,7 @@ func (n *Node) Confirmed() time.Time {
 			at = n.cfg.Transport.Confirmed(l.Term, voters)
 		}
 		// Only this leader commits in its term, so its current commit index covers everything committed at that time.
-		n.confirmed.answered(answer{at: at, index: n.raft.CommitIndex()}, n.machine.passed.Load())
+		n.confirmed.answered(answer{at: at, index: n.lib.commitIndex()}, n.machine.passed.Load())
 	}
 	return n.confirmed.at()
 }
@@ -273,14 +243,10 @@ func (n *Node) Peers() []cluster.Peer {
 }
 
 // CommitIndex is the last entry that this node knows to be committed.
-func (n *Node) CommitIndex() uint64 { return n.raft.CommitIndex() }
+func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
 
-// leader is the Raft leader this node follows or is.
-func (n *Node) leader() (fsm.NodeID, bool) {
-	_, id := n.raft.LeaderWithID()
-	if id == "" {
-		return fsm.NodeID{}, false
-	}
-	node, err := fsm.ParseNodeID(string(id))
-	return node, err == nil
+// handoverLimit is far longer than a healthy transfer, which takes at most one election timeout for the target to
+// catch up and one for its election.
+func (n *Node) handoverLimit() time.Duration {
+	return max(10*n.cfg.Timers.ElectionTimeout, 4*time.Duration(n.handoverTimeout.Load()))
 }

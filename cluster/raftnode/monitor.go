@@ -5,11 +5,8 @@ package raftnode
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
-	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reload"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/vitals"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -79,7 +76,7 @@ func (m *monitor) update() {
 	trouble := adaptive.Trouble{Sync: m.disk.Typical()}
 	confirmed := n.Confirmed()
 	m.history.Observe(adaptive.Observation{
-		Now: now, Term: n.raft.CurrentTerm(), AppliedTerm: n.machine.current().Term, Confirmed: confirmed, OwnsRole: n.owns(),
+		Now: now, Term: n.lib.term(), AppliedTerm: n.machine.current().Term, Confirmed: confirmed, OwnsRole: n.owns(),
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	own := reports.Measurements{
@@ -147,7 +144,7 @@ func (n *Node) assessment(now time.Time) reports.Assessment {
 
 func (m *monitor) install(timers adaptive.Timers) {
 	n := m.node
-	if n.raft.State() == raft.Leader {
+	if n.lib.isLeader() {
 		// A leader uses this timeout only to space its heartbeats, and a follower may not be patient yet.
 		timers.Heartbeat = n.cfg.Timers.HeartbeatTimeout
 	}
@@ -155,7 +152,7 @@ func (m *monitor) install(timers adaptive.Timers) {
 		return
 	}
 	m.installed = timers
-	if err := reload.Timers(n.raft, timers); err != nil {
+	if err := n.lib.setTimers(timers); err != nil {
 		n.cfg.Logger.Warn("the consensus timers were not adapted", "error", err)
 	}
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {

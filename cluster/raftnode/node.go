@@ -22,7 +22,7 @@ import (
 // Node is one member's engine. All methods are safe for concurrent use.
 type Node struct {
 	cfg     Config
-	raft    *raft.Raft
+	lib     *library
 	store   *storage.Store
 	log     *logStore
 	machine *machine
@@ -36,8 +36,7 @@ type Node struct {
 	failure   atomic.Pointer[cluster.Error]
 	reporter  atomic.Pointer[func() cluster.HealthReport]
 
-	early    *early.Watch // nil: elections wait for the timers
-	handover timer        // since when the library refuses proposals because leadership is being handed over
+	early *early.Watch // nil: elections wait for the timers
 
 	// handoverTimeout is the election timeout under which the last leadership transfer began.
 	handoverTimeout atomic.Int64
@@ -57,8 +56,6 @@ type Node struct {
 	giveUp  context.CancelFunc
 	loops   sync.WaitGroup
 	marks   sync.WaitGroup // markLoop and probeLoop, which can block on a hung disk
-	calls   calls
-	ended   chan struct{} // closed once the library has stopped
 	closing sync.Once
 	closed  error
 
@@ -79,7 +76,7 @@ func Open(cfg Config) (*Node, error) {
 	}
 	n := &Node{
 		cfg: cfg, store: st,
-		turned: make(chan struct{}, 1), remark: make(chan struct{}, 1), ended: make(chan struct{}),
+		turned: make(chan struct{}, 1), remark: make(chan struct{}, 1),
 		volume: volume{limit: cfg.Snapshots.Bytes, full: make(chan struct{}, 1)},
 	}
 	n.reports.Clear()
@@ -107,12 +104,9 @@ func (n *Node) start() error {
 	if n.cfg.WrapLog != nil {
 		inner = n.cfg.WrapLog(inner)
 	}
-	n.log = &logStore{LogStore: inner, now: n.cfg.Now, broken: n.logBroken, failed: n.logFailed, writing: n.appending, wrote: n.volume.wrote}
+	appending := func(last uint64) { noteAppending(n.cfg.Transport, last) }
+	n.log = &logStore{LogStore: inner, now: n.cfg.Now, broken: n.logBroken, failed: n.logFailed, writing: appending, wrote: n.volume.wrote}
 	log, err := n.installed()
-	if err != nil {
-		return err
-	}
-	cached, err := raft.NewLogCache(trailingLogs/2, log)
 	if err != nil {
 		return err
 	}
@@ -131,22 +125,10 @@ func (n *Node) start() error {
 	}
 	snapshots = watchedSnapshots{countedSnapshots{snapshots, &n.snapshotFailures}, n.log}
 
-	// The library blocks on this channel, so it is read before the library starts.
-	transitions := make(chan bool, 16)
-	n.loops.Go(func() { n.drainNotifications(transitions) })
-	lib := n.cfg.library(transitions)
-	if n.cfg.Bootstrap {
-		founders := raft.Configuration{Servers: []raft.Server{{ID: lib.LocalID, Address: serverAddress(n.cfg.Self.Node)}}}
-		founding := stable
-		founding.once = true
-		if err := raft.BootstrapCluster(lib, cached, founding, snapshots, n.cfg.Transport, founders); err != nil {
-			return cluster.ErrStoreFailed.Wrap(err, "bootstrap")
-		}
+	if n.lib, err = startLibrary(&n.cfg, n.machine, libraryStores{log: log, stable: stable, snapshots: snapshots}); err != nil {
+		return err
 	}
-	if n.raft, err = raft.NewRaft(lib, n.machine, cached, stable, snapshots, n.cfg.Transport); err != nil {
-		// openStore has just verified everything that the library reads, so this is an I/O failure and not damage.
-		return cluster.ErrStoreFailed.Wrap(err, "begin from %s", n.cfg.Dir)
-	}
+	n.loops.Go(func() { n.drainNotifications(n.lib.transitions) })
 	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
 	n.cfg.Control.Handle(transport.FamilyControl, methodPropose, n.handlePropose)
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
@@ -165,21 +147,13 @@ func (n *Node) start() error {
 	return nil
 }
 
-// appending tells the transport the log's last index. Until the log grows, the transport may hold back appends that
-// only repeat the commit index. 0 turns that off.
-func (n *Node) appending(last uint64) {
-	if t, ok := n.cfg.Transport.(interface{ Appending(uint64) }); ok {
-		t.Appending(last)
-	}
-}
-
 // Self implements cluster.Backend.
 func (n *Node) Self() cluster.Identity { return n.cfg.Self }
 
 // Fresh reports whether this node belongs to no cluster yet. It then has no entry and no snapshot, and must be
 // bootstrapped or join.
 func (n *Node) Fresh() bool {
-	return n.raft.LastIndex() == 0 && !n.machine.current().Initialised()
+	return n.lib.lastIndex() == 0 && !n.machine.current().Initialised()
 }
 
 // Failure is why this node gave up coordination; nil while it has not.
@@ -195,9 +169,9 @@ func (n *Node) View() cluster.View {
 	if v := n.observed.Load(); v != nil {
 		return *v
 	}
-	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.raft.CurrentTerm(), Condition: n.condition()}
+	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.lib.term(), Condition: n.condition()}
 	v.View = n.machine.current()
-	v.KnownLeader, _ = n.leader()
+	v.KnownLeader, _ = n.lib.leader()
 	return v
 }
 
@@ -244,8 +218,7 @@ func (n *Node) Close() error {
 }
 
 func (n *Node) shutdown() error {
-	// Let the calls in flight finish first: once the library stops, it never resolves the futures that it has queued.
-	n.calls.drain(drainBound)
+	n.lib.drain()
 	n.cancel()
 	n.loops.Wait()
 	done := make(chan error, 1)
@@ -253,11 +226,7 @@ func (n *Node) shutdown() error {
 	// If the disk hangs, this goroutine outlives shutdown. It closes the store when the disk recovers, so that another
 	// process can open it, and logs the error that it can no longer return.
 	go func() {
-		stopping := n.raft.Shutdown()
-		n.appending(0) // release held-back appends, because the library waits for them
-		err := stopping.Error()
-		close(n.ended)
-		n.calls.drain(drainBound)
+		err := n.lib.shutdown()
 		n.marks.Wait()
 		n.store.High.RaiseApplied(n.machine.current().Index)
 		err = errors.Join(err, n.store.High.Flush(), n.store.Close())
@@ -274,57 +243,6 @@ func (n *Node) shutdown() error {
 	case <-time.After(closeBound):
 		close(late)
 		return ErrStoreStalled.Because("the engine did not stop within %s", closeBound)
-	}
-}
-
-// calls counts the goroutines that wait for the library, so that Close can wait for them.
-type calls struct {
-	mu     sync.Mutex
-	closed bool
-	active int
-	idle   chan struct{} // non-nil while drain waits
-}
-
-// start runs f on its own goroutine; false once drain was called.
-func (c *calls) start(f func()) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return false
-	}
-	c.active++
-	go func() {
-		defer c.end()
-		f()
-	}()
-	return true
-}
-
-func (c *calls) end() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.active--; c.active == 0 && c.idle != nil {
-		close(c.idle)
-		c.idle = nil
-	}
-}
-
-// drain refuses new calls and waits up to bound for the running ones.
-func (c *calls) drain(bound time.Duration) {
-	c.mu.Lock()
-	c.closed = true
-	if c.active == 0 {
-		c.mu.Unlock()
-		return
-	}
-	if c.idle == nil {
-		c.idle = make(chan struct{})
-	}
-	idle := c.idle
-	c.mu.Unlock()
-	select {
-	case <-idle:
-	case <-time.After(bound):
 	}
 }
 

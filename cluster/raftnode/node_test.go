@@ -87,7 +87,7 @@ func TestRaftDirContents(t *testing.T) {
 		m := f.add()
 		m.start(bootstrap)
 		f.leader()
-		require.NoError(t, m.node.raft.Snapshot().Error())
+		require.NoError(t, m.node.lib.raft.Snapshot().Error())
 		entries, err := os.ReadDir(m.cfg.Dir)
 		require.NoError(t, err)
 		var names []string

@@ -58,7 +58,7 @@ func (n *Node) pingLoop() {
 		case <-due.C:
 			timed = true
 		}
-		leader, known := n.leader()
+		leader, known := n.lib.leader()
 		interval := n.pingInterval(leader, known)
 		if wait := interval - time.Since(last); wait > 0 && !timed {
 			due.Reset(min(wait, tasks.Aligned(interval)))

@@ -21,7 +21,7 @@ func (n *Node) Opened() Position {
 
 // Durable is a position that the store has reached on disk and can never fall behind.
 func (n *Node) Durable() Position {
-	return Position{Term: n.raft.CurrentTerm(), Index: n.machine.current().Index}
+	return Position{Term: n.lib.term(), Index: n.machine.current().Index}
 }
 
 // Boots is a data directory's count of its starts.

@@ -5,10 +5,7 @@ package raftnode
 import (
 	"context"
 	"errors"
-	"reflect"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/internal/spans"
@@ -80,17 +77,17 @@ func (n *Node) worthRetrying(err error, c fsm.Command) bool {
 	if !cluster.KindOf(err).Retryable() || n.stop.Err() != nil {
 		return false
 	}
-	return n.raft.State() == raft.Leader || forwardable(c, n.cfg.Self)
+	return n.lib.isLeader() || forwardable(c, n.cfg.Self)
 }
 
 func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster.Commit, error) {
 	if err := n.usable(); err != nil {
 		return cluster.Commit{}, err
 	}
-	if n.raft.State() == raft.Leader {
+	if n.lib.isLeader() {
 		return n.append(ctx, data)
 	}
-	leader, known := n.leader()
+	leader, known := n.lib.leader()
 	switch {
 	case !forwardable(c, n.cfg.Self):
 		return cluster.Commit{}, cluster.ErrNotLeader
@@ -106,40 +103,7 @@ func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster
 func (n *Node) append(ctx context.Context, data []byte) (commit cluster.Commit, err error) {
 	ctx, end := spans.Commit(ctx)
 	defer func() { end(commit, err) }()
-	enqueue := cluster.DefaultRequestTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		enqueue = max(time.Millisecond, time.Until(deadline))
-	}
-	var result applied
-	err = n.await(ctx, func() error {
-		f := n.raft.Apply(data, enqueue)
-		err := n.answer(f)
-		n.noteHandover(err)
-		if err == nil {
-			result = f.Response().(applied)
-		}
-		return err
-	})
-	if err != nil {
-		return cluster.Commit{}, appendError(err)
-	}
-	return result.commit, result.err
-}
-
-// appendError classifies a library error: the entry was certainly not appended, or its outcome is unknown.
-func appendError(err error) error {
-	var typed *cluster.Error
-	switch {
-	case errors.As(err, &typed):
-		return err
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return cluster.ErrNotLeader.Wrap(err, "")
-	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrAbortedByRestore):
-		return ErrOutcomeUnknown.Wrap(err, "")
-	}
-	e := cluster.ErrStoreFailed.Wrap(err, "the entry may be stored, here or on others")
-	e.OutcomeUnknown = true
-	return e
+	return n.lib.apply(ctx, data)
 }
 
 // LinearizableView implements cluster.Backend: it proves leadership by a round
@@ -149,20 +113,14 @@ func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 		return cluster.View{}, err
 	}
 	if _, leads := n.Leadership(); !leads {
-		if _, known := n.leader(); !known {
+		if _, known := n.lib.leader(); !known {
 			return cluster.View{}, cluster.ErrNoQuorum.Because("no leader is known to this node")
 		}
 		return cluster.View{}, cluster.ErrNotLeader
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	err := n.await(ctx, func() error {
-		if err := n.answer(n.raft.VerifyLeader()); err != nil {
-			return err
-		}
-		return n.barrier()
-	})
-	if err != nil {
+	if err := n.lib.verifyLeadership(ctx); err != nil {
 		return cluster.View{}, cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
 	}
 	return n.View(), nil
@@ -180,32 +138,6 @@ func (n *Node) usable() error {
 		return ErrNotPermitted.Because("this node is an observer; ask a voter")
 	}
 	return nil
-}
-
-// await runs f on a goroutine that Close waits for, and returns when f does or ctx ends. The library's futures have no
-// deadline, and never resolve while the disk hangs.
-func (n *Node) await(ctx context.Context, f func() error) error {
-	done := make(chan error, 1)
-	if !n.calls.start(func() { done <- f() }) {
-		return cluster.ErrEngineClosed
-	}
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return cluster.ErrTimeout.Wrap(ctx.Err(), "")
-	}
-}
-
-// answer waits for a future, or until the library has stopped. A stopped library never resolves the futures that it
-// had queued or was about to apply.
-func (n *Node) answer(f raft.Future) error {
-	// A future stops waiting when its ShutdownCh closes, but the library sets that field on only some futures. The
-	// others have it in an unexported type, so it is set by reflection.
-	if end := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); end.CanSet() && end.IsNil() {
-		end.Set(reflect.ValueOf(n.ended))
-	}
-	return f.Error()
 }
 
 // bounded adds the default timeout to a context that has no deadline.

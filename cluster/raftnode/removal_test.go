@@ -111,15 +111,15 @@ func TestElectionStabilityRemovedNodeUnsettlesNobody(t *testing.T) {
 		away.connect(false)
 		<-time.After(10 * fast.ElectionTimeout)
 		require.NoError(t, leader.node.RemoveServer(t.Context(), away.id))
-		term := leader.node.raft.CurrentTerm()
+		term := leader.node.lib.raft.CurrentTerm()
 		away.connect(true)
 		for range 600 {
 			<-time.After(100 * time.Millisecond)
-			require.Equal(t, term, leader.node.raft.CurrentTerm())
+			require.Equal(t, term, leader.node.lib.raft.CurrentTerm())
 			_, leads := leader.node.Leadership()
 			require.True(t, leads)
 		}
-		require.NotEqual(t, raft.Leader, away.node.raft.State())
+		require.NotEqual(t, raft.Leader, away.node.lib.raft.State())
 	})
 }
 

@@ -1,4 +1,4 @@
-// Elections on slow disks, and the timers of the running library.
+// Elections on slow disks.
 
 package raftnode
 
@@ -10,8 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
-	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reload"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
@@ -80,13 +78,6 @@ func TestLateHeartbeatDoesNotLowerTheStoredTerm(t *testing.T) {
 		w.settle()
 		require.True(t, candidate.cfg.Transport.Heard(leader.id).After(sent), "the heartbeat has not arrived")
 		require.False(t, a.lowered.Load() || b.lowered.Load())
-	})
-}
-
-// This test fails if a new version of the library stores its configuration differently.
-func TestLeaseOfTheRunningLibraryCanBeChanged(t *testing.T) {
-	bubble(t, 1, func(t *testing.T, f *fleet) {
-		require.NoError(t, reload.Timers(f.leader().node.raft, adaptive.Timers{Heartbeat: time.Second, Election: time.Second, Lease: time.Second}))
 	})
 }
 

@@ -34,7 +34,7 @@ func TestRestartFromSnapshot(t *testing.T) {
 		m.start(bootstrap)
 		f.leader()
 		f.propose(m.node, exclusive(m))
-		require.NoError(t, m.node.raft.Snapshot().Error())
+		require.NoError(t, m.node.lib.raft.Snapshot().Error())
 		f.propose(m.node, fsm.SetMaintenance{State: fsm.NoScheduling})
 		stopped := m.node
 		m.close()
@@ -69,10 +69,10 @@ func TestLogBounded(t *testing.T) {
 			})
 		}
 		proposers.Wait()
-		require.Greater(t, m.node.raft.LastIndex(), uint64(trailingLogs+2*snapshotEntries))
+		require.Greater(t, m.node.lib.raft.LastIndex(), uint64(trailingLogs+2*snapshotEntries))
 		f.eventually(func() bool {
 			first, err := m.node.store.Bolt.FirstIndex()
-			return err == nil && m.node.raft.LastIndex()-first < trailingLogs+snapshotEntries
+			return err == nil && m.node.lib.raft.LastIndex()-first < trailingLogs+snapshotEntries
 		})
 	})
 }
@@ -133,11 +133,11 @@ func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 			})
 		}
 		proposers.Wait()
-		require.NoError(t, leader.node.raft.Snapshot().Error())
+		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
 		first, err := leader.node.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		n := m.start()
-		require.Less(t, n.raft.LastIndex(), first, "it needs a snapshot")
+		require.Less(t, n.lib.raft.LastIndex(), first, "it needs a snapshot")
 		f.eventually(func() bool { return n.View().Index >= leader.node.View().Index })
 		require.NotZero(t, n.machine.configuredAt())
 		require.Equal(t, leader.node.machine.configuredAt(), n.machine.configuredAt())
@@ -166,14 +166,14 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		f.eventually(func() bool { return m.node.View().Index == leader.node.View().Index })
 		old := m.node.View().Index
 		m.close()
-		short := leader.node.raft.ReloadableConfig()
+		short := leader.node.lib.raft.ReloadableConfig()
 		short.TrailingLogs = 4 // fewer than the follower lacks
-		require.NoError(t, leader.node.raft.ReloadConfig(short))
+		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 16, 4)
 		next := f.add()
 		f.propose(leader.node, fsm.AddLearner{ExpectedConfig: leader.node.View().Config, Member: next.describe(cluster.NewIncarnationID())})
 		require.NoError(t, leader.node.AddNonvoter(t.Context(), next.id))
-		require.NoError(t, leader.node.raft.Snapshot().Error())
+		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
 		configured := leader.node.machine.configuredAt()
 		require.Greater(t, configured, leader.node.View().Index, "the change of the membership is its last entry")
 
@@ -215,7 +215,7 @@ func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
 		m := f.leader()
 		for range 2 {
 			fill(t, m, 1, 4)
-			require.NoError(t, m.node.raft.Snapshot().Error())
+			require.NoError(t, m.node.lib.raft.Snapshot().Error())
 		}
 		want := snapshots(t, m)[0]
 		state := filepath.Join(m.cfg.Dir, storage.SnapshotsDir, want.ID, storage.StateFile)

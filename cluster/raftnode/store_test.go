@@ -146,7 +146,7 @@ func TestDamagedSnapshots(t *testing.T) {
 	m := lived(t)
 	n := m.start(alone)
 	m.f.leader()
-	require.NoError(t, n.raft.Snapshot().Error())
+	require.NoError(t, n.lib.raft.Snapshot().Error())
 	m.close()
 	states, err := filepath.Glob(filepath.Join(m.dir, "raft", "snapshots", "*", "state.bin"))
 	require.NoError(t, err)
@@ -219,7 +219,7 @@ func TestBootstrapFinishedAfterCrash(t *testing.T) {
 	require.NoError(t, cfg.setDefaults())
 	st, err := openStore(cfg)
 	require.NoError(t, err)
-	lib := cfg.library(nil)
+	lib := librarySettings(&cfg, nil)
 	require.NoError(t, raft.BootstrapCluster(lib, st.Log, st.Stable, st.Snapshots, cfg.Transport,
 		raft.Configuration{Servers: []raft.Server{{ID: lib.LocalID, Address: serverAddress(m.id)}}}))
 	require.NoError(t, st.Close())
@@ -302,7 +302,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 	original.f.leader()
 	for range 2 {
 		fill(t, original, 1, 4)
-		require.NoError(t, original.node.raft.Snapshot().Error())
+		require.NoError(t, original.node.lib.raft.Snapshot().Error())
 	}
 	taken := snapshots(t, original)
 	require.Len(t, taken, 2)

@@ -5,7 +5,6 @@ package raftnode
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,7 +26,7 @@ func (s Suffrage) Contains(n fsm.NodeID) bool {
 
 // Suffrage returns the newest configuration this node has in its log. It does not block.
 func (n *Node) Suffrage() Suffrage {
-	return suffrageOf(n.raft.GetConfiguration().Configuration())
+	return n.lib.suffrage()
 }
 
 // CommittedSuffrage returns the newest configuration that this node knows to be committed; empty if it knows none. The
@@ -55,7 +54,7 @@ func suffrageOf(c raft.Configuration) (s Suffrage) {
 }
 
 // LastIndex is the index of the newest entry in this node's log.
-func (n *Node) LastIndex() uint64 { return n.raft.LastIndex() }
+func (n *Node) LastIndex() uint64 { return n.lib.lastIndex() }
 
 // AddNonvoter lets an admitted member receive the log. Leader only. If the log already lists the node, AddNonvoter
 // waits until that entry is committed. It returns MembershipConflict if the configuration changes concurrently or is
@@ -68,9 +67,7 @@ func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
 	if n.Suffrage().Contains(node) {
 		return n.underWay(ctx, func(s Suffrage) bool { return s.Contains(node) })
 	}
-	return n.change(ctx, fsm.NodeID{}, func(prev uint64, wait time.Duration) raft.IndexFuture {
-		return n.raft.AddNonvoter(serverID(node), serverAddress(node), prev, wait)
-	})
+	return n.change(ctx, addNonvoter, node)
 }
 
 // AddVoter gives the vote to a promoted member. The member must already be a nonvoter: every voter is a learner first.
@@ -87,9 +84,7 @@ func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
 	case !slices.Contains(s.Nonvoters, node):
 		return ErrConfigurationMoved.Because("node %s does not receive the log", node)
 	}
-	return n.change(ctx, fsm.NodeID{}, func(prev uint64, wait time.Duration) raft.IndexFuture {
-		return n.raft.AddVoter(serverID(node), serverAddress(node), prev, wait)
-	})
+	return n.change(ctx, addVoter, node)
 }
 
 // RemoveServer removes a node from the Raft configuration, whether or not the node is reachable. The caller removes
@@ -103,13 +98,15 @@ func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
 	if !n.Suffrage().Contains(node) {
 		return n.underWay(ctx, func(s Suffrage) bool { return !s.Contains(node) })
 	}
-	return n.change(ctx, node, func(prev uint64, wait time.Duration) raft.IndexFuture {
-		return n.raft.RemoveServer(serverID(node), prev, wait)
-	})
+	return n.change(ctx, removeServer, node)
 }
 
-// change makes one change of the Raft configuration. leaving is the node that it removes, or zero.
-func (n *Node) change(ctx context.Context, leaving fsm.NodeID, request func(prev uint64, wait time.Duration) raft.IndexFuture) error {
+// change makes one change of the Raft configuration.
+func (n *Node) change(ctx context.Context, change suffrageChange, node fsm.NodeID) error {
+	var leaving fsm.NodeID
+	if change == removeServer {
+		leaving = node
+	}
 	if err := n.usable(); err != nil {
 		return err
 	}
@@ -122,16 +119,11 @@ func (n *Node) change(ctx context.Context, leaving fsm.NodeID, request func(prev
 	prev := n.machine.configuredAt()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	deadline, _ := ctx.Deadline()
-	err := n.await(ctx, func() error { return n.answer(request(prev, max(time.Millisecond, time.Until(deadline)))) })
-	switch {
-	case err == nil:
-		n.awaitSettled(ctx)
-		return nil
-	case strings.Contains(err.Error(), "configuration changed since"): // the library has no sentinel error for this
-		return ErrConfigurationMoved.Wrap(err, "")
+	if err := n.lib.changeSuffrage(ctx, change, node, prev); err != nil {
+		return err
 	}
-	return appendError(err)
+	n.awaitSettled(ctx)
+	return nil
 }
 
 // underWay waits until a change that is already in this node's log is committed and stored by the voters. Another
@@ -198,7 +190,7 @@ func (n *Node) settled(leaving fsm.NodeID) error {
 		// The library would treat a previous index of 0 as "do not check".
 		return ErrConfigurationMoved.Because("the committed configuration is not known here yet")
 	}
-	match := map[fsm.NodeID]uint64{n.cfg.Self.Node: n.raft.LastIndex()}
+	match := map[fsm.NodeID]uint64{n.cfg.Self.Node: n.lib.lastIndex()}
 	for _, p := range n.cfg.Transport.Peers() {
 		match[p.Node] = p.MatchIndex
 	}

@@ -5,8 +5,6 @@ package raftnode
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -28,7 +26,7 @@ func (n *Node) watch() {
 	defer tick.Stop()
 	entry, vote, other := stall{timer: &n.log.logWrite}, stall{timer: &n.log.stableWrite}, stall{timer: &n.log.otherWrites.timer}
 	apply := stall{timer: &n.machine.busy}
-	handover := stall{timer: &n.handover}
+	handover := stall{timer: &n.lib.refusals}
 	var leads time.Time // since when this node has led with a hung state machine
 	for {
 		select {
@@ -41,7 +39,7 @@ func (n *Node) watch() {
 			n.end(ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond)))
 			return
 		}
-		if d := n.handoverStuck(&handover, now, 2*interval); d > n.handoverLimit() {
+		if d := n.lib.transferStall(&handover, now, 2*interval); d > n.handoverLimit() {
 			n.end(ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond)))
 			return
 		}
@@ -52,7 +50,7 @@ func (n *Node) watch() {
 		e := ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
 		n.fail(e)
 		switch {
-		case n.raft.State() != raft.Leader:
+		case !n.lib.isLeader():
 			leads = time.Time{}
 		case leads.IsZero():
 			leads = now
@@ -68,9 +66,7 @@ func (n *Node) watch() {
 func (n *Node) end(code int, e *cluster.Error) {
 	n.fail(e)
 	n.cfg.Exit(code, e.Error())
-	if t, ok := n.cfg.Transport.(raft.WithClose); ok {
-		_ = t.Close()
-	}
+	n.lib.closeTransport()
 }
 
 // logBroken exits cleanly after a failed log read, before the library panics on the error.

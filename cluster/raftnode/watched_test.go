@@ -73,11 +73,11 @@ func TestHungInstallationEnds(t *testing.T) {
 				leader := f.leader()
 				m := f.others(leader)[0]
 				m.close()
-				short := leader.node.raft.ReloadableConfig()
+				short := leader.node.lib.raft.ReloadableConfig()
 				short.TrailingLogs = 4 // fewer than the follower lacks
-				require.NoError(t, leader.node.raft.ReloadConfig(short))
+				require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 				fill(t, leader, 16, 4)
-				require.NoError(t, leader.node.raft.Snapshot().Error())
+				require.NoError(t, leader.node.lib.raft.Snapshot().Error())
 
 				h := hangsAt{where, make(chan struct{})}
 				defer close(h.let)

@@ -146,7 +146,7 @@ func (w *wires) kill(m *member) {
 func (w *wires) term() (highest uint64) {
 	for _, m := range w.nodes {
 		if m.node != nil {
-			highest = max(highest, m.node.raft.CurrentTerm())
+			highest = max(highest, m.node.lib.raft.CurrentTerm())
 		}
 	}
 	return highest

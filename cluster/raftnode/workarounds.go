@@ -1,0 +1,120 @@
+// This file contains the workarounds for defects and omissions in the Raft library's API. Each one says which upstream
+// change would make it unnecessary. The workarounds that are part of the log store are in installed.go.
+
+package raftnode
+
+import (
+	"errors"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
+)
+
+// wait blocks until a future resolves or the library has stopped. A stopped library never resolves the futures that it
+// had queued or was about to apply.
+//
+// A future stops waiting when its ShutdownCh is closed, but the library sets that field on only some futures. On the
+// others it belongs to an unexported type, so wait sets it by reflection. This can be removed when the library sets
+// ShutdownCh on every future.
+func (l *library) wait(f raft.Future) error {
+	if field := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); field.CanSet() && field.IsNil() {
+		field.Set(reflect.ValueOf(l.stopped))
+	}
+	return f.Error()
+}
+
+var errFixedLease = errors.New("the leader's lease cannot be changed in this version of the Raft library")
+
+// setTimers changes the timers of the running library. Only one goroutine may call it.
+//
+// ReloadConfig cannot change the lease, and a leader that resumes after a pause longer than its lease steps down no
+// matter how long its followers would have waited. The library reads all three timers from its stored configuration at
+// every use, so setTimers replaces that configuration by reflection. This is safe because the lease decides only when
+// a leader steps down; no read or write relies on it. The reflection can be removed when ReloadableConfig includes
+// LeaderLeaseTimeout.
+func (l *library) setTimers(t adaptive.Timers) error {
+	if stored := l.storedSettings(); stored != nil {
+		if settings, ok := stored.Load().(raft.Config); ok {
+			settings.HeartbeatTimeout = t.Heartbeat
+			settings.ElectionTimeout = t.Election
+			settings.LeaderLeaseTimeout = t.Lease
+			stored.Store(settings)
+			return nil
+		}
+	}
+	// An embedder has built with a version of the library that stores its configuration differently.
+	settings := l.raft.ReloadableConfig()
+	settings.HeartbeatTimeout = t.Heartbeat
+	settings.ElectionTimeout = t.Election
+	return errors.Join(errFixedLease, l.raft.ReloadConfig(settings))
+}
+
+// storedSettings returns the unexported field that holds the library's configuration, or nil if there is no such field.
+func (l *library) storedSettings() *atomic.Value {
+	field := reflect.ValueOf(l.raft).Elem().FieldByName("conf")
+	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Value]() {
+		return nil
+	}
+	return (*atomic.Value)(field.Addr().UnsafePointer())
+}
+
+// isStaleConfiguration reports whether the library refused a membership change because another change came first. It
+// matches the error's text, which can be replaced by errors.Is when the library exports an error for this case.
+func isStaleConfiguration(err error) bool {
+	return strings.Contains(err.Error(), "configuration changed since")
+}
+
+// lastPosition returns the term and index of the last entry, which is in the log or in a snapshot. It parses the
+// library's statistics, which can be avoided when the library has an accessor for the last entry's term.
+func (l *library) lastPosition() early.Position {
+	stats := l.raft.Stats()
+	number := func(key string) uint64 {
+		v, err := strconv.ParseUint(stats[key], 10, 64)
+		if err != nil {
+			return 0 // Never claim a longer log than is known.
+		}
+		return v
+	}
+	log := early.Position{Term: number("last_log_term"), Index: number("last_log_index")}
+	if snapshot := number("last_snapshot_index"); snapshot > log.Index {
+		return early.Position{Term: number("last_snapshot_term"), Index: snapshot}
+	}
+	return log
+}
+
+// noteRefusal starts the refusals timer when an entry is refused because of a leadership transfer, and stops it on any
+// other result.
+func (l *library) noteRefusal(err error) {
+	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+		l.refusals.keepOn(l.cfg.Now())
+		return
+	}
+	l.refusals.stop()
+}
+
+// transferStall returns how long this leader has been refusing entries because of a leadership transfer. The meter s
+// must measure l.refusals, and maxStep is passed on to it.
+//
+// If a leader steps down during a transfer, the library's transfer goroutine can block in two places. It can wait for
+// the reply to TimeoutNow, which our transport times out. Or it can send to a replication goroutine that has exited,
+// which blocks forever. The "transfer in progress" flag then stays set in later terms too, and only a restart clears
+// it, so the watchdog exits the process. This can be removed when hashicorp/raft#696 is fixed.
+func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) time.Duration {
+	d := s.look(now, maxStep)
+	if d > 0 && !l.isLeader() {
+		l.refusals.stop()
+		return 0
+	}
+	if d > maxStep {
+		// An idle leader proposes nothing, so without this probe it would never learn that the transfer is over.
+		l.calls.start(func() { _ = l.barrier() })
+	}
+	return d
+}
