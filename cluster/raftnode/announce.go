@@ -16,19 +16,18 @@ import (
 // announceLoop proposes this process's member entry until it is committed. If the entry later shows another
 // incarnation, a second process runs under this node id. The newer process wins, and this one exits.
 func (n *Node) announceLoop() {
-	changed, unsubscribe := n.hints.Subscribe()
+	changed, unsubscribe := n.life.changes.Subscribe()
 	defer unsubscribe()
 	retry := backoff.Pause{First: announceBackoffMin, Limit: announceBackoffMax}
 	var logged loggedAnnouncement
 	announced := false
 	for {
-		v := n.machine.current()
+		v := n.replica.view()
 		m, member := v.Member(n.cfg.Self.Node)
 		current := member && m.Incarnation == n.cfg.Self.Incarnation
 		if announced && member && !current {
 			e := ErrSuperseded.Because("incarnation %s took over from %s", m.Incarnation, n.cfg.Self.Incarnation)
-			n.fail(e)
-			n.cfg.Exit(ExitSuperseded, e.Error())
+			n.life.exit(ExitSuperseded, e)
 			return
 		}
 		announced = announced || current
@@ -52,7 +51,7 @@ func (n *Node) announceLoop() {
 		}
 		pause := time.NewTimer(wait)
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			pause.Stop()
 			return
 		case <-changed:
@@ -133,13 +132,13 @@ func (n *Node) activation(v fsm.View) fsm.Command {
 // propose commits c and waits until this node has applied it. The leader replies before the entry is applied here, so
 // without the wait announceLoop would read the old view and propose c again.
 func (n *Node) propose(c fsm.Command, changed <-chan struct{}) error {
-	ctx, cancel := context.WithTimeout(n.stop, cluster.DefaultRequestTimeout)
+	ctx, cancel := context.WithTimeout(n.life.running, cluster.DefaultRequestTimeout)
 	defer cancel()
 	commit, err := n.Propose(ctx, fsm.Proposal{Request: cluster.NewRequestID(), Command: c})
 	if err != nil {
 		return err
 	}
-	for n.machine.current().Index < commit.Index {
+	for n.replica.view().Index < commit.Index {
 		select {
 		case <-ctx.Done():
 			return cluster.ErrTimeout.Wrap(ctx.Err(), "entry %d is committed, but not applied here", commit.Index)

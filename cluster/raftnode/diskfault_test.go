@@ -282,7 +282,7 @@ func TestFailedWriteEnds(t *testing.T) {
 		f.leader(f.others(leader)...)
 		require.Greater(t, f.work(3*time.Second, f.others(leader)...), 15)
 		require.ErrorIs(t, leader.node.Failure(), cluster.ErrStoreFailed)
-		require.ErrorIs(t, leader.node.log.StoreLogs([]*raft.Log{{Index: 1}}), errStoreDead)
+		require.ErrorIs(t, leader.node.replica.log.StoreLogs([]*raft.Log{{Index: 1}}), errStoreDead)
 		require.Equal(t, int64(1), disks[leader.id].hits.Load())
 		require.True(t, leader.node.Confirmed().IsZero())
 	})
@@ -362,7 +362,7 @@ func TestSnapshotsDoNotLoop(t *testing.T) {
 		m.node = n
 		var attempts atomic.Int64
 		var room atomic.Bool
-		n.store.Snapshots.Sealing = func() error {
+		n.replica.store.Snapshots.Sealing = func() error {
 			attempts.Add(1)
 			if room.Load() {
 				return nil

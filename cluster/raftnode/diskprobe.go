@@ -30,9 +30,9 @@ func (p *diskProbe) result() vitals.Probe {
 func (n *Node) probeLoop() {
 	tick := tasks.NewTicker(probeInterval)
 	defer tick.Stop()
-	for n.stop.Err() == nil {
+	for !n.life.closed() {
 		var result vitals.Probe
-		if len(n.machine.current().Members) > 1 {
+		if len(n.replica.view().Members) > 1 {
 			began := n.cfg.Now()
 			n.probe.running.start(began)
 			result.Err = n.cfg.ProbeDisk()
@@ -41,7 +41,7 @@ func (n *Node) probeLoop() {
 		n.probe.last.Store(&result)
 		n.probe.running.stop()
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 		case <-tick.C:
 		}
 	}

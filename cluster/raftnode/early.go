@@ -29,15 +29,15 @@ func (c consensus) Standing() early.Standing {
 	leader, known := n.lib.leader()
 	if known {
 		s.Leader = leader
-		if m, member := n.machine.current().Member(leader); member {
+		if m, member := n.replica.view().Member(leader); member {
 			s.Incarnation = m.Incarnation
 		}
 		s.Appended = later(n.cfg.Transport.Heard(leader), n.lib.lastContact())
-		if n.log.logWrite.since.Load() != nil {
+		if n.replica.log.logWrite.since.Load() != nil {
 			s.Appended = n.cfg.Now() // an append is being written, which will change the log position and so the choice of candidate
 		}
 	}
-	canLead := n.failure.Load() == nil && n.stop.Err() == nil && n.condition().DiskFault == ""
+	canLead := n.life.active() && n.condition().DiskFault == ""
 	s.Follows = known && canLead && c.Follows(term)
 	return s
 }
@@ -91,5 +91,5 @@ func (n *Node) watchLeader() {
 	}
 	n.early = early.New(n.cfg.Self.Node, consensus{n}, *n.cfg.Early, n.cfg.Logger, n.cfg.Now)
 	n.cfg.Control.Handle(transport.FamilyControl, methodTestify, n.handleTestify)
-	n.loops.Go(func() { n.early.Run(n.stop) })
+	n.life.loops.Go(func() { n.early.Run(n.life.running) })
 }

@@ -144,7 +144,7 @@ func divergedTail(t *testing.T, uncommitted int) {
 		f.eventually(func() bool { return stale.node.View().Index >= leader.node.View().Index })
 		fill(t, f.leader(), 1, 1)
 		f.eventually(func() bool { return stale.node.View().Index >= f.leader().node.View().Index })
-		first, err := stale.node.store.Bolt.FirstIndex()
+		first, err := stale.node.replica.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		require.Greater(t, first, from+uint64(min(uncommitted, trailingLogs)), "an entry that was never committed is still in the log")
 		require.LessOrEqual(t, len(snapshots(t, stale)), 2)

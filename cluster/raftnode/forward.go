@@ -90,7 +90,7 @@ func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []by
 	if !forwardable(p.Command, cluster.Identity{Node: member, Incarnation: from.Hello.Incarnation}) {
 		return nil, ErrNotPermitted.Because("node %s may not propose %T here", member, p.Command)
 	}
-	if err := n.usable(); err != nil {
+	if err := n.life.usable(); err != nil {
 		return nil, err
 	}
 	if err := n.admits(p.Command); err != nil {
@@ -138,7 +138,7 @@ func (n *Node) sender(from transport.Peer) (fsm.NodeID, error) {
 	if err != nil {
 		return fsm.NodeID{}, ErrNotPermitted.Wrap(err, "the certificate names no node")
 	}
-	v := n.machine.current()
+	v := n.replica.view()
 	m, member := v.Member(id)
 	switch {
 	case v.Tombstoned(id):

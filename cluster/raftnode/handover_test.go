@@ -106,7 +106,7 @@ func TestHandOverIsNotRepeatedWithoutEnd(t *testing.T) {
 				if c.voters == 1 {
 					require.NoError(t, leader.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
 				} else { // that entry would stop them all
-					leader.node.fail(cluster.ErrNewerBuild)
+					leader.node.life.fail(cluster.ErrNewerBuild)
 				}
 				f.eventually(func() bool { return leader.node.Failure() != nil })
 				<-time.After(during)

@@ -55,7 +55,7 @@ func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	h.on.Store(true)
 	commit := f.propose(f.leader().node, maintenance(f.leader(), fsm.NoScheduling))
 	<-h.hangs
-	m.node.store.High.Load() // blocks if a write that hangs holds the lock that an apply needs
+	m.node.replica.store.High.Load() // blocks if a write that hangs holds the lock that an apply needs
 	f.eventually(func() bool { return m.node.View().Index >= commit.Index })
 }
 

@@ -35,15 +35,9 @@ type installedLog struct {
 // span is a range of entries, both ends included.
 type span struct{ low, high uint64 }
 
-// installed wraps the node's log store for the library.
-func (n *Node) installed() (*installedLog, error) {
-	l := &installedLog{
-		logStore: n.log, snapshots: n.store.Snapshots,
-		stuck: func(e *cluster.Error) {
-			n.fail(e)
-			n.cfg.Exit(ExitStorage, e.Error())
-		},
-	}
+// newInstalledLog wraps log for the library. It calls stuck when only a restart can make the library work again.
+func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cluster.Error)) (*installedLog, error) {
+	l := &installedLog{logStore: log, snapshots: snapshots, stuck: stuck}
 	first, err := l.FirstIndex()
 	if err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ const (
 // cluster is founded there is nothing to lead.
 func (n *Node) Leadership() (cluster.Leadership, bool) {
 	term, leads := n.established()
-	if !leads || !n.machine.current().Initialised() {
+	if !leads || !n.replica.view().Initialised() {
 		return cluster.Leadership{}, false
 	}
 	return cluster.Leadership{Term: term}, true
@@ -36,7 +36,7 @@ func (n *Node) Leadership() (cluster.Leadership, bool) {
 // established returns the term whose barrier has been applied here, and whether this node still leads it.
 func (n *Node) established() (term uint64, leads bool) {
 	term = n.readyTerm.Load()
-	return term, term != 0 && n.failure.Load() == nil && n.stop.Err() == nil && n.lib.leadsIn(term)
+	return term, term != 0 && n.life.active() && n.lib.leadsIn(term)
 }
 
 // Follows implements rafttransport.Engine.
@@ -46,12 +46,12 @@ func (c consensus) Follows(term uint64) bool {
 
 // RefusesPreVote implements rafttransport.Engine.
 func (c consensus) RefusesPreVote(term uint64) bool {
-	stored := c.n.log.stableStored.Load()
+	stored := c.n.replica.log.stableStored.Load()
 	if stored == nil {
 		return false
 	}
 	age, monitored := c.n.cfg.Now().Sub(*stored), c.n.monitored.Load()
-	if monitored.condition.Patience != "" && c.n.machine.current().Feature < fsm.Feature8 {
+	if monitored.condition.Patience != "" && c.n.replica.view().Feature < fsm.Feature8 {
 		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's campaign.
 		return age < 3*monitored.timers.Heartbeat // the longest time until that campaign
 	}
@@ -63,13 +63,13 @@ func (c consensus) RefusesPreVote(term uint64) bool {
 func (n *Node) drainNotifications(transitions <-chan bool) {
 	for {
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case leads := <-transitions:
 			if !leads {
 				noteAppending(n.cfg.Transport, 0) // release held-back appends now; sent later, they would delay the followers' election
 			}
-			n.hints.Notify()
+			n.life.changes.Notify()
 			n.turn()
 		}
 	}
@@ -89,21 +89,27 @@ func (n *Node) leadLoop() {
 	again := time.NewTimer(leadershipPoll)
 	defer again.Stop()
 	refused := backoff.Pause{First: leadershipPoll, Limit: handOverBackoff}
+	failed := n.life.healthy.Done()
 	for {
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case <-n.turned:
 		case <-again.C:
+		case <-failed:
+			failed = nil
+		}
+		if n.life.closed() {
+			return
 		}
 		term, pause := n.lib.term(), time.Duration(0)
 		switch ready := n.readyTerm.Load(); {
 		case !n.lib.leadsIn(term):
 			refused.Reset()
 			if ready != 0 && n.readyTerm.CompareAndSwap(ready, 0) {
-				n.hints.Notify()
+				n.life.changes.Notify()
 			}
-		case n.failure.Load() != nil:
+		case n.life.failed():
 			n.handOver()
 			pause = refused.Next()
 		case ready != term:
@@ -114,7 +120,7 @@ func (n *Node) leadLoop() {
 }
 
 func (n *Node) leadershipPause() time.Duration {
-	if n.lib.isLeader() && (n.failure.Load() != nil || n.readyTerm.Load() != n.lib.term()) {
+	if n.lib.isLeader() && (n.life.failed() || n.readyTerm.Load() != n.lib.term()) {
 		return leadershipPoll
 	}
 	return tasks.Aligned(leadershipReload)
@@ -123,7 +129,7 @@ func (n *Node) leadershipPause() time.Duration {
 // establish waits for the barrier and then marks the term as ready. The wait has no timeout, because the state machine
 // may need long. It ends if leadership is lost or the node fails.
 func (n *Node) establish(term uint64) {
-	if err := n.lib.await(n.sound, n.lib.barrier); err != nil {
+	if err := n.lib.await(n.life.healthy, n.lib.barrier); err != nil {
 		n.cfg.Logger.Info("leadership not established", "term", term, "error", err)
 		return
 	}
@@ -132,8 +138,8 @@ func (n *Node) establish(term uint64) {
 	}
 	n.reports.Clear()
 	n.readyTerm.Store(term)
-	n.cfg.Logger.Info("leadership established", "term", term, "index", n.machine.current().Index)
-	n.hints.Notify()
+	n.cfg.Logger.Info("leadership established", "term", term, "index", n.replica.view().Index)
+	n.life.changes.Notify()
 }
 
 // handOver transfers leadership away from a node whose state machine has stopped or hangs. Such a node has a valid log
@@ -142,7 +148,7 @@ func (n *Node) handOver() {
 	if !n.heir() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.stop, n.monitored.Load().timers.Election)
+	ctx, cancel := context.WithTimeout(n.life.running, n.monitored.Load().timers.Election)
 	defer cancel()
 	if err := n.transfer(ctx, n.transferTarget()); err != nil {
 		n.cfg.Logger.Warn("leadership could not be handed over", "error", err)
@@ -203,7 +209,7 @@ func (n *Node) transfer(ctx context.Context, target fsm.NodeID) error {
 	now := n.cfg.Now()
 	timeout := n.monitored.Load().timers.Election
 	n.handoverTimeout.Store(int64(timeout))
-	if max(n.log.logWrite.lasts(now), n.log.stableWrite.lasts(now)) > timeout {
+	if max(n.replica.log.logWrite.lasts(now), n.replica.log.stableWrite.lasts(now)) > timeout {
 		return ErrStoreStalled.Because("leadership cannot be handed over")
 	}
 	return n.lib.transferLeadership(ctx, target)
@@ -213,10 +219,10 @@ func (n *Node) transfer(ctx context.Context, target fsm.NodeID) error {
 // committed by then are applied. If an apply hangs, followers still acknowledge, but the view that guards read is
 // stale.
 func (n *Node) Confirmed() time.Time {
-	if n.failure.Load() != nil || n.stop.Err() != nil {
+	if !n.life.active() {
 		return time.Time{}
 	}
-	if v := n.observed.Load(); v != nil {
+	if v := n.life.observed.Load(); v != nil {
 		return v.Confirmed
 	}
 	if l, leads := n.Leadership(); leads {
@@ -225,7 +231,7 @@ func (n *Node) Confirmed() time.Time {
 			at = n.cfg.Transport.Confirmed(l.Term, voters)
 		}
 		// Only this leader commits in its term, so its current commit index covers everything committed at that time.
-		n.confirmed.answered(answer{at: at, index: n.lib.commitIndex()}, n.machine.passed.Load())
+		n.confirmed.answered(answer{at: at, index: n.lib.commitIndex()}, n.replica.machine.passed.Load())
 	}
 	return n.confirmed.at()
 }

@@ -40,7 +40,7 @@ type monitor struct {
 }
 
 func (n *Node) monitorLoop() {
-	changed, unsubscribe := n.hints.Subscribe()
+	changed, unsubscribe := n.life.changes.Subscribe()
 	defer unsubscribe()
 	tick := tasks.NewTicker(monitorInterval)
 	defer tick.Stop()
@@ -48,7 +48,7 @@ func (n *Node) monitorLoop() {
 	for ticks := 0; ; {
 		m.update()
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case <-changed:
 		case <-tick.C:
@@ -76,7 +76,7 @@ func (m *monitor) update() {
 	trouble := adaptive.Trouble{Sync: m.disk.Typical()}
 	confirmed := n.Confirmed()
 	m.history.Observe(adaptive.Observation{
-		Now: now, Term: n.lib.term(), AppliedTerm: n.machine.current().Term, Confirmed: confirmed, OwnsRole: n.owns(),
+		Now: now, Term: n.lib.term(), AppliedTerm: n.replica.view().Term, Confirmed: confirmed, OwnsRole: n.owns(),
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	own := reports.Measurements{
@@ -103,14 +103,14 @@ func (m *monitor) update() {
 	n.monitored.Store(&monitorResult{measurements: own, timers: timers, condition: condition})
 	if condition != before.condition {
 		m.logChange(before.condition, condition)
-		n.hints.Notify()
+		n.life.changes.Notify()
 	}
 }
 
 // relayGrace lets the roles of a follower survive the same pause of the leader as the leader's own roles do. A
 // follower learns of each confirmation up to one ping late, both before and after the pause.
 func (m *monitor) relayGrace() time.Duration {
-	if m.node.machine.current().Leader == m.node.cfg.Self.Node || !m.node.owns() {
+	if m.node.replica.view().Leader == m.node.cfg.Self.Node || !m.node.owns() {
 		return 0
 	}
 	return 2 * cluster.PingInterval
@@ -119,7 +119,7 @@ func (m *monitor) relayGrace() time.Duration {
 // assessIfLeading renews the assessment. A new leader keeps its predecessor's until the followers have had time to report.
 func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 	n := m.node
-	view := n.machine.current()
+	view := n.replica.view()
 	if _, leads := n.Leadership(); !leads || view.Feature < fsm.Feature8 {
 		m.leadingSince = time.Time{}
 		return

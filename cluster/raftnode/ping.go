@@ -41,7 +41,7 @@ func (r pingReply) proof(sent time.Time) answer {
 // pingLoop sends pings while another node leads. Pings run concurrently, so one lost packet does not delay
 // confirmation.
 func (n *Node) pingLoop() {
-	changed, unsubscribe := n.hints.Subscribe()
+	changed, unsubscribe := n.life.changes.Subscribe()
 	defer unsubscribe()
 	room := make(chan struct{}, pingsInFlight)
 	var sent sync.WaitGroup
@@ -52,7 +52,7 @@ func (n *Node) pingLoop() {
 	for {
 		timed := false
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case <-changed: // perhaps this node was given a role
 		case <-due.C:
@@ -95,7 +95,7 @@ func (n *Node) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 
 // owns reports whether the applied view gives this process any role.
 func (n *Node) owns() bool {
-	v := n.machine.current()
+	v := n.replica.view()
 	return slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool {
 		return g.HeldBy(n.cfg.Self.Node, n.cfg.Self.Incarnation)
 	})
@@ -105,10 +105,10 @@ func (n *Node) ping(leader fsm.NodeID) {
 	// Take the time before sending. A reply may sit in a buffer while this process is paused, so its arrival time
 	// proves nothing.
 	sent := n.cfg.Now()
-	ctx, cancel := context.WithTimeout(n.stop, n.condition().ConfirmationBound())
+	ctx, cancel := context.WithTimeout(n.life.running, n.condition().ConfirmationBound())
 	defer cancel()
 	request := pingRequest{Report: n.report()}
-	if n.machine.current().Feature >= fsm.Feature8 {
+	if n.replica.view().Feature >= fsm.Feature8 {
 		request.Measurements = n.monitored.Load().measurements
 	}
 	var reply pingReply
@@ -117,7 +117,7 @@ func (n *Node) ping(leader fsm.NodeID) {
 		return
 	}
 	n.assessed.Store(&datedAssessment{reply.Assessment, sent})
-	n.confirmed.answered(reply.proof(sent), n.machine.passed.Load())
+	n.confirmed.answered(reply.proof(sent), n.replica.machine.passed.Load())
 }
 
 // handlePing succeeds only while this node leads and a majority has confirmed it.
@@ -142,7 +142,7 @@ func (n *Node) handlePing(_ context.Context, from transport.Peer, body []byte) (
 	if at.IsZero() {
 		return nil, cluster.ErrNoQuorum
 	}
-	return pingReply{Age: max(0, now.Sub(at)), Index: n.machine.current().Index, Assessment: n.assessment(now)}, nil
+	return pingReply{Age: max(0, now.Sub(at)), Index: n.replica.view().Index, Assessment: n.assessment(now)}, nil
 }
 
 // report is this node's own health report.
@@ -152,7 +152,7 @@ func (n *Node) report() cluster.HealthReport {
 		r = (*f)()
 	}
 	r.Node, r.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
-	v := n.machine.current()
+	v := n.replica.view()
 	r.AppliedIndex = v.Index
 	r.DiskFault = n.condition().DiskFault
 	if v.Feature < fsm.LatestFeature() { // an older build cannot read the roles of later feature versions

@@ -12,16 +12,16 @@ import (
 const bootsFile = "raft-boots.json"
 
 // State returns a copy of the newest committed state. It is empty on an observer.
-func (n *Node) State() *fsm.State { return n.machine.shared.Load().Clone() }
+func (n *Node) State() *fsm.State { return n.replica.machine.shared.Load().Clone() }
 
 // Opened is the position that the store had when this process opened it.
 func (n *Node) Opened() Position {
-	return Position{Term: n.store.Found.Term, Index: n.store.Found.Held()}
+	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
 }
 
 // Durable is a position that the store has reached on disk and can never fall behind.
 func (n *Node) Durable() Position {
-	return Position{Term: n.lib.term(), Index: n.machine.current().Index}
+	return Position{Term: n.lib.term(), Index: n.replica.view().Index}
 }
 
 // Boots is a data directory's count of its starts.

@@ -29,7 +29,7 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Comm
 	defer func() { end(commit, err) }()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	changed, unsubscribe := n.hints.Subscribe()
+	changed, unsubscribe := n.life.changes.Subscribe()
 	defer unsubscribe()
 	unknown := false
 	for {
@@ -53,7 +53,7 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Comm
 // admits keeps a command of an inactive feature version out of the log: older replicas would stop at it.
 func (n *Node) admits(c fsm.Command) error {
 	var rejection *fsm.Rejection
-	if errors.As(n.machine.current().Admits(c), &rejection) {
+	if errors.As(n.replica.view().Admits(c), &rejection) {
 		return cluster.FromRejection(rejection)
 	}
 	return nil
@@ -74,14 +74,14 @@ func withOutcome(err error, unknown bool, c fsm.Command) error {
 // worthRetrying reports whether another attempt can succeed. A leader-only command cannot once this node stops
 // leading.
 func (n *Node) worthRetrying(err error, c fsm.Command) bool {
-	if !cluster.KindOf(err).Retryable() || n.stop.Err() != nil {
+	if !cluster.KindOf(err).Retryable() || n.life.closed() {
 		return false
 	}
 	return n.lib.isLeader() || forwardable(c, n.cfg.Self)
 }
 
 func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster.Commit, error) {
-	if err := n.usable(); err != nil {
+	if err := n.life.usable(); err != nil {
 		return cluster.Commit{}, err
 	}
 	if n.lib.isLeader() {
@@ -109,7 +109,7 @@ func (n *Node) append(ctx context.Context, data []byte) (commit cluster.Commit, 
 // LinearizableView implements cluster.Backend: it proves leadership by a round
 // to a majority, then waits until everything committed before is applied.
 func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
-	if err := n.usable(); err != nil {
+	if err := n.life.usable(); err != nil {
 		return cluster.View{}, err
 	}
 	if _, leads := n.Leadership(); !leads {
@@ -124,20 +124,6 @@ func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 		return cluster.View{}, cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
 	}
 	return n.View(), nil
-}
-
-// usable returns an error if the engine is closed, has failed or is an observer.
-func (n *Node) usable() error {
-	if n.stop.Err() != nil {
-		return cluster.ErrEngineClosed
-	}
-	if e := n.failure.Load(); e != nil {
-		return e
-	}
-	if n.observed.Load() != nil {
-		return ErrNotPermitted.Because("this node is an observer; ask a voter")
-	}
-	return nil
 }
 
 // bounded adds the default timeout to a context that has no deadline.

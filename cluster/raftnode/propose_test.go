@@ -81,7 +81,7 @@ func TestFailedEngineKnowsNoOutcome(t *testing.T) {
 		_, leads := leader.node.Leadership()
 		require.False(t, leads)
 		require.Empty(t, answer, "it is tried again")
-		leader.node.fail(cluster.ErrStoreFailed)
+		leader.node.life.fail(cluster.ErrStoreFailed)
 		err := <-answer
 		require.ErrorIs(t, err, cluster.ErrStoreFailed)
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)

@@ -45,10 +45,10 @@ func TestRestartFromSnapshot(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, st.Close())
 		require.NotNil(t, st.Found.Snapshot)
-		require.Equal(t, stopped.machine.state.Hash(), st.Found.State.Hash())
+		require.Equal(t, stopped.replica.machine.state.Hash(), st.Found.State.Hash())
 
 		m.start()
-		require.Equal(t, stopped.machine.current().Epoch, m.node.View().Epoch)
+		require.Equal(t, stopped.replica.view().Epoch, m.node.View().Epoch)
 		f.leader()
 		require.Equal(t, fsm.NoScheduling, m.node.View().Maintenance)
 	})
@@ -71,7 +71,7 @@ func TestLogBounded(t *testing.T) {
 		proposers.Wait()
 		require.Greater(t, m.node.lib.raft.LastIndex(), uint64(trailingLogs+2*snapshotEntries))
 		f.eventually(func() bool {
-			first, err := m.node.store.Bolt.FirstIndex()
+			first, err := m.node.replica.store.Bolt.FirstIndex()
 			return err == nil && m.node.lib.raft.LastIndex()-first < trailingLogs+snapshotEntries
 		})
 	})
@@ -112,7 +112,7 @@ func TestSnapshotTriggers(t *testing.T) {
 
 func snapshots(t *testing.T, m *member) []*raft.SnapshotMeta {
 	t.Helper()
-	list, err := m.node.store.Snapshots.List()
+	list, err := m.node.replica.store.Snapshots.List()
 	require.NoError(t, err)
 	return list
 }
@@ -134,13 +134,13 @@ func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 		}
 		proposers.Wait()
 		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
-		first, err := leader.node.store.Bolt.FirstIndex()
+		first, err := leader.node.replica.store.Bolt.FirstIndex()
 		require.NoError(t, err)
 		n := m.start()
 		require.Less(t, n.lib.raft.LastIndex(), first, "it needs a snapshot")
 		f.eventually(func() bool { return n.View().Index >= leader.node.View().Index })
-		require.NotZero(t, n.machine.configuredAt())
-		require.Equal(t, leader.node.machine.configuredAt(), n.machine.configuredAt())
+		require.NotZero(t, n.replica.machine.configuredAt())
+		require.Equal(t, leader.node.replica.machine.configuredAt(), n.replica.machine.configuredAt())
 		require.ElementsMatch(t, leader.node.Suffrage().Voters, n.CommittedSuffrage().Voters)
 		require.Equal(t, leader.node.View().Epoch, n.View().Epoch)
 
@@ -174,7 +174,7 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		f.propose(leader.node, fsm.AddLearner{ExpectedConfig: leader.node.View().Config, Member: next.describe(cluster.NewIncarnationID())})
 		require.NoError(t, leader.node.AddNonvoter(t.Context(), next.id))
 		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
-		configured := leader.node.machine.configuredAt()
+		configured := leader.node.replica.machine.configuredAt()
 		require.Greater(t, configured, leader.node.View().Index, "the change of the membership is its last entry")
 
 		held, let, free := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -192,10 +192,10 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		})
 		<-held
 		<-time.After(2 * cluster.ConfirmationBound)
-		passed, mark, confirmed, view := n.machine.passed.Load(), n.store.High.Load().Applied, n.Confirmed(), n.View().Index
+		passed, mark, confirmed, view := n.replica.machine.passed.Load(), n.replica.store.High.Load().Applied, n.Confirmed(), n.View().Index
 		let <- struct{}{}
 		<-held // by the entry that announces its new incarnation
-		restored := n.machine.passed.Load()
+		restored := n.replica.machine.passed.Load()
 		close(free)
 		let <- struct{}{}
 		require.LessOrEqual(t, view, old)
@@ -221,9 +221,9 @@ func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
 		state := filepath.Join(m.cfg.Dir, storage.SnapshotsDir, want.ID, storage.StateFile)
 		require.NoError(t, os.Remove(state))
 		require.NoError(t, os.Mkdir(state, 0o700))
-		_, err := m.node.store.Snapshots.List()
+		_, err := m.node.replica.store.Snapshots.List()
 		require.ErrorIs(t, err, syscall.EISDIR)
-		got, err := m.node.store.Snapshots.Newest()
+		got, err := m.node.replica.store.Snapshots.Newest()
 		require.NoError(t, err)
 		require.Equal(t, &raft.SnapshotMeta{ID: want.ID, Term: want.Term, Index: want.Index}, got)
 	})

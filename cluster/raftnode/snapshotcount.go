@@ -9,7 +9,7 @@ import (
 )
 
 // SnapshotFailures is how many snapshots this process began, to take or to install, and did not complete.
-func (n *Node) SnapshotFailures() uint64 { return n.snapshotFailures.Load() }
+func (n *Node) SnapshotFailures() uint64 { return n.replica.snapshotFailures.Load() }
 
 type countedSnapshots struct {
 	raft.SnapshotStore

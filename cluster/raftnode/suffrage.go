@@ -32,7 +32,7 @@ func (n *Node) Suffrage() Suffrage {
 // CommittedSuffrage returns the newest configuration that this node knows to be committed; empty if it knows none. The
 // log may hold a newer one.
 func (n *Node) CommittedSuffrage() Suffrage {
-	if c := n.machine.configured.Load(); c != nil {
+	if c := n.replica.machine.configured.Load(); c != nil {
 		return c.suffrage
 	}
 	return Suffrage{}
@@ -60,7 +60,7 @@ func (n *Node) LastIndex() uint64 { return n.lib.lastIndex() }
 // waits until that entry is committed. It returns MembershipConflict if the configuration changes concurrently or is
 // not yet known.
 func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
-	m, member := n.machine.current().Member(node)
+	m, member := n.replica.view().Member(node)
 	if !member || m.Role == fsm.Observer {
 		return ErrConfigurationMoved.Because("node %s is not admitted to consensus", node)
 	}
@@ -73,7 +73,7 @@ func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
 // AddVoter gives the vote to a promoted member. The member must already be a nonvoter: every voter is a learner first.
 // Leader only.
 func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
-	m, member := n.machine.current().Member(node)
+	m, member := n.replica.view().Member(node)
 	if !member || m.Role != fsm.Voter {
 		return ErrConfigurationMoved.Because("node %s is not promoted", node)
 	}
@@ -107,7 +107,7 @@ func (n *Node) change(ctx context.Context, change suffrageChange, node fsm.NodeI
 	if change == removeServer {
 		leaving = node
 	}
-	if err := n.usable(); err != nil {
+	if err := n.life.usable(); err != nil {
 		return err
 	}
 	if _, leads := n.Leadership(); !leads {
@@ -116,7 +116,7 @@ func (n *Node) change(ctx context.Context, change suffrageChange, node fsm.NodeI
 	if err := n.settled(leaving); err != nil {
 		return err
 	}
-	prev := n.machine.configuredAt()
+	prev := n.replica.machine.configuredAt()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	if err := n.lib.changeSuffrage(ctx, change, node, prev); err != nil {
@@ -129,7 +129,7 @@ func (n *Node) change(ctx context.Context, change suffrageChange, node fsm.NodeI
 // underWay waits until a change that is already in this node's log is committed and stored by the voters. Another
 // caller may have just requested it, and it could still be lost if this leader fails.
 func (n *Node) underWay(ctx context.Context, done func(committed Suffrage) bool) error {
-	if err := n.usable(); err != nil {
+	if err := n.life.usable(); err != nil {
 		return err
 	}
 	ctx, cancel := bounded(ctx)
@@ -147,7 +147,7 @@ func (n *Node) underWay(ctx context.Context, done func(committed Suffrage) bool)
 		select {
 		case <-ctx.Done():
 			return cluster.ErrTimeout.Wrap(ctx.Err(), "the change is in the log and not committed yet")
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return cluster.ErrEngineClosed
 		case <-poll.C:
 		}
@@ -167,7 +167,7 @@ func (n *Node) awaitSettled(ctx context.Context) {
 		case <-ctx.Done():
 			n.cfg.Logger.Warn("a voter has not stored the membership change yet", "error", n.Settled())
 			return
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case <-poll.C:
 		}
@@ -185,7 +185,7 @@ func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.settled(leavi
 // settled is Settled, but for a removal it ignores the voters that are leaving. Otherwise a dead voter would block its
 // own removal, and two dead voters would block each other's.
 func (n *Node) settled(leaving fsm.NodeID) error {
-	prev := n.machine.configuredAt()
+	prev := n.replica.machine.configuredAt()
 	if prev == 0 {
 		// The library would treat a previous index of 0 as "do not check".
 		return ErrConfigurationMoved.Because("the committed configuration is not known here yet")
@@ -194,7 +194,7 @@ func (n *Node) settled(leaving fsm.NodeID) error {
 	for _, p := range n.cfg.Transport.Peers() {
 		match[p.Node] = p.MatchIndex
 	}
-	view := n.machine.current()
+	view := n.replica.view()
 	for _, v := range n.Suffrage().Voters {
 		if m, _ := view.Member(v); v != leaving && (leaving.IsZero() || m.State != fsm.Leaving) && match[v] < prev {
 			return ErrConfigurationMoved.Because("voter %s is not known to have stored the previous change (entry %d, it has %d)", v, prev, match[v])

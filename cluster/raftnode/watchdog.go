@@ -24,13 +24,13 @@ func (n *Node) watch() {
 	interval := max(n.cfg.StallLimit/20, time.Millisecond)
 	tick := tasks.NewTicker(interval)
 	defer tick.Stop()
-	entry, vote, other := stall{timer: &n.log.logWrite}, stall{timer: &n.log.stableWrite}, stall{timer: &n.log.otherWrites.timer}
-	apply := stall{timer: &n.machine.busy}
+	entry, vote, other := stall{timer: &n.replica.log.logWrite}, stall{timer: &n.replica.log.stableWrite}, stall{timer: &n.replica.log.otherWrites.timer}
+	apply := stall{timer: &n.replica.machine.busy}
 	handover := stall{timer: &n.lib.refusals}
 	var leads time.Time // since when this node has led with a hung state machine
 	for {
 		select {
-		case <-n.stop.Done():
+		case <-n.life.running.Done():
 			return
 		case <-tick.C:
 		}
@@ -48,7 +48,7 @@ func (n *Node) watch() {
 			continue
 		}
 		e := ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
-		n.fail(e)
+		n.life.fail(e)
 		switch {
 		case !n.lib.isLeader():
 			leads = time.Time{}
@@ -64,26 +64,6 @@ func (n *Node) watch() {
 // end fails the node and exits the process. If Exit returns, end closes the transport. That is the only way to stop
 // the heartbeats, because the library's main loop is hung.
 func (n *Node) end(code int, e *cluster.Error) {
-	n.fail(e)
-	n.cfg.Exit(code, e.Error())
+	n.life.exit(code, e)
 	n.lib.closeTransport()
-}
-
-// logBroken exits cleanly after a failed log read, before the library panics on the error.
-func (n *Node) logBroken(err error) {
-	e := cluster.ErrStoreCorrupt.Wrap(err, "the log was damaged while in use")
-	n.fail(e)
-	n.cfg.Exit(ExitStorage, e.Error())
-}
-
-// logFailed exits after any write error except a full disk. The disk's content is then unknown, and a leader that
-// continued could acknowledge entries that are not stored.
-func (n *Node) logFailed(err error) {
-	e := cluster.ErrStoreFailed.Wrap(err, "a log write failed")
-	if spaceMayReturn(err) {
-		n.cfg.Logger.Error("log write failed", "code", e.Code, "error", err, "hint", e.Hint)
-		return
-	}
-	n.fail(e)
-	n.cfg.Exit(ExitStorage, e.Error())
 }

@@ -1,0 +1,159 @@
+// This file connects a node's files to its state machine, and keeps the high-water mark up to date.
+
+package raftnode
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// replica is this node's copy of the log and of the state. It exists before the Raft library starts, and the library
+// drives it.
+type replica struct {
+	cfg     *Config
+	life    *lifecycle
+	store   *storage.Store
+	log     *logStore
+	machine *machine
+
+	// published wakes watermarkLoop after the state machine has published a view.
+	published chan struct{}
+	// snapshotFailures counts the snapshots that were begun and not completed.
+	snapshotFailures atomic.Uint64
+}
+
+// newReplica returns the replica of an opened store. It calls applied, on the library's apply goroutine, whenever every
+// entry up to a higher index has been applied.
+func newReplica(cfg *Config, life *lifecycle, store *storage.Store, applied func(index uint64)) *replica {
+	r := &replica{cfg: cfg, life: life, store: store, published: make(chan struct{}, 1)}
+	store.High.Writing = cfg.beforeMark
+
+	m := newMachine(store.Found.State, cfg.Now)
+	m.published = func(fsm.View) {
+		life.changes.Notify()
+		wake(r.published)
+	}
+	m.caughtUp = func(index uint64) {
+		store.High.RaiseApplied(index)
+		applied(index)
+	}
+	m.giveUp = life.fail
+	m.revoking = r.persistRevocation
+	m.before = cfg.beforeApply
+	m.hashed = cfg.Applied
+	if c := store.Found.Configuration; c != nil {
+		m.configure(&configuration{index: c.Index, suffrage: suffrageOf(c.Servers)})
+	}
+	r.machine = m
+
+	r.log = &logStore{
+		LogStore: wrapped[Log](store.Log, cfg.WrapLog),
+		now:      cfg.Now,
+		broken:   r.readFailed,
+		failed:   r.writeFailed,
+		writing:  func(last uint64) { noteAppending(cfg.Transport, last) },
+	}
+	return r
+}
+
+// wrapped applies a test's wrapper to a store, if there is one.
+func wrapped[S any](store S, wrap func(S) S) S {
+	if wrap == nil {
+		return store
+	}
+	return wrap(store)
+}
+
+// libraryStores returns the stores to start the library with. Their writes are timed for the watchdog, and growth counts
+// the bytes that are appended after each snapshot.
+func (r *replica) libraryStores(growth *volume) (libraryStores, error) {
+	r.log.wrote = growth.wrote
+	r.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {
+		growth.reset()
+		// Record only the configuration. An installed snapshot is not applied yet; Restore advances the applied index.
+		r.machine.configure(&configuration{index: index, suffrage: suffrageOf(c)})
+	}
+	log, err := newInstalledLog(r.log, r.store.Snapshots, func(e *cluster.Error) { r.life.exit(ExitStorage, e) })
+	if err != nil {
+		return libraryStores{}, err
+	}
+	stable := wrapped[Stable](r.store.Stable, r.cfg.WrapStable)
+	snapshots := wrapped[Snapshots](r.store.Snapshots, r.cfg.WrapSnapshots)
+	return libraryStores{
+		log:       log,
+		stable:    stableStore{StableStore: stable, high: r.store.High, log: r.log, stop: r.life.running},
+		snapshots: watchedSnapshots{countedSnapshots{snapshots, &r.snapshotFailures}, r.log},
+	}, nil
+}
+
+// view returns the newest committed view.
+func (r *replica) view() fsm.View { return r.machine.current() }
+
+// readFailed exits cleanly after a failed log read, before the library panics on the error.
+func (r *replica) readFailed(err error) {
+	r.life.exit(ExitStorage, cluster.ErrStoreCorrupt.Wrap(err, "the log was damaged while in use"))
+}
+
+// writeFailed exits after any write error except a full disk. The disk's content is then unknown, and a leader that
+// continued could acknowledge entries that are not stored.
+func (r *replica) writeFailed(err error) {
+	e := cluster.ErrStoreFailed.Wrap(err, "a log write failed")
+	if spaceMayReturn(err) {
+		r.cfg.Logger.Error("log write failed", "code", e.Code, "error", err, "hint", e.Hint)
+		return
+	}
+	r.life.exit(ExitStorage, e)
+}
+
+// watermarkLoop flushes the high-water mark once per markInterval, and immediately after a membership change. A restart
+// replays the log up to the mark, and the node can dial and admit only the members that it finds there.
+func (r *replica) watermarkLoop() {
+	tick := tasks.NewTicker(markInterval)
+	defer tick.Stop()
+	config := r.view().Config
+	for {
+		select {
+		case <-r.life.running.Done():
+			return
+		case <-tick.C:
+		case <-r.published:
+			previous := config
+			if config = r.view().Config; config == previous {
+				continue
+			}
+		}
+		r.flushWatermark()
+	}
+}
+
+// persistRevocation flushes the high-water mark before a revocation becomes visible. It is the only write of the mark
+// that an apply waits for. A restart replays the log only up to the mark, so a node that has refused a credential would
+// otherwise accept it again if it were killed and then started without a leader.
+func (r *replica) persistRevocation(index uint64) {
+	r.store.High.RaiseApplied(index)
+	r.flushWatermark()
+}
+
+// flushWatermark writes the high-water mark under the watchdog's timer. A disk that hangs here would also hang when a
+// term is saved, and an idle node may have no append that would reveal it.
+func (r *replica) flushWatermark() {
+	finished := r.log.otherWrites.start(r.cfg.Now())
+	err := r.store.High.Flush()
+	finished()
+	if err != nil {
+		r.cfg.Logger.Warn("high-water mark not written", "code", cluster.ErrStoreFailed.Code, "error", err)
+	}
+}
+
+// close writes the final high-water mark and closes the files. The library must have stopped.
+func (r *replica) close() error {
+	r.store.High.RaiseApplied(r.view().Index)
+	return errors.Join(r.store.High.Flush(), r.store.Close())
+}
