@@ -94,7 +94,7 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 	if !v.Initialised() {
 		// A node can lead an uninitialised cluster only if it was bootstrapped. That includes a node that crashed
 		// between the bootstrap and InitCluster.
-		if _, leads := n.established(); !leads {
+		if _, leads := n.leadership.established(); !leads {
 			return nil
 		}
 		want.Node, want.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
@@ -123,7 +123,7 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 // activation rules out a downgrade.
 func (n *Node) activation(v fsm.View) fsm.Command {
 	next := max(v.Feature+1, fsm.Feature2) // a founder that supports only version 1 activates none
-	if _, leads := n.established(); !leads || !n.founded.Load() || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
+	if _, leads := n.leadership.established(); !leads || !n.founded.Load() || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}
 	return fsm.ActivateFeature{Expected: v.Feature, Feature: v.Feature + 1}

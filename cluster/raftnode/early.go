@@ -93,3 +93,22 @@ func (n *Node) watchLeader() {
 	n.cfg.Control.Handle(transport.FamilyControl, methodTestify, n.handleTestify)
 	n.life.loops.Go(func() { n.early.Run(n.life.running) })
 }
+
+// Follows implements rafttransport.Engine.
+func (c consensus) Follows(term uint64) bool {
+	return c.n.lib.followsIn(term)
+}
+
+// RefusesPreVote implements rafttransport.Engine.
+func (c consensus) RefusesPreVote(term uint64) bool {
+	stored := c.n.replica.log.stableStored.Load()
+	if stored == nil {
+		return false
+	}
+	age, monitored := c.n.cfg.Now().Sub(*stored), c.n.monitored.Load()
+	if monitored.condition.Patience != "" && c.n.replica.view().Feature < fsm.Feature8 {
+		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's campaign.
+		return age < 3*monitored.timers.Heartbeat // the longest time until that campaign
+	}
+	return age < c.n.cfg.Timers.HeartbeatTimeout && c.n.lib.term() == term
+}

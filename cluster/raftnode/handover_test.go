@@ -132,7 +132,7 @@ func TestLeaderTransferThatFailsEndsNothing(t *testing.T) {
 		require.ErrorIs(t, <-handed, cluster.ErrNoQuorum)
 		close(leader.raft.noHeir) // a transport answers in the end
 		f.eventually(func() bool { return leader.node.lib.barrier() == nil || leader.node.lib.raft.State() != raft.Leader })
-		<-time.After(2 * leader.node.handoverLimit())
+		<-time.After(2 * leader.node.leadership.transferLimit())
 		require.Empty(t, leader.exits)
 		f.propose(f.leader().node, fsm.SetMaintenance{State: fsm.ReadOnly})
 	})

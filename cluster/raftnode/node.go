@@ -2,6 +2,7 @@
 package raftnode
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -12,26 +13,24 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
 // Node is one member's engine. All methods are safe for concurrent use.
 type Node struct {
-	cfg     Config
-	lib     *library
-	life    *lifecycle
-	replica *replica
+	cfg        Config
+	lib        *library
+	life       *lifecycle
+	replica    *replica
+	leadership *leadership
 
 	confirmed confirmation
 	reports   reports.Store
-	readyTerm atomic.Uint64 // the term whose barrier has passed here; 0 when none
-	founded   atomic.Bool   // this process proposed InitCluster
+	founded   atomic.Bool // this process proposed InitCluster
 	reporter  atomic.Pointer[func() cluster.HealthReport]
 
 	early *early.Watch // nil: elections wait for the timers
-
-	// handoverTimeout is the election timeout under which the last leadership transfer began.
-	handoverTimeout atomic.Int64
 
 	probe     diskProbe
 	monitored atomic.Pointer[monitorResult]
@@ -40,7 +39,6 @@ type Node struct {
 	volume     volume
 	snapshotAt atomic.Uint64 // applied index of the last snapshot that this node asked for
 
-	turned  chan struct{} // leadership may have changed
 	closing sync.Once
 	closed  error
 }
@@ -59,7 +57,6 @@ func Open(cfg Config) (*Node, error) {
 	}
 	n := &Node{
 		cfg:    cfg,
-		turned: make(chan struct{}, 1),
 		volume: volume{limit: cfg.Snapshots.Bytes, full: make(chan struct{}, 1)},
 	}
 	n.reports.Clear()
@@ -82,7 +79,8 @@ func (n *Node) start(store *storage.Store) error {
 	if n.lib, err = startLibrary(&n.cfg, n.replica.machine, stores); err != nil {
 		return err
 	}
-	n.life.loops.Go(func() { n.drainNotifications(n.lib.transitions) })
+	n.leadership = newLeadership(n.replica, n.lib, &n.monitored, &n.reports)
+	n.leadership.start()
 	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
 	n.cfg.Control.Handle(transport.FamilyControl, methodPropose, n.handlePropose)
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
@@ -93,7 +91,6 @@ func (n *Node) start(store *storage.Store) error {
 	}
 	n.watchLeader()
 	n.life.loops.Go(n.monitorLoop)
-	n.life.loops.Go(n.leadLoop)
 	n.life.loops.Go(n.pingLoop)
 	n.life.loops.Go(n.announceLoop)
 	n.life.diskLoops.Go(n.replica.watermarkLoop)
@@ -177,3 +174,19 @@ func (n *Node) String() string { return fmt.Sprintf("raft node %s", n.cfg.Self.N
 // Observe makes v this node's view. From then on the node proposes nothing. Only an observer calls it: Raft never
 // contacts an observer, so its own state stays empty.
 func (n *Node) Observe(v cluster.View) { n.life.observe(v) }
+
+// Leadership implements [cluster.Backend]. It does not block. No node leads until the cluster has been founded.
+func (n *Node) Leadership() (cluster.Leadership, bool) { return n.leadership.current() }
+
+// StepDown implements [cluster.Backend]. If there is no other voter, it does nothing.
+func (n *Node) StepDown(ctx context.Context, reason string) error {
+	return n.leadership.stepDown(ctx, reason)
+}
+
+// TransferTo transfers leadership to the given voter. This node must be the leader.
+func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
+	return n.leadership.transferTo(ctx, to)
+}
+
+// Peers implements [cluster.Backend].
+func (n *Node) Peers() []cluster.Peer { return n.leadership.peers() }

@@ -55,7 +55,7 @@ func TestDurableRestart(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		epoch := f.propose(leader.node, fsm.BumpEpoch{
-			Term: leadership(t, leader), ExpectedEpoch: leader.node.View().LeaderEpoch.Epoch,
+			Term: leaderTerm(t, leader), ExpectedEpoch: leader.node.View().LeaderEpoch.Epoch,
 			Node: leader.id, Incarnation: leader.cfg.Self.Incarnation,
 		}).Epoch
 		require.NotZero(t, epoch)
@@ -75,7 +75,7 @@ func TestDurableRestart(t *testing.T) {
 	})
 }
 
-func leadership(t *testing.T, m *member) uint64 {
+func leaderTerm(t *testing.T, m *member) uint64 {
 	t.Helper()
 	l, leads := m.node.Leadership()
 	require.True(t, leads)

@@ -86,7 +86,7 @@ func (n *Node) pingLoop() {
 func (n *Node) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 	switch {
 	case known && leader == n.cfg.Self.Node:
-		return leadershipReload
+		return leadershipIdlePoll
 	case !known || n.owns():
 		return cluster.PingInterval
 	}
@@ -162,6 +162,30 @@ func (n *Node) report() cluster.HealthReport {
 	}
 	return r
 }
+
+// Confirmed implements cluster.Backend. On the leader, a majority's acknowledgement counts only once the entries
+// committed by then are applied. If an apply hangs, followers still acknowledge, but the view that guards read is
+// stale.
+func (n *Node) Confirmed() time.Time {
+	if !n.life.active() {
+		return time.Time{}
+	}
+	if v := n.life.observed.Load(); v != nil {
+		return v.Confirmed
+	}
+	if l, leads := n.Leadership(); leads {
+		at := n.cfg.Now()
+		if voters := n.Suffrage().Voters; len(voters) != 1 || voters[0] != n.cfg.Self.Node { // a sole voter is its own majority
+			at = n.cfg.Transport.Confirmed(l.Term, voters)
+		}
+		// Only this leader commits in its term, so its current commit index covers everything committed at that time.
+		n.confirmed.answered(answer{at: at, index: n.lib.commitIndex()}, n.replica.machine.passed.Load())
+	}
+	return n.confirmed.at()
+}
+
+// CommitIndex is the last entry that this node knows to be committed.
+func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
 
 // Reports implements cluster.Backend.
 func (n *Node) Reports() []cluster.NodeReport {

@@ -14,7 +14,7 @@ import (
 //
 //	a write hangs                 → exit: the store is unreliable (writes include snapshots, deletions and the high-water mark)
 //	an apply hangs, not leading   → fail the node; it still stores the log and votes
-//	an apply hangs, leading       → the same, and leadLoop transfers leadership
+//	an apply hangs, leading       → the same, and leadership.run transfers leadership
 //	… and still leads after three election timeouts → exit
 //
 //	a leadership transfer hangs   → exit: the library refuses every proposal until it ends
@@ -39,7 +39,7 @@ func (n *Node) watch() {
 			n.end(ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond)))
 			return
 		}
-		if d := n.lib.transferStall(&handover, now, 2*interval); d > n.handoverLimit() {
+		if d := n.lib.transferStall(&handover, now, 2*interval); d > n.leadership.transferLimit() {
 			n.end(ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond)))
 			return
 		}

@@ -1,0 +1,54 @@
+// This file defines the leadership states of a node and the transitions between them. It is pure.
+
+package raftnode
+
+// phase is the kind of a leadershipState.
+type phase int
+
+const (
+	// following means that this node is not the Raft leader. It may be a candidate.
+	following phase = iota
+	// establishing means that this node has won an election, but may not have applied the entries of earlier terms.
+	establishing
+	// leading means that this node has applied a barrier in its term, and so has applied every committed entry.
+	leading
+	// failed means that this node has had a fatal error. It transfers any leadership that it has or wins.
+	failed
+)
+
+// leadershipState is a phase and, while the node is establishing or leading, the term that it has won.
+type leadershipState struct {
+	phase phase
+	term  uint64
+}
+
+// leadershipFacts are the inputs of a transition.
+type leadershipFacts struct {
+	term           uint64 // the library's current term
+	raftLeader     bool   // this node is the Raft leader of that term
+	barrierApplied bool   // the barrier of the establishing phase has just been applied
+	failed         bool   // the node has had a fatal error
+}
+
+// next returns the state that follows s. The first row that matches applies.
+//
+//	state                  facts                           next state
+//	failed                 any                             failed
+//	any                    failed                          failed
+//	any                    not the Raft leader             following
+//	leading term T         leader of T                     leading T
+//	establishing term T    leader of T, barrier applied    leading T
+//	any                    leader of a term U              establishing U
+func (s leadershipState) next(f leadershipFacts) leadershipState {
+	switch {
+	case s.phase == failed, f.failed:
+		return leadershipState{phase: failed}
+	case !f.raftLeader:
+		return leadershipState{phase: following}
+	case s == leadershipState{leading, f.term}:
+		return s
+	case s == leadershipState{establishing, f.term} && f.barrierApplied:
+		return leadershipState{leading, f.term}
+	}
+	return leadershipState{establishing, f.term}
+}
