@@ -74,7 +74,7 @@ func (n *Node) handleTestify(_ context.Context, from transport.Peer, body []byte
 	if err := DecodeRequest(body, &req); err != nil {
 		return nil, err
 	}
-	voter, err := n.sender(from)
+	voter, err := n.membership.sender(from)
 	if err != nil {
 		return nil, err
 	}

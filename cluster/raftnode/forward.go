@@ -11,7 +11,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/internal/spans"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
-	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 const methodPropose = "propose"
@@ -79,7 +78,7 @@ func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []by
 	if err := DecodeRequest(body, &req); err != nil {
 		return nil, err
 	}
-	member, err := n.sender(from)
+	member, err := n.membership.sender(from)
 	if err != nil {
 		return nil, err
 	}
@@ -126,27 +125,4 @@ func forwardable(c fsm.Command, who cluster.Identity) bool {
 		return self(c.Owner, c.Incarnation)
 	}
 	return false
-}
-
-// sender returns the member that sent a message. The certificate identifies the node. The committed view or the
-// library's configuration must list it.
-func (n *Node) sender(from transport.Peer) (fsm.NodeID, error) {
-	if from.Subject.Kind != pki.KindNode || from.Subject.Cluster != n.cfg.Self.Cluster {
-		return fsm.NodeID{}, ErrNotPermitted.Because("%s is not a node of this cluster", from.Subject)
-	}
-	id, err := fsm.ParseNodeID(from.Subject.ID)
-	if err != nil {
-		return fsm.NodeID{}, ErrNotPermitted.Wrap(err, "the certificate names no node")
-	}
-	v := n.replica.view()
-	m, member := v.Member(id)
-	switch {
-	case v.Tombstoned(id):
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s was removed", id)
-	case member && m.Role == fsm.Observer:
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is an observer", id)
-	case !member && !n.Suffrage().Contains(id):
-		return fsm.NodeID{}, ErrNotPermitted.Because("node %s is not a member", id)
-	}
-	return id, nil
 }

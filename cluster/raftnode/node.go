@@ -24,6 +24,7 @@ type Node struct {
 	life       *lifecycle
 	replica    *replica
 	leadership *leadership
+	membership *membership
 
 	confirmed confirmation
 	reports   reports.Store
@@ -80,6 +81,7 @@ func (n *Node) start(store *storage.Store) error {
 		return err
 	}
 	n.leadership = newLeadership(n.replica, n.lib, &n.monitored, &n.reports)
+	n.membership = newMembership(n.leadership)
 	n.leadership.start()
 	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
 	n.cfg.Control.Handle(transport.FamilyControl, methodPropose, n.handlePropose)
@@ -190,3 +192,38 @@ func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
 
 // Peers implements [cluster.Backend].
 func (n *Node) Peers() []cluster.Peer { return n.leadership.peers() }
+
+// Suffrage returns the newest configuration in this node's log. It does not block.
+func (n *Node) Suffrage() Suffrage { return n.lib.suffrage() }
+
+// CommittedSuffrage returns the newest configuration that this node knows to be committed, or an empty one if it knows
+// none. The log may hold a newer configuration.
+func (n *Node) CommittedSuffrage() Suffrage { return n.membership.committed() }
+
+// AddNonvoter lets an admitted member receive the log. This node must be the leader. If the log already lists the
+// member, AddNonvoter waits until that entry is committed. It returns a MembershipConflict error if the configuration
+// changes concurrently or is not yet known.
+func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.addNonvoter(ctx, node)
+}
+
+// AddVoter gives a vote to a promoted member, which must already be a nonvoter. This node must be the leader.
+func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.addVoter(ctx, node)
+}
+
+// RemoveServer removes a node from the Raft configuration, whether or not that node is reachable. The caller removes
+// the member entry afterwards. This node must be the leader, and cannot remove itself. If the log no longer lists the
+// node, RemoveServer waits until that entry is committed. It returns a MembershipConflict error if a remaining voter has
+// not stored the previous change.
+func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.removeServer(ctx, node)
+}
+
+// Settled returns nil if the configuration may change now, which requires that the previous change is known and that
+// every voter has stored it. Two changes in flight could create two majorities. Otherwise Settled returns a
+// MembershipConflict error that names a voter that has not stored the change, or has not replied to this leader yet.
+func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
+
+// SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.
+func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.settled(leaving) }

@@ -126,7 +126,7 @@ func (n *Node) handlePing(_ context.Context, from transport.Peer, body []byte) (
 	if err := DecodeRequest(body, &req); err != nil {
 		return nil, err
 	}
-	member, err := n.sender(from)
+	member, err := n.membership.sender(from)
 	if err != nil {
 		return nil, err
 	}
@@ -183,9 +183,6 @@ func (n *Node) Confirmed() time.Time {
 	}
 	return n.confirmed.at()
 }
-
-// CommitIndex is the last entry that this node knows to be committed.
-func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
 
 // Reports implements cluster.Backend.
 func (n *Node) Reports() []cluster.NodeReport {

@@ -41,3 +41,9 @@ func (f Files) Boots() (b Boots, err error) {
 func (f Files) SetBoots(b Boots) error {
 	return storage.WriteSealed(filepath.Join(f.IdentityDir, bootsFile), b)
 }
+
+// LastIndex returns the index of the newest entry in this node's log.
+func (n *Node) LastIndex() uint64 { return n.lib.lastIndex() }
+
+// CommitIndex is the last entry that this node knows to be committed.
+func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
