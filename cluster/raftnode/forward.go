@@ -36,11 +36,11 @@ func (r proposeReply) commit() cluster.Commit {
 	return cluster.Commit{Result: r.Result, Index: r.Index, Term: r.Term}
 }
 
-func (n *Node) forward(ctx context.Context, leader fsm.NodeID, data []byte) (cluster.Commit, error) {
-	ctx, cancel := n.whileFollowing(ctx, leader)
+func (p *proposer) forward(ctx context.Context, leader fsm.NodeID, data []byte) (cluster.Commit, error) {
+	ctx, cancel := p.whileFollowing(ctx, leader)
 	defer cancel()
 	var reply proposeReply
-	if err := n.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose,
+	if err := p.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPropose,
 		proposeRequest{Proposal: data, Parent: spans.Parent(ctx)}, &reply); err != nil {
 		return cluster.Commit{}, CallError(err)
 	}
@@ -50,14 +50,14 @@ func (n *Node) forward(ctx context.Context, leader fsm.NodeID, data []byte) (clu
 // whileFollowing returns a context that is also cancelled when a different leader becomes known. Otherwise a hung
 // leader would block the call until its deadline, although the new leader could commit it. cancel waits for the
 // watching goroutine.
-func (n *Node) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context.Context, cancel func()) {
+func (p *proposer) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
 		look := time.NewTicker(leaderLook)
 		defer look.Stop()
 		for {
-			if now, known := n.lib.leader(); known && now != leader {
+			if now, known := p.lib.leader(); known && now != leader {
 				end()
 			}
 			select {
@@ -73,34 +73,34 @@ func (n *Node) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context
 	}
 }
 
-func (n *Node) handlePropose(ctx context.Context, from transport.Peer, body []byte) (any, error) {
+func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	var req proposeRequest
 	if err := DecodeRequest(body, &req); err != nil {
 		return nil, err
 	}
-	member, err := n.membership.sender(from)
+	member, err := p.membership.sender(from)
 	if err != nil {
 		return nil, err
 	}
-	p, err := fsm.DecodeProposal(req.Proposal)
+	proposal, err := fsm.DecodeProposal(req.Proposal)
 	if err != nil {
 		return nil, ErrNotPermitted.Wrap(err, "node %s sent a proposal this build cannot read", member)
 	}
-	if !forwardable(p.Command, cluster.Identity{Node: member, Incarnation: from.Hello.Incarnation}) {
-		return nil, ErrNotPermitted.Because("node %s may not propose %T here", member, p.Command)
+	if !forwardable(proposal.Command, cluster.Identity{Node: member, Incarnation: from.Hello.Incarnation}) {
+		return nil, ErrNotPermitted.Because("node %s may not propose %T here", member, proposal.Command)
 	}
-	if err := n.life.usable(); err != nil {
+	if err := p.life.usable(); err != nil {
 		return nil, err
 	}
-	if err := n.admits(p.Command); err != nil {
+	if err := p.admits(proposal.Command); err != nil {
 		return nil, err
 	}
 	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the
 	// leader vacates the role that the node has just renewed.
-	n.reports.Heard(member, from.Hello.Incarnation, n.cfg.Now())
+	p.reports.Heard(member, from.Hello.Incarnation, p.cfg.Now())
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	commit, err := n.append(spans.Under(ctx, req.Parent), req.Proposal)
+	commit, err := p.append(spans.Under(ctx, req.Parent), req.Proposal)
 	if err != nil {
 		return nil, err
 	}

@@ -79,6 +79,25 @@ func (l *leadership) leads() bool {
 	return leads
 }
 
+// verify returns nil once a majority has confirmed this leader and every committed entry has been applied.
+func (l *leadership) verify(ctx context.Context) error {
+	if err := l.life.usable(); err != nil {
+		return err
+	}
+	if !l.leads() {
+		if _, known := l.lib.leader(); !known {
+			return cluster.ErrNoQuorum.Because("no leader is known to this node")
+		}
+		return cluster.ErrNotLeader
+	}
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	if err := l.lib.verifyLeadership(ctx); err != nil {
+		return cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
+	}
+	return nil
+}
+
 // relayTransitions turns the library's leadership notifications into wake-ups. It has its own goroutine because run can
 // block, and the library blocks if its notifications are not read.
 func (l *leadership) relayTransitions() {

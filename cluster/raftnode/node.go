@@ -25,6 +25,7 @@ type Node struct {
 	replica    *replica
 	leadership *leadership
 	membership *membership
+	proposer   *proposer
 
 	confirmed confirmation
 	reports   reports.Store
@@ -82,9 +83,10 @@ func (n *Node) start(store *storage.Store) error {
 	}
 	n.leadership = newLeadership(n.replica, n.lib, &n.monitored, &n.reports)
 	n.membership = newMembership(n.leadership)
+	n.proposer = newProposer(n.membership, &n.reports)
 	n.leadership.start()
 	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
-	n.cfg.Control.Handle(transport.FamilyControl, methodPropose, n.handlePropose)
+	n.proposer.start()
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
 		t.SetEngine(consensus{n})
 	}
@@ -227,3 +229,17 @@ func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
 
 // SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.
 func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.settled(leaving) }
+
+// Propose implements [cluster.Backend]. It retries through the current leader until ctx expires.
+func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Commit, err error) {
+	return n.proposer.propose(ctx, p)
+}
+
+// LinearizableView implements [cluster.Backend]. It proves leadership with a round trip to a majority, and then waits
+// until every entry that was committed before the call has been applied.
+func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
+	if err := n.leadership.verify(ctx); err != nil {
+		return cluster.View{}, err
+	}
+	return n.View(), nil
+}

@@ -9,40 +9,61 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/internal/spans"
+	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
 )
 
 // proposePause is the wait between attempts while no leader takes the proposal.
 const proposePause = 50 * time.Millisecond
 
-// Propose implements cluster.Backend. It retries through the current leader until ctx expires. A retry is safe because
+// proposer commits proposals. It appends them if this node leads, and otherwise forwards them to the leader. It also
+// serves the proposals that other members forward.
+type proposer struct {
+	cfg        *Config
+	life       *lifecycle
+	replica    *replica
+	lib        *library
+	membership *membership
+	reports    *reports.Store
+}
+
+func newProposer(m *membership, members *reports.Store) *proposer {
+	return &proposer{cfg: m.cfg, life: m.life, replica: m.replica, lib: m.lib, membership: m, reports: members}
+}
+
+func (p *proposer) start() {
+	p.cfg.Control.Handle(transport.FamilyControl, methodPropose, p.handlePropose)
+}
+
+// propose commits a proposal. It retries through the current leader until ctx expires. A retry is safe because
 // the failed attempt either changed nothing or is deduplicated by the request id.
-func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Commit, err error) {
-	data, err := fsm.EncodeProposal(p)
+func (p *proposer) propose(ctx context.Context, proposal fsm.Proposal) (commit cluster.Commit, err error) {
+	data, err := fsm.EncodeProposal(proposal)
 	if err != nil {
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "the proposal cannot be encoded")
 	}
-	if err := n.admits(p.Command); err != nil {
+	if err := p.admits(proposal.Command); err != nil {
 		return cluster.Commit{}, err
 	}
-	ctx, end := spans.Propose(ctx, p.Command)
+	ctx, end := spans.Propose(ctx, proposal.Command)
 	defer func() { end(commit, err) }()
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	changed, unsubscribe := n.life.changes.Subscribe()
+	changed, unsubscribe := p.life.changes.Subscribe()
 	defer unsubscribe()
 	unknown := false
 	for {
-		commit, err := n.attempt(ctx, p.Command, data)
+		commit, err := p.attempt(ctx, proposal.Command, data)
 		unknown = unknown || cluster.OutcomeUnknown(err)
-		if err == nil || !n.worthRetrying(err, p.Command) {
-			return commit, withOutcome(err, unknown, p.Command)
+		if err == nil || !p.worthRetrying(err, proposal.Command) {
+			return commit, withOutcome(err, unknown, proposal.Command)
 		}
 		pause := time.NewTimer(proposePause)
 		select {
 		case <-ctx.Done():
 			pause.Stop()
-			return cluster.Commit{}, withOutcome(err, unknown, p.Command)
+			return cluster.Commit{}, withOutcome(err, unknown, proposal.Command)
 		case <-changed:
 			pause.Stop()
 		case <-pause.C:
@@ -51,9 +72,9 @@ func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Comm
 }
 
 // admits keeps a command of an inactive feature version out of the log: older replicas would stop at it.
-func (n *Node) admits(c fsm.Command) error {
+func (p *proposer) admits(c fsm.Command) error {
 	var rejection *fsm.Rejection
-	if errors.As(n.replica.view().Admits(c), &rejection) {
+	if errors.As(p.replica.view().Admits(c), &rejection) {
 		return cluster.FromRejection(rejection)
 	}
 	return nil
@@ -73,57 +94,37 @@ func withOutcome(err error, unknown bool, c fsm.Command) error {
 
 // worthRetrying reports whether another attempt can succeed. A leader-only command cannot once this node stops
 // leading.
-func (n *Node) worthRetrying(err error, c fsm.Command) bool {
-	if !cluster.KindOf(err).Retryable() || n.life.closed() {
+func (p *proposer) worthRetrying(err error, c fsm.Command) bool {
+	if !cluster.KindOf(err).Retryable() || p.life.closed() {
 		return false
 	}
-	return n.lib.isLeader() || forwardable(c, n.cfg.Self)
+	return p.lib.isLeader() || forwardable(c, p.cfg.Self)
 }
 
-func (n *Node) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster.Commit, error) {
-	if err := n.life.usable(); err != nil {
+func (p *proposer) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster.Commit, error) {
+	if err := p.life.usable(); err != nil {
 		return cluster.Commit{}, err
 	}
-	if n.lib.isLeader() {
-		return n.append(ctx, data)
+	if p.lib.isLeader() {
+		return p.append(ctx, data)
 	}
-	leader, known := n.lib.leader()
+	leader, known := p.lib.leader()
 	switch {
-	case !forwardable(c, n.cfg.Self):
+	case !forwardable(c, p.cfg.Self):
 		return cluster.Commit{}, cluster.ErrNotLeader
 	case !known:
 		return cluster.Commit{}, cluster.ErrNoQuorum.Because("no leader is known to this node")
-	case leader == n.cfg.Self.Node:
+	case leader == p.cfg.Self.Node:
 		return cluster.Commit{}, cluster.ErrNotLeader
 	}
-	return n.forward(ctx, leader, data)
+	return p.forward(ctx, leader, data)
 }
 
 // append hands the proposal to the log and waits for its result.
-func (n *Node) append(ctx context.Context, data []byte) (commit cluster.Commit, err error) {
+func (p *proposer) append(ctx context.Context, data []byte) (commit cluster.Commit, err error) {
 	ctx, end := spans.Commit(ctx)
 	defer func() { end(commit, err) }()
-	return n.lib.apply(ctx, data)
-}
-
-// LinearizableView implements cluster.Backend: it proves leadership by a round
-// to a majority, then waits until everything committed before is applied.
-func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
-	if err := n.life.usable(); err != nil {
-		return cluster.View{}, err
-	}
-	if _, leads := n.Leadership(); !leads {
-		if _, known := n.lib.leader(); !known {
-			return cluster.View{}, cluster.ErrNoQuorum.Because("no leader is known to this node")
-		}
-		return cluster.View{}, cluster.ErrNotLeader
-	}
-	ctx, cancel := bounded(ctx)
-	defer cancel()
-	if err := n.lib.verifyLeadership(ctx); err != nil {
-		return cluster.View{}, cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
-	}
-	return n.View(), nil
+	return p.lib.apply(ctx, data)
 }
 
 // bounded adds the default timeout to a context that has no deadline.
