@@ -15,43 +15,43 @@ import (
 
 // announceLoop proposes this process's member entry until it is committed. If the entry later shows another
 // incarnation, a second process runs under this node id. The newer process wins, and this one exits.
-func (n *Node) announceLoop() {
-	changed, unsubscribe := n.life.changes.Subscribe()
+func (c *contact) announceLoop() {
+	changed, unsubscribe := c.life.changes.Subscribe()
 	defer unsubscribe()
 	retry := backoff.Pause{First: announceBackoffMin, Limit: announceBackoffMax}
 	var logged loggedAnnouncement
 	announced := false
 	for {
-		v := n.replica.view()
-		m, member := v.Member(n.cfg.Self.Node)
-		current := member && m.Incarnation == n.cfg.Self.Incarnation
+		v := c.replica.view()
+		m, member := v.Member(c.cfg.Self.Node)
+		current := member && m.Incarnation == c.cfg.Self.Incarnation
 		if announced && member && !current {
-			e := ErrSuperseded.Because("incarnation %s took over from %s", m.Incarnation, n.cfg.Self.Incarnation)
-			n.life.exit(ExitSuperseded, e)
+			e := ErrSuperseded.Because("incarnation %s took over from %s", m.Incarnation, c.cfg.Self.Incarnation)
+			c.life.exit(ExitSuperseded, e)
 			return
 		}
 		announced = announced || current
 
-		command := n.announcement(v, m, member)
+		command := c.announcement(v, m, member)
 		wait := tasks.Aligned(announceBackoffMax)
-		if delay := logged.delay(command, n.cfg.Now()); delay > 0 {
+		if delay := logged.delay(command, c.cfg.Now()); delay > 0 {
 			wait = delay
 		} else if command != nil {
-			err := n.propose(command, changed)
+			err := c.propose(command, changed)
 			if err == nil || isRefusal(err) {
-				logged.record(command, n.cfg.Now())
+				logged.record(command, c.cfg.Now())
 				if logged.count == announceWarnAfter {
-					n.cfg.Logger.Warn("the cluster does not accept this process as a member", "command", command.Kind(), "error", err)
+					c.cfg.Logger.Warn("the cluster does not accept this process as a member", "command", command.Kind(), "error", err)
 				}
 				retry.Reset()
 				continue // check the view that includes this entry
 			}
-			n.cfg.Logger.Debug("announcement not committed yet", "error", err)
+			c.cfg.Logger.Debug("announcement not committed yet", "error", err)
 			wait = retry.Next()
 		}
 		pause := time.NewTimer(wait)
 		select {
-		case <-n.life.running.Done():
+		case <-c.life.running.Done():
 			pause.Stop()
 			return
 		case <-changed:
@@ -89,28 +89,28 @@ func (l *loggedAnnouncement) delay(command fsm.Command, now time.Time) time.Dura
 func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 
 // announcement returns the next command that this process must commit about itself, or nil.
-func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
-	want := n.cfg.Member
+func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
+	want := c.cfg.Member
 	if !v.Initialised() {
 		// A node can lead an uninitialised cluster only if it was bootstrapped. That includes a node that crashed
 		// between the bootstrap and InitCluster.
-		if _, leads := n.leadership.established(); !leads {
+		if _, leads := c.leadership.established(); !leads {
 			return nil
 		}
-		want.Node, want.Incarnation = n.cfg.Self.Node, n.cfg.Self.Incarnation
+		want.Node, want.Incarnation = c.cfg.Self.Node, c.cfg.Self.Incarnation
 		want.Role, want.State = fsm.Voter, fsm.Active
-		n.founded.Store(true)
-		return fsm.InitCluster{ClusterID: n.cfg.Self.Cluster, Name: n.cfg.ClusterName, Founder: want}
+		c.founded = true
+		return fsm.InitCluster{ClusterID: c.cfg.Self.Cluster, Name: c.cfg.ClusterName, Founder: want}
 	}
 	if !member {
 		return nil
 	}
 	next := m
-	next.Incarnation = n.cfg.Self.Incarnation
+	next.Incarnation = c.cfg.Self.Incarnation
 	next.Name, next.Endpoint, next.Agents = cmp.Or(want.Name, m.Name), cmp.Or(want.Endpoint, m.Endpoint), cmp.Or(want.Agents, m.Agents)
 	next.Protocol, next.Build = cmp.Or(want.Protocol, m.Protocol), cmp.Or(want.Build, m.Build)
 	if next == m {
-		return n.activation(v)
+		return c.activation(v)
 	}
 	return fsm.UpdateMember{
 		Node: m.Node, ExpectedIncarnation: m.Incarnation, Incarnation: next.Incarnation,
@@ -121,24 +121,24 @@ func (n *Node) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 // activation returns the command that activates the next feature version, or nil. Only a cluster that this process has
 // just founded activates by itself, up to the latest version that it supports. An upgraded cluster never does, because
 // activation rules out a downgrade.
-func (n *Node) activation(v fsm.View) fsm.Command {
+func (c *contact) activation(v fsm.View) fsm.Command {
 	next := max(v.Feature+1, fsm.Feature2) // a founder that supports only version 1 activates none
-	if _, leads := n.leadership.established(); !leads || !n.founded.Load() || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
+	if _, leads := c.leadership.established(); !leads || !c.founded || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}
 	return fsm.ActivateFeature{Expected: v.Feature, Feature: v.Feature + 1}
 }
 
-// propose commits c and waits until this node has applied it. The leader replies before the entry is applied here, so
-// without the wait announceLoop would read the old view and propose c again.
-func (n *Node) propose(c fsm.Command, changed <-chan struct{}) error {
-	ctx, cancel := context.WithTimeout(n.life.running, cluster.DefaultRequestTimeout)
+// propose commits a command and waits until this node has applied it. The leader replies before the entry is applied here, so
+// without the wait announceLoop would read the old view and propose the command again.
+func (c *contact) propose(command fsm.Command, changed <-chan struct{}) error {
+	ctx, cancel := context.WithTimeout(c.life.running, cluster.DefaultRequestTimeout)
 	defer cancel()
-	commit, err := n.Propose(ctx, fsm.Proposal{Request: cluster.NewRequestID(), Command: c})
+	commit, err := c.proposer.propose(ctx, fsm.Proposal{Request: cluster.NewRequestID(), Command: command})
 	if err != nil {
 		return err
 	}
-	for n.replica.view().Index < commit.Index {
+	for c.replica.view().Index < commit.Index {
 		select {
 		case <-ctx.Done():
 			return cluster.ErrTimeout.Wrap(ctx.Err(), "entry %d is committed, but not applied here", commit.Index)

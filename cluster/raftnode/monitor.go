@@ -16,11 +16,6 @@ import (
 // monitorInterval equals the interval of an idle follower's pings, so that one wake-up serves both.
 const monitorInterval = idlePing
 
-type datedAssessment struct {
-	reports.Assessment
-	at time.Time
-}
-
 // monitorResult is what the monitor publishes for other goroutines. It is immutable.
 type monitorResult struct {
 	measurements reports.Measurements
@@ -60,7 +55,7 @@ func (n *Node) monitorLoop() {
 }
 
 func (m *monitor) sample() {
-	report := m.node.report()
+	report := m.node.contact.report()
 	m.disk.Add(max(m.node.probe.result().Took, m.probe.total))
 	m.postgres.Add(report.PGLatency)
 	m.links.Add(report.PeerLatency)
@@ -76,7 +71,7 @@ func (m *monitor) update() {
 	trouble := adaptive.Trouble{Sync: m.disk.Typical()}
 	confirmed := n.Confirmed()
 	m.history.Observe(adaptive.Observation{
-		Now: now, Term: n.lib.term(), AppliedTerm: n.replica.view().Term, Confirmed: confirmed, OwnsRole: n.owns(),
+		Now: now, Term: n.lib.term(), AppliedTerm: n.replica.view().Term, Confirmed: confirmed, OwnsRole: n.contact.ownsRole(),
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	own := reports.Measurements{
@@ -84,7 +79,7 @@ func (m *monitor) update() {
 		Lapses: m.history.Lapses(),
 	}
 	m.assessIfLeading(own, now)
-	fleet := n.assessment(now)
+	fleet := n.contact.assessment(now)
 	trouble.FailedElections = m.history.FailedElections()
 	trouble.Lapses = m.notice.Lapses(fleet.Lapses, !m.leadingSince.IsZero(), now, confirmed)
 	if trouble.FailedElections > 0 { // the disk may have become slow just now
@@ -110,7 +105,7 @@ func (m *monitor) update() {
 // relayGrace lets the roles of a follower survive the same pause of the leader as the leader's own roles do. A
 // follower learns of each confirmation up to one ping late, both before and after the pause.
 func (m *monitor) relayGrace() time.Duration {
-	if m.node.replica.view().Leader == m.node.cfg.Self.Node || !m.node.owns() {
+	if m.node.replica.view().Leader == m.node.cfg.Self.Node || !m.node.contact.ownsRole() {
 		return 0
 	}
 	return 2 * cluster.PingInterval
@@ -130,16 +125,7 @@ func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 	if now.Sub(m.leadingSince) < cluster.OwnerSilence {
 		return
 	}
-	self := reports.Report{NodeReport: cluster.NodeReport{HealthReport: n.report(), Received: now}, Measurements: own}
-	n.assessed.Store(&datedAssessment{reports.Assess(view, append(n.reports.List(), self), now), now})
-}
-
-// assessment returns the leader's newest assessment, or none if that is too old.
-func (n *Node) assessment(now time.Time) reports.Assessment {
-	if a := n.assessed.Load(); a != nil && now.Sub(a.at) <= reports.AssessmentLife {
-		return a.Assessment
-	}
-	return reports.Assessment{}
+	n.contact.assess(own, now)
 }
 
 func (m *monitor) install(timers adaptive.Timers) {

@@ -14,7 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/reports"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/transport"
 )
 
 // Node is one member's engine. All methods are safe for concurrent use.
@@ -26,17 +25,14 @@ type Node struct {
 	leadership *leadership
 	membership *membership
 	proposer   *proposer
+	contact    *contact
 
-	confirmed confirmation
-	reports   reports.Store
-	founded   atomic.Bool // this process proposed InitCluster
-	reporter  atomic.Pointer[func() cluster.HealthReport]
+	reports reports.Store
 
 	early *early.Watch // nil: elections wait for the timers
 
 	probe     diskProbe
 	monitored atomic.Pointer[monitorResult]
-	assessed  atomic.Pointer[datedAssessment] // this node's own while it leads, otherwise its leader's
 
 	volume     volume
 	snapshotAt atomic.Uint64 // applied index of the last snapshot that this node asked for
@@ -73,7 +69,8 @@ func Open(cfg Config) (*Node, error) {
 }
 
 func (n *Node) start(store *storage.Store) error {
-	n.replica = newReplica(&n.cfg, n.life, store, n.confirmed.appliedTo)
+	confirmed := new(confirmation)
+	n.replica = newReplica(&n.cfg, n.life, store, confirmed.appliedTo)
 	stores, err := n.replica.libraryStores(&n.volume)
 	if err != nil {
 		return err
@@ -84,8 +81,9 @@ func (n *Node) start(store *storage.Store) error {
 	n.leadership = newLeadership(n.replica, n.lib, &n.monitored, &n.reports)
 	n.membership = newMembership(n.leadership)
 	n.proposer = newProposer(n.membership, &n.reports)
+	n.contact = newContact(n.proposer, confirmed)
 	n.leadership.start()
-	n.cfg.Control.Handle(transport.FamilyControl, methodPing, n.handlePing)
+	n.contact.start()
 	n.proposer.start()
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
 		t.SetEngine(consensus{n})
@@ -95,8 +93,6 @@ func (n *Node) start(store *storage.Store) error {
 	}
 	n.watchLeader()
 	n.life.loops.Go(n.monitorLoop)
-	n.life.loops.Go(n.pingLoop)
-	n.life.loops.Go(n.announceLoop)
 	n.life.diskLoops.Go(n.replica.watermarkLoop)
 	n.life.loops.Go(n.compactLoop)
 	n.life.loops.Go(n.watch)
@@ -137,7 +133,7 @@ func (n *Node) condition() cluster.Condition { return n.monitored.Load().conditi
 func (n *Node) Changes() (<-chan struct{}, func()) { return n.life.changes.Subscribe() }
 
 // SetReporter implements cluster.Backend.
-func (n *Node) SetReporter(f func() cluster.HealthReport) { n.reporter.Store(&f) }
+func (n *Node) SetReporter(f func() cluster.HealthReport) { n.contact.reporter.Store(&f) }
 
 // Close implements cluster.Backend.
 func (n *Node) Close() error {
@@ -243,3 +239,9 @@ func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 	}
 	return n.View(), nil
 }
+
+// Confirmed implements [cluster.Backend].
+func (n *Node) Confirmed() time.Time { return n.contact.confirmedAt() }
+
+// Reports implements [cluster.Backend].
+func (n *Node) Reports() []cluster.NodeReport { return n.contact.allReports() }
