@@ -24,7 +24,7 @@ type contact struct {
 	leadership *leadership
 	membership *membership
 	proposer   *proposer
-	conditions *atomic.Pointer[monitorResult]
+	conditions *conditionBoard
 
 	confirmation *confirmation
 	// reports holds the newest report of each other member while this node leads.
@@ -95,7 +95,7 @@ func (c *contact) report() cluster.HealthReport {
 	view := c.replica.view()
 	r.Node, r.Incarnation = c.cfg.Self.Node, c.cfg.Self.Incarnation
 	r.AppliedIndex = view.Index
-	r.DiskFault = c.conditions.Load().condition.DiskFault
+	r.DiskFault = c.conditions.current().public.DiskFault
 	if view.Feature < fsm.LatestFeature() {
 		// An older build cannot decode the roles of later feature versions.
 		inactive := func(role fsm.Role) bool { return role.Feature() > view.Feature }

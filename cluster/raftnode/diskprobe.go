@@ -1,4 +1,5 @@
-// The disk probe. An idle Raft writes nothing, so without a probe a hung disk would show only when a vote needs it.
+// This file probes the disk. An idle Raft node writes nothing, so without a probe a hung disk would go unnoticed until
+// a vote needs it.
 
 package raftnode
 
@@ -12,12 +13,14 @@ import (
 
 const probeInterval = 2 * time.Second
 
-// diskProbe holds the probe that is running and the result of the last one.
+// diskProbe makes a small synced write at regular intervals, and records how long it takes.
 type diskProbe struct {
+	// running times the probe that is in progress.
 	running timer
 	last    atomic.Pointer[vitals.Probe]
 }
 
+// result returns the result of the last probe that finished, or a zero one if none has.
 func (p *diskProbe) result() vitals.Probe {
 	if r := p.last.Load(); r != nil {
 		return *r
@@ -25,23 +28,23 @@ func (p *diskProbe) result() vitals.Probe {
 	return vitals.Probe{}
 }
 
-// probeLoop probes the disk while the cluster has other members. The watchdog does not time a probe: a node with a
-// hung disk still answers heartbeats, and may be what keeps the leader's majority.
-func (n *Node) probeLoop() {
+// run probes the disk of r while the cluster has other members. The watchdog does not time these probes, because a
+// node with a hung disk still answers heartbeats, and the leader may need it for its majority.
+func (p *diskProbe) run(r *replica) {
 	tick := tasks.NewTicker(probeInterval)
 	defer tick.Stop()
-	for !n.life.closed() {
+	for !r.life.closed() {
 		var result vitals.Probe
-		if len(n.replica.view().Members) > 1 {
-			began := n.cfg.Now()
-			n.probe.running.start(began)
-			result.Err = n.cfg.ProbeDisk()
-			result.Took = max(time.Nanosecond, n.cfg.Now().Sub(began)) // 0 would mean that nothing was measured
+		if len(r.view().Members) > 1 {
+			began := r.cfg.Now()
+			p.running.start(began)
+			result.Err = r.cfg.ProbeDisk()
+			result.Took = max(time.Nanosecond, r.cfg.Now().Sub(began)) // 0 would mean that nothing was measured.
 		}
-		n.probe.last.Store(&result)
-		n.probe.running.stop()
+		p.last.Store(&result)
+		p.running.stop()
 		select {
-		case <-n.life.running.Done():
+		case <-r.life.running.Done():
 		case <-tick.C:
 		}
 	}

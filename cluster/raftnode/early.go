@@ -37,7 +37,7 @@ func (c consensus) Standing() early.Standing {
 			s.Appended = n.cfg.Now() // an append is being written, which will change the log position and so the choice of candidate
 		}
 	}
-	canLead := n.life.active() && n.condition().DiskFault == ""
+	canLead := n.life.active() && !n.conditions.current().disk.Faulty()
 	s.Follows = known && canLead && c.Follows(term)
 	return s
 }
@@ -105,8 +105,8 @@ func (c consensus) RefusesPreVote(term uint64) bool {
 	if stored == nil {
 		return false
 	}
-	age, monitored := c.n.cfg.Now().Sub(*stored), c.n.monitored.Load()
-	if monitored.condition.Patience != "" && c.n.replica.view().Feature < fsm.Feature8 {
+	age, monitored := c.n.cfg.Now().Sub(*stored), c.n.conditions.current()
+	if monitored.trouble.Patient() && c.n.replica.view().Feature < fsm.Feature8 {
 		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's campaign.
 		return age < 3*monitored.timers.Heartbeat // the longest time until that campaign
 	}

@@ -36,7 +36,7 @@ type leadership struct {
 	life       *lifecycle
 	replica    *replica
 	lib        *library
-	conditions *atomic.Pointer[monitorResult]
+	conditions *conditionBoard
 	reports    *reports.Store
 
 	// state is written only by run.
@@ -47,7 +47,7 @@ type leadership struct {
 	transferTimeout atomic.Int64
 }
 
-func newLeadership(r *replica, lib *library, conditions *atomic.Pointer[monitorResult], members *reports.Store) *leadership {
+func newLeadership(r *replica, lib *library, conditions *conditionBoard, members *reports.Store) *leadership {
 	l := &leadership{cfg: r.cfg, life: r.life, replica: r, lib: lib, conditions: conditions, reports: members, changed: make(chan struct{}, 1)}
 	l.state.Store(&leadershipState{phase: following})
 	return l
@@ -200,7 +200,7 @@ func (l *leadership) resign() {
 	if !l.hasOtherVoter() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(l.life.running, l.conditions.Load().timers.Election)
+	ctx, cancel := context.WithTimeout(l.life.running, l.conditions.current().timers.Election)
 	defer cancel()
 	if err := l.transfer(ctx, l.transferTarget()); err != nil {
 		l.cfg.Logger.Warn("leadership could not be handed over", "error", err)
@@ -233,7 +233,7 @@ func (l *leadership) hasOtherVoter() bool { return len(l.lib.suffrage().Voters) 
 // it returns zero, which leaves the choice to the library. The library compares only the logs, and those are equal in
 // an idle fleet even if a disk hangs.
 func (l *leadership) transferTarget() fsm.NodeID {
-	view, sick := l.replica.view(), l.conditions.Load().condition.Sick
+	view, sick := l.replica.view(), l.conditions.current().sick.Node
 	suitable := map[fsm.NodeID]bool{}
 	for _, r := range l.reports.List() {
 		member, _ := view.Member(r.Node)
@@ -254,7 +254,7 @@ func (l *leadership) transferTarget() fsm.NodeID {
 // could not process the request.
 func (l *leadership) transfer(ctx context.Context, target fsm.NodeID) error {
 	now, log := l.cfg.Now(), l.replica.log
-	timeout := l.conditions.Load().timers.Election
+	timeout := l.conditions.current().timers.Election
 	l.transferTimeout.Store(int64(timeout))
 	if max(log.logWrite.lasts(now), log.stableWrite.lasts(now)) > timeout {
 		return ErrStoreStalled.Because("leadership cannot be handed over")

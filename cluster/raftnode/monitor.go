@@ -1,4 +1,4 @@
-// The monitor turns this node's measurements, and what the leader knows of the fleet, into its timers and its condition.
+// This file turns a node's measurements, and the leader's assessment of the fleet, into its timers and conditions.
 
 package raftnode
 
@@ -16,34 +16,54 @@ import (
 // monitorInterval equals the interval of an idle follower's pings, so that one wake-up serves both.
 const monitorInterval = idlePing
 
-// monitorResult is what the monitor publishes for other goroutines. It is immutable.
-type monitorResult struct {
-	measurements reports.Measurements
-	timers       adaptive.Timers
-	condition    cluster.Condition
-}
-
-// monitor is the state of monitorLoop.
+// monitor watches this node's health. It adapts the Raft timers, publishes the node's conditions, and runs the disk
+// probe and the watchdog. No other part refers to it.
 type monitor struct {
-	node                  *Node
+	cfg        *Config
+	life       *lifecycle
+	replica    *replica
+	lib        *library
+	leadership *leadership
+	contact    *contact
+	conditions *conditionBoard
+	probe      diskProbe
+
+	// Only run's goroutine uses the remaining fields.
 	history               adaptive.History
 	notice                adaptive.Notice
-	probe                 stall
+	probeStall            stall
 	disk, postgres, links vitals.Series
 	leadingSince          time.Time       // zero while this node does not lead
-	installed             adaptive.Timers // what the library and the transport were last given
+	installed             adaptive.Timers // the timers that the library and the transport were last given
 }
 
-func (n *Node) monitorLoop() {
-	changed, unsubscribe := n.life.changes.Subscribe()
+func newMonitor(c *contact) *monitor {
+	m := &monitor{
+		cfg: c.cfg, life: c.life, replica: c.replica, lib: c.lib, leadership: c.leadership, contact: c,
+		conditions: c.conditions, installed: c.cfg.Timers.adaptable(),
+	}
+	m.probeStall.timer = &m.probe.running
+	return m
+}
+
+func (m *monitor) start() {
+	if m.cfg.ProbeDisk != nil {
+		m.life.diskLoops.Go(func() { m.probe.run(m.replica) })
+	}
+	m.life.loops.Go(m.run)
+	m.life.loops.Go(newWatchdog(m.leadership).run)
+}
+
+// run updates the conditions on every tick and after every change of the view, until the node is closed.
+func (m *monitor) run() {
+	changed, unsubscribe := m.life.changes.Subscribe()
 	defer unsubscribe()
 	tick := tasks.NewTicker(monitorInterval)
 	defer tick.Stop()
-	m := monitor{node: n, probe: stall{timer: &n.probe.running}, installed: n.cfg.Timers.adaptable()}
 	for ticks := 0; ; {
 		m.update()
 		select {
-		case <-n.life.running.Done():
+		case <-m.life.running.Done():
 			return
 		case <-changed:
 		case <-tick.C:
@@ -54,24 +74,25 @@ func (n *Node) monitorLoop() {
 	}
 }
 
+// sample adds the current value of each latency to its series.
 func (m *monitor) sample() {
-	report := m.node.contact.report()
-	m.disk.Add(max(m.node.probe.result().Took, m.probe.total))
+	report := m.contact.report()
+	m.disk.Add(max(m.probe.result().Took, m.probeStall.total))
 	m.postgres.Add(report.PGLatency)
 	m.links.Add(report.PeerLatency)
 }
 
+// update evaluates the measurements, installs the resulting timers and publishes the resulting conditions.
 func (m *monitor) update() {
-	n := m.node
-	now := n.cfg.Now()
-	before := n.monitored.Load()
-	configured := n.cfg.Timers.adaptable()
-	probed := n.probe.result()
+	now := m.cfg.Now()
+	before := m.conditions.current()
+	configured := m.cfg.Timers.adaptable()
+	probed := m.probe.result()
 
 	trouble := adaptive.Trouble{Sync: m.disk.Typical()}
-	confirmed := n.Confirmed()
+	confirmed := m.contact.confirmedAt()
 	m.history.Observe(adaptive.Observation{
-		Now: now, Term: n.lib.term(), AppliedTerm: n.replica.view().Term, Confirmed: confirmed, OwnsRole: n.contact.ownsRole(),
+		Now: now, Term: m.lib.term(), AppliedTerm: m.replica.view().Term, Confirmed: confirmed, OwnsRole: m.contact.ownsRole(),
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	own := reports.Measurements{
@@ -79,85 +100,87 @@ func (m *monitor) update() {
 		Lapses: m.history.Lapses(),
 	}
 	m.assessIfLeading(own, now)
-	fleet := n.contact.assessment(now)
+	fleet := m.contact.assessment(now)
 	trouble.FailedElections = m.history.FailedElections()
 	trouble.Lapses = m.notice.Lapses(fleet.Lapses, !m.leadingSince.IsZero(), now, confirmed)
-	if trouble.FailedElections > 0 { // the disk may have become slow just now
+	if trouble.FailedElections > 0 {
+		// The disk may have become slow so recently that the smoothed latency does not show it yet.
 		trouble.Sync = max(trouble.Sync, probed.Took)
 	}
 
 	timers := adaptive.Adapt(configured, trouble)
 	m.install(timers)
-	condition := cluster.Condition{
-		Grace:     timers.Confirmation + m.relayGrace() - cluster.ConfirmationBound,
-		Patience:  adaptive.Describe(trouble, timers),
-		DiskFault: vitals.DiskFault(probed, m.probe.look(now, 2*monitorInterval), before.condition.DiskFault != ""),
-		Sick:      fleet.Sick.Node,
-		Sickness:  fleet.Sick.Reason,
-	}
-	n.monitored.Store(&monitorResult{measurements: own, timers: timers, condition: condition})
-	if condition != before.condition {
-		m.logChange(before.condition, condition)
-		n.life.changes.Notify()
+	after := m.conditions.publish(conditions{
+		measurements: own,
+		timers:       timers,
+		trouble:      trouble,
+		grace:        timers.Confirmation + m.relayGrace() - cluster.ConfirmationBound,
+		disk:         before.disk.Next(probed, m.probeStall.look(now, 2*monitorInterval)),
+		sick:         fleet.Sick,
+	})
+	if after.public != before.public {
+		m.logChanges(before, after)
+		m.life.changes.Notify()
 	}
 }
 
-// relayGrace lets the roles of a follower survive the same pause of the leader as the leader's own roles do. A
-// follower learns of each confirmation up to one ping late, both before and after the pause.
+// relayGrace returns the extra time that lets a follower's roles survive the same pause of the leader as the leader's
+// own roles do. A follower learns of each confirmation up to one ping late, both before and after the pause.
 func (m *monitor) relayGrace() time.Duration {
-	if m.node.replica.view().Leader == m.node.cfg.Self.Node || !m.node.contact.ownsRole() {
+	if m.replica.view().Leader == m.cfg.Self.Node || !m.contact.ownsRole() {
 		return 0
 	}
 	return 2 * cluster.PingInterval
 }
 
-// assessIfLeading renews the assessment. A new leader keeps its predecessor's until the followers have had time to report.
+// assessIfLeading renews the assessment of the fleet. A new leader keeps its predecessor's assessment until the
+// followers have had time to report.
 func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
-	n := m.node
-	view := n.replica.view()
-	if _, leads := n.Leadership(); !leads || view.Feature < fsm.Feature8 {
+	if !m.leadership.leads() || m.replica.view().Feature < fsm.Feature8 {
 		m.leadingSince = time.Time{}
 		return
 	}
 	if m.leadingSince.IsZero() {
 		m.leadingSince = now
 	}
-	if now.Sub(m.leadingSince) < cluster.OwnerSilence {
-		return
+	if now.Sub(m.leadingSince) >= cluster.OwnerSilence {
+		m.contact.assess(own, now)
 	}
-	n.contact.assess(own, now)
 }
 
+// install passes the timers to the library and the transport, if they have changed.
 func (m *monitor) install(timers adaptive.Timers) {
-	n := m.node
-	if n.lib.isLeader() {
-		// A leader uses this timeout only to space its heartbeats, and a follower may not be patient yet.
-		timers.Heartbeat = n.cfg.Timers.HeartbeatTimeout
+	if m.lib.isLeader() {
+		// A leader uses this timeout only to space its heartbeats, and a follower may still use the configured one.
+		timers.Heartbeat = m.cfg.Timers.HeartbeatTimeout
 	}
 	if timers == m.installed {
 		return
 	}
 	m.installed = timers
-	if err := n.lib.setTimers(timers); err != nil {
-		n.cfg.Logger.Warn("the consensus timers were not adapted", "error", err)
+	if err := m.lib.setTimers(timers); err != nil {
+		m.cfg.Logger.Warn("the consensus timers were not adapted", "error", err)
 	}
-	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
+	if t, ok := m.cfg.Transport.(adaptiveTransport); ok {
 		t.SetTimeouts(max(timers.Heartbeat, timers.Lease), timers.Election)
 	}
 }
 
-func (m *monitor) logChange(before, after cluster.Condition) {
-	log := m.node.cfg.Logger
-	report := func(was, is, begins, ends string) {
+// logChanges logs each condition of this node that has just begun or cleared.
+func (m *monitor) logChanges(before, after *conditions) {
+	log := func(was, is bool, why, begun, cleared string) {
 		switch {
-		case was == "" && is != "":
-			log.Warn(begins, "why", is)
-		case was != "" && is == "":
-			log.Info(ends)
+		case is && !was:
+			m.cfg.Logger.Warn(begun, "why", why)
+		case was && !is:
+			m.cfg.Logger.Info(cleared)
 		}
 	}
-	self := m.node.cfg.Self.Node
-	report(before.DiskFault, after.DiskFault, "this daemon cannot store a vote", "this daemon's disk works again")
-	report(before.SicknessOf(self), after.SicknessOf(self), "this daemon is much slower than the others", "this daemon no longer counts as sick")
-	report(before.Patience, after.Patience, "the consensus timers are longer than configured", "the consensus timers are as configured again")
+	self := m.cfg.Self.Node
+	log(before.disk.Faulty(), after.disk.Faulty(), after.public.DiskFault,
+		"this daemon cannot store a vote", "this daemon's disk works again")
+	log(before.sick.Node == self, after.sick.Node == self, after.public.Sickness,
+		"this daemon is much slower than the others", "this daemon no longer counts as sick")
+	log(before.trouble.Patient(), after.trouble.Patient(), after.public.Patience,
+		"the consensus timers are longer than configured", "the consensus timers are as configured again")
 }

@@ -26,13 +26,11 @@ type Node struct {
 	membership *membership
 	proposer   *proposer
 	contact    *contact
+	conditions *conditionBoard
 
 	reports reports.Store
 
 	early *early.Watch // nil: elections wait for the timers
-
-	probe     diskProbe
-	monitored atomic.Pointer[monitorResult]
 
 	volume     volume
 	snapshotAt atomic.Uint64 // applied index of the last snapshot that this node asked for
@@ -58,7 +56,6 @@ func Open(cfg Config) (*Node, error) {
 		volume: volume{limit: cfg.Snapshots.Bytes, full: make(chan struct{}, 1)},
 	}
 	n.reports.Clear()
-	n.monitored.Store(&monitorResult{timers: cfg.Timers.adaptable()})
 	n.life = newLifecycle(&n.cfg)
 	if err := n.start(st); err != nil {
 		n.life.stop()
@@ -78,7 +75,8 @@ func (n *Node) start(store *storage.Store) error {
 	if n.lib, err = startLibrary(&n.cfg, n.replica.machine, stores); err != nil {
 		return err
 	}
-	n.leadership = newLeadership(n.replica, n.lib, &n.monitored, &n.reports)
+	n.conditions = newConditionBoard(n.cfg.Timers)
+	n.leadership = newLeadership(n.replica, n.lib, n.conditions, &n.reports)
 	n.membership = newMembership(n.leadership)
 	n.proposer = newProposer(n.membership, &n.reports)
 	n.contact = newContact(n.proposer, confirmed)
@@ -88,14 +86,10 @@ func (n *Node) start(store *storage.Store) error {
 	if t, ok := n.cfg.Transport.(adaptiveTransport); ok {
 		t.SetEngine(consensus{n})
 	}
-	if n.cfg.ProbeDisk != nil {
-		n.life.diskLoops.Go(n.probeLoop)
-	}
 	n.watchLeader()
-	n.life.loops.Go(n.monitorLoop)
+	newMonitor(n.contact).start()
 	n.life.diskLoops.Go(n.replica.watermarkLoop)
 	n.life.loops.Go(n.compactLoop)
-	n.life.loops.Go(n.watch)
 	return nil
 }
 
@@ -121,13 +115,11 @@ func (n *Node) View() cluster.View {
 	if v := n.life.observed.Load(); v != nil {
 		return *v
 	}
-	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.lib.term(), Condition: n.condition()}
+	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.lib.term(), Condition: n.conditions.current().public}
 	v.View = n.replica.view()
 	v.KnownLeader, _ = n.lib.leader()
 	return v
 }
-
-func (n *Node) condition() cluster.Condition { return n.monitored.Load().condition }
 
 // Changes implements cluster.Backend. A change of leadership also sends a notification.
 func (n *Node) Changes() (<-chan struct{}, func()) { return n.life.changes.Subscribe() }

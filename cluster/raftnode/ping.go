@@ -96,11 +96,11 @@ func (c *contact) ping(leader fsm.NodeID) {
 	// Take the time before sending. A reply may sit in a buffer while this process is paused, so its arrival time
 	// proves nothing.
 	sent := c.cfg.Now()
-	ctx, cancel := context.WithTimeout(c.life.running, c.conditions.Load().condition.ConfirmationBound())
+	ctx, cancel := context.WithTimeout(c.life.running, c.conditions.current().public.ConfirmationBound())
 	defer cancel()
 	request := pingRequest{Report: c.report()}
 	if c.replica.view().Feature >= fsm.Feature8 {
-		request.Measurements = c.conditions.Load().measurements
+		request.Measurements = c.conditions.current().measurements
 	}
 	var reply pingReply
 	if err := c.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPing, request, &reply); err != nil {

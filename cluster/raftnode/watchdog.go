@@ -1,4 +1,4 @@
-// The watchdog for the disk and the state machine, which the library waits for without a timeout.
+// This file detects a hung disk, state machine or leadership transfer. The library waits for these without a timeout.
 
 package raftnode
 
@@ -9,61 +9,80 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// watch checks for hangs twenty times per StallLimit. The library sends heartbeats from separate goroutines, so
-// without a watchdog a leader with a hung disk or state machine would keep its followers for ever and commit nothing.
+// watchdog stops a node that hangs. The library sends heartbeats from separate goroutines, so without a watchdog a
+// leader with a hung disk or state machine would keep its followers forever and commit nothing.
 //
-//	a write hangs                 → exit: the store is unreliable (writes include snapshots, deletions and the high-water mark)
-//	an apply hangs, not leading   → fail the node; it still stores the log and votes
-//	an apply hangs, leading       → the same, and leadership.run transfers leadership
-//	… and still leads after three election timeouts → exit
+//	what hangs               reaction
+//	a write                  Exit, because the store is unreliable. This includes snapshots, deletions and the high-water mark.
+//	a leadership transfer    Exit, because the library refuses every proposal until the transfer finishes.
+//	an apply                 Fail the node. It still stores the log and votes, but it transfers any leadership.
+//	                         Exit if it is still the leader after three election timeouts.
 //
-//	a leadership transfer hangs   → exit: the library refuses every proposal until it ends
-//
-// A hang is detected at most two checks after its limit.
-func (n *Node) watch() {
-	interval := max(n.cfg.StallLimit/20, time.Millisecond)
-	tick := tasks.NewTicker(interval)
+// It checks twenty times per Config.StallLimit, and detects a hang at most two checks after the limit.
+type watchdog struct {
+	cfg        *Config
+	life       *lifecycle
+	lib        *library
+	leadership *leadership
+
+	interval                                           time.Duration
+	logWrite, stableWrite, otherWrite, apply, transfer stall
+	// leadingSince is when this node was first seen leading with a hung state machine, or zero.
+	leadingSince time.Time
+}
+
+func newWatchdog(l *leadership) *watchdog {
+	log := l.replica.log
+	return &watchdog{
+		cfg: l.cfg, life: l.life, lib: l.lib, leadership: l,
+		interval:    max(l.cfg.StallLimit/20, time.Millisecond),
+		logWrite:    stall{timer: &log.logWrite},
+		stableWrite: stall{timer: &log.stableWrite},
+		otherWrite:  stall{timer: &log.otherWrites.timer},
+		apply:       stall{timer: &l.replica.machine.busy},
+		transfer:    stall{timer: &l.lib.refusals},
+	}
+}
+
+func (w *watchdog) run() {
+	tick := tasks.NewTicker(w.interval)
 	defer tick.Stop()
-	entry, vote, other := stall{timer: &n.replica.log.logWrite}, stall{timer: &n.replica.log.stableWrite}, stall{timer: &n.replica.log.otherWrites.timer}
-	apply := stall{timer: &n.replica.machine.busy}
-	handover := stall{timer: &n.lib.refusals}
-	var leads time.Time // since when this node has led with a hung state machine
 	for {
 		select {
-		case <-n.life.running.Done():
+		case <-w.life.running.Done():
 			return
 		case <-tick.C:
 		}
-		now := n.cfg.Now()
-		if d := max(entry.look(now, 2*interval), vote.look(now, 2*interval), other.look(now, 2*interval)); d > n.cfg.StallLimit {
-			n.end(ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond)))
-			return
-		}
-		if d := n.lib.transferStall(&handover, now, 2*interval); d > n.leadership.transferLimit() {
-			n.end(ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond)))
-			return
-		}
-		d := apply.look(now, 2*interval)
-		if d <= n.cfg.StallLimit {
-			continue
-		}
-		e := ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
-		n.life.fail(e)
-		switch {
-		case !n.lib.isLeader():
-			leads = time.Time{}
-		case leads.IsZero():
-			leads = now
-		case now.Sub(leads) > 3*n.cfg.Timers.ElectionTimeout:
-			n.end(ExitHung, e)
+		if code, e := w.check(w.cfg.Now()); e != nil {
+			w.life.exit(code, e)
+			w.lib.closeTransport() // Config.Exit has returned, so the heartbeats must be stopped in another way.
 			return
 		}
 	}
 }
 
-// end fails the node and exits the process. If Exit returns, end closes the transport. That is the only way to stop
-// the heartbeats, because the library's main loop is hung.
-func (n *Node) end(code int, e *cluster.Error) {
-	n.life.exit(code, e)
-	n.lib.closeTransport()
+// check returns an exit code and an error if the process must exit.
+func (w *watchdog) check(now time.Time) (code int, e *cluster.Error) {
+	step := 2 * w.interval
+	if d := max(w.logWrite.look(now, step), w.stableWrite.look(now, step), w.otherWrite.look(now, step)); d > w.cfg.StallLimit {
+		return ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond))
+	}
+	if d := w.lib.transferStall(&w.transfer, now, step); d > w.leadership.transferLimit() {
+		return ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond))
+	}
+	d := w.apply.look(now, step)
+	if d <= w.cfg.StallLimit {
+		return 0, nil
+	}
+	e = ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
+	w.life.fail(e)
+	switch {
+	case !w.lib.isLeader():
+		w.leadingSince = time.Time{}
+	case w.leadingSince.IsZero():
+		w.leadingSince = now
+	case now.Sub(w.leadingSince) > 3*w.cfg.Timers.ElectionTimeout:
+		return ExitHung, e
+	}
+	return 0, nil
 }

@@ -17,16 +17,47 @@ type Probe struct {
 	Err  error
 }
 
-// DiskFault says why a vote could not be stored, given the last probe and how long the current one has run. A hang
-// ends only with a probe that is quick enough, so that a disk that needs a minute for each write never looks sound.
-func DiskFault(last Probe, running time.Duration, hadFault bool) string {
+// DiskState classifies a disk by its probes.
+type DiskState int
+
+// The states of a disk. A daemon can store a vote only in the first.
+const (
+	DiskHealthy DiskState = iota
+	DiskHung
+	DiskFailed
+)
+
+// DiskHealth is the state of a disk. The zero value is healthy.
+type DiskHealth struct {
+	State DiskState
+	// Cause is the error of the last probe. It is set only for DiskFailed.
+	Cause error
+}
+
+// Faulty reports whether the daemon could not store a vote now.
+func (h DiskHealth) Faulty() bool { return h.State != DiskHealthy }
+
+// Next returns the health that follows h, given the last probe and how long the current one has been running. A faulty
+// disk recovers only after a fast probe, so that a disk that needs a minute for each write never looks healthy.
+func (h DiskHealth) Next(last Probe, running time.Duration) DiskHealth {
 	switch {
-	case running > probeLimit, hadFault && last.Took > probeLimit:
-		return "a write to its disk has not finished within " + probeLimit.String()
+	case running > probeLimit, h.Faulty() && last.Took > probeLimit:
+		return DiskHealth{State: DiskHung}
 	case last.Err != nil:
-		cause := last.Err
+		return DiskHealth{State: DiskFailed, Cause: last.Err}
+	}
+	return DiskHealth{}
+}
+
+// Describe returns the fault as a message for operators, or "" for a healthy disk.
+func (h DiskHealth) Describe() string {
+	switch h.State {
+	case DiskHung:
+		return "a write to its disk has not finished within " + probeLimit.String()
+	case DiskFailed:
+		cause := h.Cause
 		if path, ok := errors.AsType[*fs.PathError](cause); ok {
-			cause = path.Err // the file's name differs from probe to probe
+			cause = path.Err // The file's name differs from probe to probe.
 		}
 		return "a write to its disk has failed: " + cause.Error()
 	}

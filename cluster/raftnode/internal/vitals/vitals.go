@@ -56,7 +56,7 @@ func measures() []measure {
 func Diagnose(daemons []Daemon) Diagnosis {
 	var sick []Diagnosis
 	for _, d := range daemons {
-		if reason := symptom(d, daemons); reason != "" {
+		if reason, found := symptom(d, daemons); found {
 			sick = append(sick, Diagnosis{Node: d.Node, Reason: reason})
 		}
 	}
@@ -66,8 +66,8 @@ func Diagnose(daemons []Daemon) Diagnosis {
 	return sick[0]
 }
 
-// symptom describes the first measure by which d stands out, or returns "".
-func symptom(d Daemon, all []Daemon) string {
+// symptom describes the first measure by which d is much slower than the others, if there is one.
+func symptom(d Daemon, all []Daemon) (reason string, found bool) {
 	for _, m := range measures() {
 		var others time.Duration
 		for _, other := range all {
@@ -76,10 +76,10 @@ func symptom(d Daemon, all []Daemon) string {
 			}
 		}
 		if own := m.of(d.Vitals).Best; others > 0 && own >= max(m.slow, muchWorse*others) {
-			return fmt.Sprintf("%s takes %s, and at most %s on the other daemons", m.name, rounded(own), rounded(others))
+			return fmt.Sprintf("%s takes %s, and at most %s on the other daemons", m.name, rounded(own), rounded(others)), true
 		}
 	}
-	return ""
+	return "", false
 }
 
 func rounded(d time.Duration) time.Duration { return max(time.Millisecond, d.Round(time.Millisecond)) }
