@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -32,9 +31,6 @@ type Node struct {
 
 	early *early.Watch // nil: elections wait for the timers
 
-	volume     volume
-	snapshotAt atomic.Uint64 // applied index of the last snapshot that this node asked for
-
 	closing sync.Once
 	closed  error
 }
@@ -52,8 +48,7 @@ func Open(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg:    cfg,
-		volume: volume{limit: cfg.Snapshots.Bytes, full: make(chan struct{}, 1)},
+		cfg: cfg,
 	}
 	n.reports.Clear()
 	n.life = newLifecycle(&n.cfg)
@@ -68,7 +63,8 @@ func Open(cfg Config) (*Node, error) {
 func (n *Node) start(store *storage.Store) error {
 	confirmed := new(confirmation)
 	n.replica = newReplica(&n.cfg, n.life, store, confirmed.appliedTo)
-	stores, err := n.replica.libraryStores(&n.volume)
+	growth := newVolume(n.cfg.Snapshots.Bytes)
+	stores, err := n.replica.libraryStores(growth)
 	if err != nil {
 		return err
 	}
@@ -89,7 +85,7 @@ func (n *Node) start(store *storage.Store) error {
 	n.watchLeader()
 	newMonitor(n.contact).start()
 	n.life.diskLoops.Go(n.replica.watermarkLoop)
-	n.life.loops.Go(n.compactLoop)
+	newCompaction(n.replica, n.lib, growth).start()
 	return nil
 }
 

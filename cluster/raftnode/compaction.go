@@ -1,0 +1,102 @@
+// This file decides when to take a snapshot, which compacts the log.
+
+package raftnode
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// SnapshotPolicy says when the log is compacted: when Entries or Bytes is reached, and at least every two minutes if
+// anything has changed. Zero fields take the defaults.
+type SnapshotPolicy struct {
+	Entries uint64 // log entries since the last snapshot; default 1024
+	Bytes   uint64 // bytes of log entries since the last snapshot; default 2 MiB
+	// Trailing is how many entries are kept after compaction, so that a slightly lagging follower needs no snapshot;
+	// default 1024.
+	Trailing uint64
+}
+
+func (p SnapshotPolicy) withDefaults() SnapshotPolicy {
+	if p.Entries == 0 {
+		p.Entries = snapshotEntries
+	}
+	if p.Bytes == 0 {
+		p.Bytes = snapshotBytes
+	}
+	if p.Trailing == 0 {
+		p.Trailing = trailingLogs
+	}
+	return p
+}
+
+// volume counts the log bytes written since the last snapshot. The library
+// counts entries only, and entries differ in size by two orders of magnitude.
+type volume struct {
+	limit uint64
+	bytes atomic.Uint64
+	full  chan struct{} // holds a value once the limit is reached; capacity 1
+}
+
+func newVolume(limit uint64) *volume { return &volume{limit: limit, full: make(chan struct{}, 1)} }
+
+func (v *volume) wrote(entries []*raft.Log) {
+	size := uint64(0)
+	for _, e := range entries {
+		size += uint64(len(e.Data))
+	}
+	if v.bytes.Add(size) >= v.limit {
+		wake(v.full)
+	}
+}
+
+func (v *volume) reset() { v.bytes.Store(0) }
+
+// compaction takes the snapshots that are due by time or by the size of the log. The library itself takes those that
+// are due by the number of entries. No other part refers to it.
+type compaction struct {
+	replica *replica
+	lib     *library
+	growth  *volume
+
+	// lastIndex is the applied index at which the last snapshot was requested.
+	lastIndex uint64
+}
+
+func newCompaction(r *replica, lib *library, growth *volume) *compaction {
+	return &compaction{replica: r, lib: lib, growth: growth}
+}
+
+func (c *compaction) start() { c.replica.life.loops.Go(c.run) }
+
+func (c *compaction) run() {
+	running := c.replica.life.running
+	period := time.NewTicker(snapshotPeriod)
+	defer period.Stop()
+	for {
+		select {
+		case <-running.Done():
+			return
+		case <-period.C:
+		case <-c.growth.full:
+		}
+		c.snapshot(running)
+	}
+}
+
+// snapshot compacts the log if anything has changed since the last snapshot. The byte count is reset even if the
+// snapshot fails, so that a failing disk is retried after another SnapshotPolicy.Bytes and not at every write.
+func (c *compaction) snapshot(ctx context.Context) {
+	c.growth.reset()
+	index := c.replica.view().Index
+	if index == c.lastIndex {
+		return
+	}
+	c.lastIndex = index
+	if err := c.lib.snapshot(ctx); err != nil {
+		c.replica.cfg.Logger.Warn("snapshot not taken", "error", err)
+	}
+}
