@@ -110,7 +110,7 @@ func TestElectionStabilityCostsOneTerm(t *testing.T) {
 // testimonyIsForVoters: only their certificates make them so.
 func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *member) {
 	ask := func(as pki.Subject) error {
-		_, err := follower.node.handleTestify(t.Context(), transport.Peer{Subject: as}, []byte{0xa0})
+		_, err := follower.node.election.handleTestify(t.Context(), transport.Peer{Subject: as}, []byte{0xa0})
 		return err
 	}
 	require.NoError(t, ask(pki.Node(w.cluster, leader.id)))
@@ -118,7 +118,7 @@ func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *mem
 	require.ErrorIs(t, ask(pki.Node(w.cluster, cluster.NewNodeID())), ErrNotPermitted)
 	require.ErrorIs(t, ask(pki.Node(cluster.NewClusterID(), leader.id)), ErrNotPermitted)
 	require.ErrorIs(t, ask(pki.Subject{Cluster: w.cluster, Kind: pki.KindAgent, ID: leader.id.String()}), ErrNotPermitted)
-	said := follower.node.early.Testify()
+	said := follower.node.election.watch.Testify()
 	require.False(t, said.Gone)
 	require.Equal(t, leader.id, said.Case.Leader)
 	require.NotEqual(t, fsm.IncarnationID{}, said.Case.Incarnation)
@@ -129,7 +129,7 @@ func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *mem
 func TestElectionStabilityNoCampaignAfterAnAppend(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		follower := f.others(f.leader())[0]
-		engine := consensus{follower.node}
+		engine := follower.node.election
 		was := engine.Standing()
 		require.Eventually(t, func() bool { return engine.Standing().Appended.After(was.Appended) }, time.Minute, 10*time.Millisecond)
 		require.ErrorIs(t, engine.Campaign(t.Context(), was), errLeaderBack)

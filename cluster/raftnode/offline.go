@@ -87,3 +87,23 @@ func (f Files) Snapshots() ([]StoredSnapshot, error) {
 
 // HadState reports whether the node with this identity directory has ever had a Raft store.
 func HadState(identityDir string) bool { return storage.HadState(identityDir) }
+
+const bootsFile = "raft-boots.json"
+
+// Boots is a data directory's count of its starts.
+type Boots struct {
+	Count uint64 `json:"count"`
+	// Outdated is the evidence that this directory is an old copy. Once it is set, the directory is never used again.
+	Outdated string `json:"outdated,omitempty"`
+}
+
+// Boots reads the count, which is zero in a directory that has none yet.
+func (f Files) Boots() (b Boots, err error) {
+	_, err = storage.ReadSealed(filepath.Join(f.IdentityDir, bootsFile), &b)
+	return b, err
+}
+
+// SetBoots replaces the count durably.
+func (f Files) SetBoots(b Boots) error {
+	return storage.WriteSealed(filepath.Join(f.IdentityDir, bootsFile), b)
+}

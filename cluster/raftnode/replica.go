@@ -93,6 +93,8 @@ func (r *replica) libraryStores(growth *volume) (libraryStores, error) {
 	}, nil
 }
 
+func (r *replica) start() { r.life.diskLoops.Go(r.watermarkLoop) }
+
 // view returns the newest committed view.
 func (r *replica) view() fsm.View { return r.machine.current() }
 

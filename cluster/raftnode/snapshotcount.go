@@ -8,9 +8,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SnapshotFailures is how many snapshots this process began, to take or to install, and did not complete.
-func (n *Node) SnapshotFailures() uint64 { return n.replica.snapshotFailures.Load() }
-
 type countedSnapshots struct {
 	raft.SnapshotStore
 	failures *atomic.Uint64

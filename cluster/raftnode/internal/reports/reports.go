@@ -41,6 +41,9 @@ type Store struct {
 	byID map[fsm.NodeID]Report
 }
 
+// NewStore returns an empty store.
+func NewStore() *Store { return &Store{byID: map[fsm.NodeID]Report{}} }
+
 // Put replaces a member's report.
 func (r *Store) Put(x Report) {
 	r.mu.Lock()
@@ -58,7 +61,7 @@ func (r *Store) Heard(node fsm.NodeID, inc fsm.IncarnationID, at time.Time) {
 	}
 }
 
-// Clear forgets all reports. Call it before the first use.
+// Clear forgets all reports.
 func (r *Store) Clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,0 +1,145 @@
+// This file contains the exported methods of a running Node. Each of them delegates to one of the node's parts.
+
+package raftnode
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+// Self implements [cluster.Backend].
+func (n *Node) Self() cluster.Identity { return n.cfg.Self }
+
+func (n *Node) String() string { return fmt.Sprintf("raft node %s", n.cfg.Self.Node) }
+
+// Failure is why this node gave up coordination; nil while it has not.
+func (n *Node) Failure() error {
+	if e := n.life.failure.Load(); e != nil {
+		return e
+	}
+	return nil
+}
+
+// Fresh reports whether this node belongs to no cluster yet. It then has no entry and no snapshot, and must be
+// bootstrapped or join.
+func (n *Node) Fresh() bool {
+	return n.lib.lastIndex() == 0 && !n.replica.view().Initialised()
+}
+
+// View implements [cluster.Backend].
+func (n *Node) View() cluster.View {
+	if v := n.life.observed.Load(); v != nil {
+		return *v
+	}
+	v := cluster.View{Confirmed: n.Confirmed(), RaftTerm: n.lib.term(), Condition: n.conditions.current().public}
+	v.View = n.replica.view()
+	v.KnownLeader, _ = n.lib.leader()
+	return v
+}
+
+// LinearizableView implements [cluster.Backend]. It proves leadership with a round trip to a majority, and then waits
+// until every entry that was committed before the call has been applied.
+func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
+	if err := n.leadership.verify(ctx); err != nil {
+		return cluster.View{}, err
+	}
+	return n.View(), nil
+}
+
+// Changes implements [cluster.Backend]. A change of leadership also sends a notification.
+func (n *Node) Changes() (<-chan struct{}, func()) { return n.life.changes.Subscribe() }
+
+// Observe makes v this node's view. From then on the node proposes nothing. Only an observer calls it: Raft never
+// contacts an observer, so its own state stays empty.
+func (n *Node) Observe(v cluster.View) { n.life.observe(v) }
+
+// Confirmed implements [cluster.Backend].
+func (n *Node) Confirmed() time.Time { return n.contact.confirmedAt() }
+
+// Propose implements [cluster.Backend]. It retries through the current leader until ctx expires.
+func (n *Node) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.Commit, err error) {
+	return n.proposer.propose(ctx, p)
+}
+
+// Leadership implements [cluster.Backend]. It does not block. No node leads until the cluster has been founded.
+func (n *Node) Leadership() (cluster.Leadership, bool) { return n.leadership.current() }
+
+// StepDown implements [cluster.Backend]. If there is no other voter, it does nothing.
+func (n *Node) StepDown(ctx context.Context, reason string) error {
+	return n.leadership.stepDown(ctx, reason)
+}
+
+// TransferTo transfers leadership to the given voter. This node must be the leader.
+func (n *Node) TransferTo(ctx context.Context, to fsm.NodeID) error {
+	return n.leadership.transferTo(ctx, to)
+}
+
+// Peers implements [cluster.Backend].
+func (n *Node) Peers() []cluster.Peer { return n.leadership.peers() }
+
+// SetReporter implements [cluster.Backend].
+func (n *Node) SetReporter(f func() cluster.HealthReport) { n.contact.reporter.Store(&f) }
+
+// Reports implements [cluster.Backend].
+func (n *Node) Reports() []cluster.NodeReport { return n.contact.allReports() }
+
+// Suffrage returns the newest configuration in this node's log. It does not block.
+func (n *Node) Suffrage() Suffrage { return n.lib.suffrage() }
+
+// CommittedSuffrage returns the newest configuration that this node knows to be committed, or an empty one if it knows
+// none. The log may hold a newer configuration.
+func (n *Node) CommittedSuffrage() Suffrage { return n.membership.committed() }
+
+// AddNonvoter lets an admitted member receive the log. This node must be the leader. If the log already lists the
+// member, AddNonvoter waits until that entry is committed. It returns a MembershipConflict error if the configuration
+// changes concurrently or is not yet known.
+func (n *Node) AddNonvoter(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.addNonvoter(ctx, node)
+}
+
+// AddVoter gives a vote to a promoted member, which must already be a nonvoter. This node must be the leader.
+func (n *Node) AddVoter(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.addVoter(ctx, node)
+}
+
+// RemoveServer removes a node from the Raft configuration, whether or not that node is reachable. The caller removes
+// the member entry afterwards. This node must be the leader, and cannot remove itself. If the log no longer lists the
+// node, RemoveServer waits until that entry is committed. It returns a MembershipConflict error if a remaining voter has
+// not stored the previous change.
+func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
+	return n.membership.removeServer(ctx, node)
+}
+
+// Settled returns nil if the configuration may change now, which requires that the previous change is known and that
+// every voter has stored it. Two changes in flight could create two majorities. Otherwise Settled returns a
+// MembershipConflict error that names a voter that has not stored the change, or has not replied to this leader yet.
+func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
+
+// SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.
+func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.settled(leaving) }
+
+// State returns a copy of the newest committed state. It is empty on an observer.
+func (n *Node) State() *fsm.State { return n.replica.machine.shared.Load().Clone() }
+
+// Opened is the position that the store had when this process opened it.
+func (n *Node) Opened() Position {
+	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
+}
+
+// Durable is a position that the store has reached on disk and can never fall behind.
+func (n *Node) Durable() Position {
+	return Position{Term: n.lib.term(), Index: n.replica.view().Index}
+}
+
+// LastIndex returns the index of the newest entry in this node's log.
+func (n *Node) LastIndex() uint64 { return n.lib.lastIndex() }
+
+// CommitIndex is the last entry that this node knows to be committed.
+func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
+
+// SnapshotFailures is how many snapshots this process began, to take or to install, and did not complete.
+func (n *Node) SnapshotFailures() uint64 { return n.replica.snapshotFailures.Load() }

@@ -1,0 +1,132 @@
+// This file connects a node to the two packages that influence its elections: early, which starts an election as soon
+// as the leader's process has died, and rafttransport, which filters late heartbeats and pre-votes.
+
+package raftnode
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/raftnode/early"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
+)
+
+const methodTestify = "testify"
+
+type testifyRequest struct{}
+
+// election implements early.Engine and rafttransport.Engine.
+type election struct {
+	cfg        *Config
+	life       *lifecycle
+	replica    *replica
+	lib        *library
+	membership *membership
+	conditions *conditionBoard
+
+	// watch is nil if early election is turned off.
+	watch *early.Watch
+}
+
+func newElection(m *membership, conditions *conditionBoard) *election {
+	return &election{cfg: m.cfg, life: m.life, replica: m.replica, lib: m.lib, membership: m, conditions: conditions}
+}
+
+func (e *election) start() {
+	if t, ok := e.cfg.Transport.(adaptiveTransport); ok {
+		t.SetEngine(e)
+	}
+	if e.cfg.Early == nil {
+		return
+	}
+	e.watch = early.New(e.cfg.Self.Node, e, *e.cfg.Early, e.cfg.Logger, e.cfg.Now)
+	e.cfg.Control.Handle(transport.FamilyControl, methodTestify, e.handleTestify)
+	e.life.loops.Go(func() { e.watch.Run(e.life.running) })
+}
+
+// Follows implements rafttransport.Engine.
+func (e *election) Follows(term uint64) bool { return e.lib.followsIn(term) }
+
+// RefusesPreVote implements rafttransport.Engine. A node that has just stored a term or a vote refuses pre-votes for a
+// while, so that a slow election is not interrupted by a second candidate.
+func (e *election) RefusesPreVote(term uint64) bool {
+	stored := e.replica.log.stableStored.Load()
+	if stored == nil {
+		return false
+	}
+	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
+	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
+		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's own
+		// campaign. That campaign begins within three heartbeat timeouts.
+		return age < 3*current.timers.Heartbeat
+	}
+	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
+}
+
+// Standing implements early.Engine. It reads the term before and after the other fields, so that Follows is true only
+// if they all belong to one term.
+func (e *election) Standing() early.Standing {
+	term := e.lib.term()
+	s := early.Standing{Term: term, Voters: e.lib.suffrage().Voters, Position: e.lib.lastPosition()}
+	leader, known := e.lib.leader()
+	if known {
+		s.Leader = leader
+		if m, member := e.replica.view().Member(leader); member {
+			s.Incarnation = m.Incarnation
+		}
+		s.Appended = later(e.cfg.Transport.Heard(leader), e.lib.lastContact())
+		if e.replica.log.logWrite.since.Load() != nil {
+			// An append is being written. It will change the log position, and with it the choice of the candidate.
+			s.Appended = e.cfg.Now()
+		}
+	}
+	canLead := e.life.active() && !e.conditions.current().disk.Faulty()
+	s.Follows = known && canLead && e.Follows(term)
+	return s
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// Ask implements early.Engine.
+func (e *election) Ask(ctx context.Context, voter fsm.NodeID) (early.Testimony, error) {
+	var t early.Testimony
+	err := e.cfg.Control.Call(ctx, voter, transport.FamilyControl, methodTestify, testifyRequest{}, &t)
+	return t, CallError(err)
+}
+
+var errLeaderBack = errors.New("the leader appends again, or the term has passed")
+
+// Campaign implements early.Engine. It checks the leader once more, but cannot see an append that arrives between that
+// check and the moment at which the library's main loop takes the request. The deadline of ctx limits that window.
+func (e *election) Campaign(ctx context.Context, was early.Standing) error {
+	s := e.Standing()
+	if !s.Follows || s.Term != was.Term || s.Leader != was.Leader || s.Appended.After(was.Appended) {
+		return errLeaderBack
+	}
+	return e.cfg.Transport.Campaign(ctx)
+}
+
+// handleTestify answers a request for this node's suspicion vote, which says whether it also believes that the leader
+// has died. Only voters may ask.
+func (e *election) handleTestify(_ context.Context, from transport.Peer, body []byte) (any, error) {
+	var req testifyRequest
+	if err := DecodeRequest(body, &req); err != nil {
+		return nil, err
+	}
+	voter, err := e.membership.sender(from)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(e.lib.suffrage().Voters, voter) {
+		return nil, ErrNotPermitted.Because("node %s has no vote", voter)
+	}
+	return e.watch.Testify(), nil
+}
