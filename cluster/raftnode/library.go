@@ -30,6 +30,9 @@ type library struct {
 	stopped chan struct{}
 	// refusals times how long the library has been refusing entries because of a leadership transfer.
 	refusals timer
+	// campaignTimeout is the longest election timeout with which the current campaign may have started its timer. Only
+	// setTimers uses it.
+	campaignTimeout time.Duration
 }
 
 // libraryStores are the stores that the library reads and writes.

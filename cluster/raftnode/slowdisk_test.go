@@ -86,3 +86,31 @@ func TestDefaultLeaseFollowsAShorterHeartbeatTimeout(t *testing.T) {
 	c.Timers.HeartbeatTimeout = 300 * time.Millisecond
 	require.NoError(t, c.setDefaults())
 }
+
+// Two followers lose their leader while their disks are so slow that an election may take 16 s, and their first
+// campaigns fail. Once the disks have recovered, they must not wait for the timers of those campaigns.
+func TestElectionTimerShrinksWhenTheDiskRecovers(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, f *fleet) {
+		leader := f.leader()
+		followers := f.others(leader)
+		var fsync atomic.Int64
+		fsync.Store(int64(time.Second))
+		for _, m := range followers {
+			m.close()
+			m.start(func(c *Config) { c.ProbeDisk = func() error { <-time.After(time.Duration(fsync.Load())); return nil } })
+			f.eventually(func() bool { return m.node.conditions.current().timers.Election == 16*time.Second })
+		}
+		followers[0].link(followers[1], false)
+		f.leader().connect(false)
+		for _, m := range followers {
+			f.eventually(func() bool { return m.node.lib.raft.State() == raft.Candidate })
+		}
+		<-time.After(time.Second)
+
+		fsync.Store(int64(time.Millisecond))
+		followers[0].link(followers[1], true)
+		recovered := time.Now()
+		f.leader(followers...)
+		require.Less(t, time.Since(recovered), 10*time.Second)
+	})
+}

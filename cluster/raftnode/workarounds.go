@@ -46,7 +46,7 @@ func (l *library) setTimers(t adaptive.Timers) error {
 			settings.ElectionTimeout = t.Election
 			settings.LeaderLeaseTimeout = t.Lease
 			stored.Store(settings)
-			return nil
+			return l.shortenCampaign(stored, settings)
 		}
 	}
 	// An embedder has built with a version of the library that stores its configuration differently.
@@ -54,6 +54,28 @@ func (l *library) setTimers(t adaptive.Timers) error {
 	settings.HeartbeatTimeout = t.Heartbeat
 	settings.ElectionTimeout = t.Election
 	return errors.Join(errFixedLease, l.raft.ReloadConfig(settings))
+}
+
+// shortenCampaign restarts a candidate's election timer if the election timeout has fallen to half of what the timer may
+// have been started with. Otherwise a campaign that began on a hung disk would wait for up to 32 s after the disk has
+// recovered. Smaller changes are ignored, because each restart also postpones the next campaign.
+//
+// The library restarts that timer only when ReloadConfig lowers the heartbeat timeout, so shortenCampaign raises the
+// stored one by a nanosecond first. This can be removed when ReloadConfig also reacts to a lower election timeout.
+func (l *library) shortenCampaign(stored *atomic.Value, settings raft.Config) error {
+	candidate := l.raft.State() == raft.Candidate
+	if candidate && 2*settings.ElectionTimeout > l.campaignTimeout {
+		l.campaignTimeout = max(l.campaignTimeout, settings.ElectionTimeout)
+		return nil
+	}
+	l.campaignTimeout = settings.ElectionTimeout
+	if !candidate {
+		return nil
+	}
+	wanted := l.raft.ReloadableConfig()
+	settings.HeartbeatTimeout++
+	stored.Store(settings)
+	return l.raft.ReloadConfig(wanted)
 }
 
 // storedSettings returns the unexported field that holds the library's configuration, or nil if there is no such field.
