@@ -96,7 +96,7 @@ func (m *monitor) update() {
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	own := reports.Measurements{
-		Vitals: vitals.Vitals{Disk: m.disk.Range(), Postgres: m.postgres.Range(), Links: m.links.Range()},
+		Vitals: vitals.Vitals{Disk: m.disk.Range(), Postgres: m.postgres.Range(), Links: m.links.Range()}.ForFeature(m.replica.view().Feature),
 		Lapses: m.history.Lapses(),
 	}
 	m.assessIfLeading(own, now)

@@ -182,6 +182,25 @@ func TestWorkLeavesTheOneSickDaemon(t *testing.T) {
 	}
 }
 
+func TestSickDaemonIsFoundAlthoughTheOthersHavePeaks(t *testing.T) {
+	sample.Long(t)
+	rough(t, func(t *testing.T, f *roughFleet) {
+		sick := f.Leader()
+		f.of(sick).postgres.set(200 * time.Millisecond)
+		for range 3 {
+			for _, peak := range []struct{ delay, lasts time.Duration }{{100 * time.Millisecond, 5 * time.Second}, {0, 10 * time.Second}} {
+				for _, n := range f.except(sick) {
+					f.of(n).postgres.set(peak.delay)
+				}
+				f.pass(peak.lasts)
+			}
+		}
+		s := f.except(sick)[0].Status()
+		require.Equal(t, sick.Name, findingOf(s, health.CodeSick).Subject)
+		require.NotEqual(t, sick.ID, s.Leader.Node)
+	})
+}
+
 func TestEquallySlowFleetMovesNoRole(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {

@@ -3,6 +3,7 @@
 package vitals
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -22,7 +23,13 @@ const (
 type Range struct {
 	Best  time.Duration `cbor:"1,keyasint"` // 0 until a whole Period has been measured
 	Worst time.Duration `cbor:"2,keyasint"` // 0 if nothing has been measured
+	// Median is 0 if nothing has been measured, and in reports before feature version 9.
+	Median time.Duration `cbor:"3,keyasint,omitempty"`
 }
+
+// usual returns the latency with which another daemon's is compared. It is not the worst one, because a busy daemon has
+// short peaks far above its normal latency.
+func (r Range) usual() time.Duration { return cmp.Or(r.Median, r.Worst) }
 
 // Series holds the samples of one Period. The zero value is empty.
 type Series struct {
@@ -64,7 +71,8 @@ func (s *Series) Typical() time.Duration {
 // Range returns the span of the series.
 func (s *Series) Range() (r Range) {
 	if len(s.smoothed) > 0 {
-		r.Worst = slices.Max(s.smoothed)
+		sorted := slices.Sorted(slices.Values(s.smoothed))
+		r.Median, r.Worst = sorted[len(sorted)/2], sorted[len(sorted)-1]
 	}
 	if len(s.smoothed) == samplesPerPeriod {
 		r.Best = slices.Min(s.smoothed)

@@ -13,7 +13,7 @@ const (
 	slowDisk     = 250 * time.Millisecond
 	slowPostgres = 50 * time.Millisecond
 	slowLinks    = 100 * time.Millisecond
-	// muchWorse is the least ratio of a sick daemon's best latency to the worst latency of the others.
+	// muchWorse is the least ratio of a sick daemon's best latency to the median latency of the others.
 	muchWorse = 5
 )
 
@@ -22,6 +22,14 @@ type Vitals struct {
 	Disk     Range `cbor:"1,keyasint"` // of an fsync
 	Postgres Range `cbor:"2,keyasint"` // of a small write
 	Links    Range `cbor:"3,keyasint"` // of a round trip to the nearest other voter
+}
+
+// ForFeature returns the vitals without the fields that may not be sent while feature version f is active.
+func (v Vitals) ForFeature(f fsm.FeatureVersion) Vitals {
+	if f < fsm.Feature9 {
+		v.Disk.Median, v.Postgres.Median, v.Links.Median = 0, 0, 0
+	}
+	return v
 }
 
 // Daemon is a voter that has reported lately.
@@ -72,11 +80,11 @@ func symptom(d Daemon, all []Daemon) (reason string, found bool) {
 		var others time.Duration
 		for _, other := range all {
 			if other.Node != d.Node && other.CanWork {
-				others = max(others, m.of(other.Vitals).Worst)
+				others = max(others, m.of(other.Vitals).usual())
 			}
 		}
 		if own := m.of(d.Vitals).Best; others > 0 && own >= max(m.slow, muchWorse*others) {
-			return fmt.Sprintf("%s takes %s, and at most %s on the other daemons", m.name, rounded(own), rounded(others)), true
+			return fmt.Sprintf("%s takes %s, and usually at most %s on the other daemons", m.name, rounded(own), rounded(others)), true
 		}
 	}
 	return "", false

@@ -20,6 +20,7 @@ func lasting(seconds int, milliseconds time.Duration) []time.Duration {
 func TestDiagnose(t *testing.T) {
 	type samples = [][]time.Duration
 	fast, slow := lasting(60, 2), lasting(60, 600)
+	busy := slices.Repeat(slices.Concat(fast[:11], lasting(4, 150)), 4)
 	for name, c := range map[string]struct {
 		daemons     samples
 		othersIdle  bool
@@ -31,6 +32,7 @@ func TestDiagnose(t *testing.T) {
 		"slow with one quick answer":    {daemons: samples{slices.Concat(slow, fast[:1], slow[:9]), fast, fast}, firstIsSick: true},
 		"slow with one failure":         {daemons: samples{slices.Concat(slow, lasting(1, 0), slow[:9]), fast, fast}, firstIsSick: true},
 		"another has one slow answer":   {daemons: samples{slow, slices.Concat(fast, slow[:1]), fast}, firstIsSick: true},
+		"the others have peaks":         {daemons: samples{slow, busy, busy}, firstIsSick: true},
 		"slow for twenty seconds":       {daemons: samples{slices.Concat(fast, slow[:20]), fast, fast}},
 		"slow since its start":          {daemons: samples{slow[:20], fast, fast}},
 		"recovered":                     {daemons: samples{slices.Concat(slow, fast[:3]), fast, fast}},
@@ -59,7 +61,7 @@ func TestDiagnose(t *testing.T) {
 			}
 			var want Diagnosis
 			if c.firstIsSick {
-				want = Diagnosis{Node: daemons[0].Node, Reason: what + " takes 600ms, and at most 2ms on the other daemons"}
+				want = Diagnosis{Node: daemons[0].Node, Reason: what + " takes 600ms, and usually at most 2ms on the other daemons"}
 			}
 			require.Equal(t, want, Diagnose(daemons), name)
 		}
@@ -67,9 +69,22 @@ func TestDiagnose(t *testing.T) {
 }
 
 func TestTwoDaemonsThatAreSlowInDifferentWaysAreNotSick(t *testing.T) {
-	fast, slow := Range{time.Millisecond, time.Millisecond}, Range{time.Second, time.Second}
+	fast, slow := Range{Best: time.Millisecond, Worst: time.Millisecond}, Range{Best: time.Second, Worst: time.Second}
 	require.Zero(t, Diagnose([]Daemon{
 		{Node: fsm.NodeID{1}, CanWork: true, Vitals: Vitals{Disk: slow, Postgres: fast}},
 		{Node: fsm.NodeID{2}, CanWork: true, Vitals: Vitals{Disk: fast, Postgres: slow}},
 	}))
+}
+
+func TestDaemonWithoutAMedianIsComparedByItsWorstLatency(t *testing.T) {
+	slow := Vitals{Postgres: Range{Best: 200 * time.Millisecond, Median: 200 * time.Millisecond, Worst: 200 * time.Millisecond}}
+	busy := Vitals{Postgres: Range{Best: time.Millisecond, Median: 2 * time.Millisecond, Worst: 100 * time.Millisecond}}
+	diagnose := func(f fsm.FeatureVersion) Diagnosis {
+		return Diagnose([]Daemon{
+			{Node: fsm.NodeID{1}, CanWork: true, Vitals: slow.ForFeature(f)},
+			{Node: fsm.NodeID{2}, CanWork: true, Vitals: busy.ForFeature(f)},
+		})
+	}
+	require.Zero(t, diagnose(fsm.Feature8))
+	require.Equal(t, fsm.NodeID{1}, diagnose(fsm.Feature9).Node)
 }
