@@ -18,14 +18,16 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
 // ContainAtInit, as the last argument, makes a program the first process of a container; see AtInit.
-const ContainAtInit = "--forgeyard-contain-at-init"
+const ContainAtInit = childmode.ContainArgument
 
 // ExecAtInit, as the first argument of a container's first process, makes it forbid new privileges and then become the
 // command in the further arguments.
-const ExecAtInit = "--forgeyard-exec-at-init"
+const ExecAtInit = childmode.ExecArgument
 
 // ContainedDir is where a container has the folder with these two files.
 const (

@@ -7,21 +7,16 @@ import (
 	"encoding/gob"
 	"os"
 	"runtime/debug"
+
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// A program that links this package becomes a worker when it is started with both of these. It does so while
-// Go initializes packages, so main never runs, and neither an embedding program nor a test has to prepare for it.
-const (
-	workerArgument = "--forgeyard-module-worker"
-	workerVariable = "FORGEYARD_MODULE_WORKER"
-)
+func init() { childmode.ModuleWorker.Enter(runWorker) }
 
-func init() {
-	if len(os.Args) == 2 && os.Args[1] == workerArgument && os.Getenv(workerVariable) != "" {
-		// Not the standard streams, to which another package's initialization may write.
-		serve(os.NewFile(3, "requests"), os.NewFile(4, "replies"))
-		os.Exit(0)
-	}
+func runWorker() int {
+	// The worker does not use the standard streams, because another package's initialization may write to them.
+	serve(os.NewFile(3, "requests"), os.NewFile(4, "replies"))
+	return 0
 }
 
 type operation int

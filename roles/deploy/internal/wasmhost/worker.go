@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
 const (
@@ -49,7 +51,7 @@ func startWorker() (*worker, error) {
 	}
 	defer childWrites.Close()
 	cmd := &exec.Cmd{
-		Args: []string{"forgeyard", workerArgument}, Env: append(os.Environ(), workerVariable+"=1"),
+		Args: []string{"forgeyard", childmode.WorkerArgument}, Env: append(os.Environ(), childmode.WorkerVariable+"=1"),
 		ExtraFiles: []*os.File{childReads, childWrites}, Stderr: os.Stderr,
 	}
 	if err := startSelf(cmd); err != nil {

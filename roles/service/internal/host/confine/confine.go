@@ -9,6 +9,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
 // Spec describes one run. The program gets the caller's variables and standard streams.
@@ -37,19 +39,16 @@ type Range struct {
 	Size    int `json:"size"`
 }
 
-const atInit = "--forgeyard-confine-at-init"
-
 // Command returns the arguments of a process that runs the program, and exits with its status. It must be started as root.
 func (s Spec) Command() []string {
 	text, _ := json.Marshal(s) // strings and numbers
-	return []string{"/proc/self/exe", atInit, string(text)}
+	return []string{"/proc/self/exe", childmode.ConfineArgument, string(text)}
 }
 
 // Go runs init on the main thread, whose namespaces are the ones that run changes.
-func init() {
-	if len(os.Args) != 3 || os.Args[1] != atInit {
-		return
-	}
+func init() { childmode.Confine.Enter(runConfined) }
+
+func runConfined() int {
 	var s Spec
 	status, err := 1, json.Unmarshal([]byte(os.Args[2]), &s)
 	if err == nil {
@@ -58,5 +57,5 @@ func init() {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "Fatal: the program cannot be confined:", err)
 	}
-	os.Exit(status)
+	return status
 }

@@ -18,22 +18,19 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
 
-// If the variable mark is set, a program that links this package runs as the proxy, before its main function. So the proxy
-// reads no configuration, and a program that embeds the keeper needs no command for it.
-const mark = "FORGEYARD_PROXY"
+func init() { childmode.Proxy.Enter(runProxy) }
 
-func init() {
-	if len(os.Args) != 3 || os.Getenv(mark) == "" {
-		return
-	}
-	if err := serve(os.Getenv(mark)); err != nil {
+// runProxy runs before main, so the proxy reads no configuration, and a program that embeds the keeper needs no command for it.
+func runProxy() int {
+	if err := serve(os.Getenv(childmode.ProxyVariable)); err != nil {
 		fmt.Fprintln(os.Stderr, "the proxy has failed:", err)
-		os.Exit(1)
+		return 1
 	}
-	os.Exit(0)
+	return 0
 }
 
 const (

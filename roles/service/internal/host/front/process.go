@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 )
 
@@ -43,7 +44,7 @@ func start(s settings) (*process, error) {
 	}
 	text, _ := json.Marshal(s) // strings and numbers
 	started, err := os.StartProcess("/proc/self/exe", []string{os.Args[0], "host", "proxy"}, &os.ProcAttr{
-		Dir: "/", Env: []string{mark + "=" + string(text)}, Files: []*os.File{nil, nil, os.Stderr, theirOrders, theirEvents},
+		Dir: "/", Env: []string{childmode.ProxyVariable + "=" + string(text)}, Files: []*os.File{nil, nil, os.Stderr, theirOrders, theirEvents},
 	})
 	if err != nil {
 		return nil, errors.Join(err, orders.Close(), events.Close())

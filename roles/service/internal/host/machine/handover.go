@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
@@ -20,14 +21,12 @@ import (
 // format, and may add fields.
 const estateFormat = "estate-1"
 
-// If the variable askFormats is set, a program that links this package prints the formats that it reads, and exits.
-const askFormats = "FORGEYARD_ASK_ESTATE"
+func init() { childmode.PrintFormats.Enter(printFormats) }
 
-func init() {
-	if os.Getenv(askFormats) != "" {
-		fmt.Println(estateFormat)
-		os.Exit(0)
-	}
+// printFormats prints the formats of the keeper's state that this binary can read.
+func printFormats() int {
+	fmt.Println(estateFormat)
+	return 0
 }
 
 // estate is the state that one binary passes to the next. The integers are file descriptors.
@@ -59,7 +58,7 @@ func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, "--help") // harmless for a binary that does not know the variable
-	cmd.Env = []string{askFormats + "=1"}
+	cmd.Env = []string{childmode.FormatsVariable + "=1"}
 	out, err := cmd.Output()
 	if err != nil {
 		return fmt.Errorf("%s does not run: %w", path, err)
