@@ -1,10 +1,11 @@
-// Aliases of this package's API types. They are declared in cluster/model, so that a client need not link Raft.
+// This file aliases the package's API types. They are declared in cluster/model, so that a client can import them
+// without the Raft library.
 
 package raftnode
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	Position = model.Position
 	// Deprecated: use [model.StoredSnapshot].

@@ -1,4 +1,5 @@
-// Announcing this process: founding the cluster on bootstrap, and committing the new incarnation after each start.
+// This file announces this process to the cluster. It founds the cluster on bootstrap, and commits a new incarnation
+// after each start.
 
 package raftnode
 
@@ -14,7 +15,7 @@ import (
 )
 
 // announceLoop proposes this process's member entry until it is committed. If the entry later shows another
-// incarnation, a second process runs under this node id. The newer process wins, and this one exits.
+// incarnation, a second process is running with this node's ID. The newer process wins, and this one exits.
 func (c *contact) announceLoop() {
 	changed, unsubscribe := c.life.changes.Subscribe()
 	defer unsubscribe()
@@ -44,7 +45,7 @@ func (c *contact) announceLoop() {
 					c.cfg.Logger.Warn("the cluster does not accept this process as a member", "command", command.Kind(), "error", err)
 				}
 				retry.Reset()
-				continue // check the view that includes this entry
+				continue // Check the view that includes this entry.
 			}
 			c.cfg.Logger.Debug("announcement not committed yet", "error", err)
 			wait = retry.Next()
@@ -61,8 +62,9 @@ func (c *contact) announceLoop() {
 	}
 }
 
-// loggedAnnouncement paces the repetitions of an announcement that has reached the log without effect. A refused command
-// is an entry too, so it changes the view and wakes announceLoop, which would otherwise propose it again at once.
+// loggedAnnouncement slows down the retries of an announcement that reached the log but had no effect. A rejected
+// command is also a log entry, so it changes the view and wakes announceLoop, which would otherwise propose it again
+// immediately.
 type loggedAnnouncement struct {
 	command fsm.Command
 	count   int
@@ -77,7 +79,7 @@ func (l *loggedAnnouncement) record(command fsm.Command, now time.Time) {
 	l.at = now
 }
 
-// delay returns how long command must wait. A command that differs from the last one does not wait.
+// delay returns how long to wait before proposing command. There is no delay if it differs from the previous command.
 func (l *loggedAnnouncement) delay(command fsm.Command, now time.Time) time.Duration {
 	if command == nil || command != l.command {
 		return 0
@@ -85,7 +87,7 @@ func (l *loggedAnnouncement) delay(command fsm.Command, now time.Time) time.Dura
 	return l.at.Add(backoff.Delay(l.count-1, announceBackoffMin, announceRefusedMax)).Sub(now)
 }
 
-// isRefusal reports whether a proposal has failed for a reason that a new leader or a working network would not remove.
+// isRefusal reports whether a proposal failed for a reason that neither a new leader nor a working network would fix.
 func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 
 // announcement returns the next command that this process must commit about itself, or nil.
@@ -119,10 +121,10 @@ func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Comman
 }
 
 // activation returns the command that activates the next feature version, or nil. Only a cluster that this process has
-// just founded activates by itself, up to the latest version that it supports. An upgraded cluster never does, because
-// activation rules out a downgrade.
+// just founded activates versions automatically, up to the latest one that it supports. An upgraded cluster never does,
+// because activation makes a downgrade impossible.
 func (c *contact) activation(v fsm.View) fsm.Command {
-	next := max(v.Feature+1, fsm.Feature2) // a founder that supports only version 1 activates none
+	next := max(v.Feature+1, fsm.Feature2) // A founder that supports only version 1 activates nothing.
 	if _, leads := c.leadership.established(); !leads || !c.founded || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}

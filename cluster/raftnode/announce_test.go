@@ -1,4 +1,4 @@
-// An announcement that the state machine refuses is repeated with a growing pause.
+// This file checks that an announcement that the state machine rejects is retried with a growing pause.
 
 package raftnode
 
@@ -18,7 +18,7 @@ func TestRefusedAnnouncementDoesNotFillTheLog(t *testing.T) {
 		f.eventually(func() bool { return m.node.View().Feature == fsm.Feature3 })
 		m.close()
 
-		downgraded := m.start() // supports only feature version 1
+		downgraded := m.start() // It supports only feature version 1.
 		f.leader()
 		before := downgraded.LastIndex()
 		<-time.After(2 * time.Minute)

@@ -1,4 +1,5 @@
-// Proposal latency and follower lag: three voters in one process, with the shipped timers, QUIC on loopback and synced logs.
+// This file measures proposal latency and follower lag. It runs three voters in one process, with the default timers,
+// QUIC on loopback and synced logs.
 
 package raftnode
 
@@ -52,7 +53,7 @@ func votersOnLoopback(b *testing.B) *fleet {
 		f.admit(leader, m)
 		f.promote(leader, m)
 	}
-	b.Cleanup(func() { // before their endpoints close
+	b.Cleanup(func() { // The nodes must close before their endpoints.
 		for _, m := range f.nodes {
 			m.close()
 		}
@@ -60,7 +61,7 @@ func votersOnLoopback(b *testing.B) *fleet {
 	return f
 }
 
-// proposeMany commits commands one after the other, and tells each when it began and which index it got.
+// proposeMany commits commands one after another, and calls each with every command's start time and index.
 func proposeMany(b *testing.B, n *Node, each func(began time.Time, index uint64)) {
 	for i := range 1000 {
 		command := fsm.SetMaintenance{ExpectedEpoch: n.View().MaintenanceEpoch, State: []fsm.Maintenance{fsm.ReadOnly, fsm.NoReleasePromotion}[i%2]}
@@ -77,14 +78,14 @@ func reportPercentiles(b *testing.B, all []time.Duration) {
 	b.ReportMetric(all[len(all)*99/100].Seconds()*1000, "p99-ms")
 }
 
-// BenchmarkProposalLatency measures from a proposal on the leader until it has applied it.
+// BenchmarkProposalLatency measures the time from a proposal on the leader until the leader has applied it.
 func BenchmarkProposalLatency(b *testing.B) {
 	var took []time.Duration
 	proposeMany(b, votersOnLoopback(b).leader().node, func(began time.Time, _ uint64) { took = append(took, time.Since(began)) })
 	reportPercentiles(b, took)
 }
 
-// BenchmarkFollowerLag measures how much later than the leader a follower shows an entry, while proposals go on without a pause.
+// BenchmarkFollowerLag measures how much later than the leader a follower shows an entry, under continuous proposals.
 func BenchmarkFollowerLag(b *testing.B) {
 	f := votersOnLoopback(b)
 	leader := f.leader()
@@ -102,7 +103,7 @@ func BenchmarkFollowerLag(b *testing.B) {
 			for follower.View().Index < c.index {
 				select {
 				case <-changed:
-				case <-time.After(10 * time.Millisecond): // a notification may be lost
+				case <-time.After(10 * time.Millisecond): // A notification may have been missed.
 				}
 			}
 			lag = append(lag, time.Since(c.at))

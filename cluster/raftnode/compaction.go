@@ -35,15 +35,17 @@ func (p SnapshotPolicy) withDefaults() SnapshotPolicy {
 
 // volume counts the log bytes written since the last snapshot. The library
 // counts entries only, and entries differ in size by two orders of magnitude.
-type volume struct {
+type logGrowth struct {
 	limit uint64
 	bytes atomic.Uint64
 	full  chan struct{} // holds a value once the limit is reached; capacity 1
 }
 
-func newVolume(limit uint64) *volume { return &volume{limit: limit, full: make(chan struct{}, 1)} }
+func newLogGrowth(limit uint64) *logGrowth {
+	return &logGrowth{limit: limit, full: make(chan struct{}, 1)}
+}
 
-func (v *volume) wrote(entries []*raft.Log) {
+func (v *logGrowth) wrote(entries []*raft.Log) {
 	size := uint64(0)
 	for _, e := range entries {
 		size += uint64(len(e.Data))
@@ -53,20 +55,20 @@ func (v *volume) wrote(entries []*raft.Log) {
 	}
 }
 
-func (v *volume) reset() { v.bytes.Store(0) }
+func (v *logGrowth) reset() { v.bytes.Store(0) }
 
 // compaction takes the snapshots that are due by time or by the size of the log. The library itself takes those that
 // are due by the number of entries. No other part refers to it.
 type compaction struct {
 	replica *replica
 	lib     *library
-	growth  *volume
+	growth  *logGrowth
 
 	// lastIndex is the applied index at which the last snapshot was requested.
 	lastIndex uint64
 }
 
-func newCompaction(r *replica, lib *library, growth *volume) *compaction {
+func newCompaction(r *replica, lib *library, growth *logGrowth) *compaction {
 	return &compaction{replica: r, lib: lib, growth: growth}
 }
 

@@ -1,4 +1,4 @@
-// The engine's configuration. Every dependency is passed in.
+// This file defines a node's configuration, through which all of its dependencies are passed.
 
 package raftnode
 
@@ -21,18 +21,19 @@ import (
 // implements it.
 type RaftTransport interface {
 	raft.Transport
-	// Confirmed is the send time of the newest append that a majority of voters,
-	// this node included, acknowledged in the term; zero when none was.
+	// Confirmed returns the send time of the newest append in the term that a majority of the voters acknowledged,
+	// counting this node. It returns the zero time if there is none.
 	Confirmed(term uint64, voters []fsm.NodeID) time.Time
-	// Peers is the replication progress by follower.
+	// Peers returns the replication progress of each follower.
 	Peers() []rafttransport.Peer
-	// Heard is when the newest append from a node was received; zero if there was none.
+	// Heard returns the time at which the newest append from a node was received, or the zero time if there is none.
 	Heard(fsm.NodeID) time.Time
-	// Campaign makes this node stand for election at once; it gives up when ctx ends.
+	// Campaign makes this node start an election immediately. It gives up when ctx ends.
 	Campaign(ctx context.Context) error
 }
 
-// adaptiveTransport is a RaftTransport that follows the engine's state. rafttransport.Transport implements it.
+// adaptiveTransport is a RaftTransport that adjusts itself to the node's timers and state. rafttransport.Transport
+// implements it.
 type adaptiveTransport interface {
 	SetTimeouts(heartbeat, election time.Duration)
 	SetEngine(rafttransport.Engine)
@@ -46,51 +47,51 @@ type Control interface {
 	Handle(family transport.Family, method string, h transport.Handler)
 }
 
-// Config describes one node's engine.
+// Config is the configuration of a [Node].
 type Config struct {
 	Self cluster.Identity
 	// Member is this node's description of itself. Role and State are ignored.
 	Member      fsm.Member
-	Dir         string // log, stable store and snapshots; nothing else
-	IdentityDir string // identity marker and high-water mark
+	Dir         string // holds only the log, the stable store and the snapshots
+	IdentityDir string // holds the identity marker and the high-water mark
 	Transport   RaftTransport
 	Control     Control
-	Timers      Timers // zero: DefaultTimers
-	// Bootstrap creates the cluster with this node as its only voter; refused over existing state.
+	Timers      Timers // the zero value means DefaultTimers
+	// Bootstrap creates a cluster with this node as its only voter. Open fails if the node already has state.
 	Bootstrap   bool
-	ClusterName string        // used by Bootstrap
-	StallLimit  time.Duration // timeout of one log write or one apply; 0: 10 s
+	ClusterName string        // the name that Bootstrap gives the cluster
+	StallLimit  time.Duration // the timeout of one log write or one apply; the default is 10 s
 	Snapshots   SnapshotPolicy
-	Logger      *slog.Logger // nil: nothing is logged. It must not block, because it is called just before Exit
+	Logger      *slog.Logger // may be nil; it must not block, because it is called just before Exit
 	Now         func() time.Time
-	// Exit ends the process when going on would be unsafe (a hung or damaged log,
-	// a hung state machine, a second process under this identity). It may return in tests.
+	// Exit ends the process when it would be unsafe to continue: the log hangs or is damaged, the state machine hangs,
+	// or a second process uses this identity. In tests it may return.
 	Exit func(code int, reason string)
-	// Early lets this voter campaign before its election timeout when the leader's process has died; nil disables
-	// that.
+	// Early lets this voter start an election before its timeout when the leader's process has died. Nil disables that.
 	Early *early.Outside
-	// ProbeDisk makes one small synced write on the disk of Dir. If it is nil, the disk counts as fast and sound.
+	// ProbeDisk makes one small synced write to the disk that holds Dir. If it is nil, the disk is assumed to be fast
+	// and healthy.
 	ProbeDisk func() error
-	// WrapLog, WrapStable and WrapSnapshots let a test intercept the engine's disk access; nil in production.
+	// WrapLog, WrapStable and WrapSnapshots let a test intercept the node's disk access. They are nil in production.
 	WrapLog       func(Log) Log
-	WrapStable    func(Stable) Stable // term and vote
+	WrapStable    func(Stable) Stable // the stable store holds the term and the vote
 	WrapSnapshots func(Snapshots) Snapshots
-	// Applied lets a test compare replicas. It receives the state's hash after every entry and every restored
-	// snapshot, on the library's apply goroutine; nil in production.
+	// Applied lets a test compare replicas. It is called on the library's apply goroutine with the state's hash, after
+	// every entry and every restored snapshot. It is nil in production.
 	Applied func(index uint64, hash [32]byte)
 
-	// Test hooks that can block an apply or a write of the high-water mark; nil in production.
+	// These test hooks can block an apply or a write of the high-water mark. They are nil in production.
 	beforeApply, beforeMark func()
 }
 
-// The library's stores, named here so that harnesses need not import the library.
+// These are aliases of the library's stores, so that test harnesses do not have to import the library.
 type (
 	Log       = raft.LogStore
 	Stable    = raft.StableStore
 	Snapshots = raft.SnapshotStore
 )
 
-// Exit codes of Config.Exit, as in sysexits.
+// These are the codes that are passed to Config.Exit. They follow sysexits(3).
 const (
 	ExitStorage    = 74
 	ExitSuperseded = 70
@@ -101,7 +102,8 @@ func (c *Config) setDefaults() error {
 	if c.Timers == (Timers{}) {
 		c.Timers = DefaultTimers()
 	}
-	if c.Timers.LeaderLeaseTimeout == DefaultTimers().LeaderLeaseTimeout { // the default follows a shorter heartbeat timeout
+	// The default lease must not exceed a shortened heartbeat timeout.
+	if c.Timers.LeaderLeaseTimeout == DefaultTimers().LeaderLeaseTimeout {
 		c.Timers.LeaderLeaseTimeout = min(c.Timers.LeaderLeaseTimeout, c.Timers.HeartbeatTimeout)
 	}
 	if c.StallLimit == 0 {

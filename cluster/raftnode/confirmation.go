@@ -1,4 +1,4 @@
-// View confirmation: the latest time at which this node can prove that its view was current.
+// This file tracks the latest time at which this node can prove that its view was current.
 
 package raftnode
 
@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// confirmation holds the latest time at which this node's view was provably current. It only increases, because a
-// proof about the past stays true.
+// confirmation holds the latest time at which this node's view was provably current. It only increases, because a proof
+// about the past stays true.
 //
 // A proof for time T has two parts. First, a message sent at T was answered: by a majority of voters if this node
-// leads, and otherwise by a confirmed leader. Second, this node has applied everything that was committed at T.
-// Answers that still lack the second part wait here.
+// leads, and otherwise by a confirmed leader. Second, this node has applied everything that was committed at T. An
+// answer is queued here until its second part holds.
 type confirmation struct {
 	newest atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
-	waiting []answer // in order of arrival, at most pingsInFlight, one for each index
-	applied uint64   // the highest index given to appliedTo
+	waiting []answer // in order of arrival; at most pingsInFlight, and one for each index
+	applied uint64   // the highest index that was passed to appliedTo
 }
 
 type answer struct {
@@ -27,7 +27,8 @@ type answer struct {
 	index uint64
 }
 
-// at is the newest proof; zero when there is none. Lock-free: guards read it on every use.
+// at returns the time of the newest proof, or the zero time if there is none. It takes no lock, because guards call it
+// on every use.
 func (c *confirmation) at() time.Time {
 	if t := c.newest.Load(); t != nil {
 		return *t
@@ -35,7 +36,7 @@ func (c *confirmation) at() time.Time {
 	return time.Time{}
 }
 
-// raise records a proof.
+// raise records a proof for time t, unless there is a newer one.
 func (c *confirmation) raise(t time.Time) {
 	for {
 		old := c.newest.Load()
@@ -48,9 +49,9 @@ func (c *confirmation) raise(t time.Time) {
 	}
 }
 
-// answered records an answer; applied is the applied index that the caller read before the call. When the waiting list
-// is full, only its last slot is replaced. The oldest answers stay because their index is applied first; otherwise
-// steady load could evict every answer before it counts.
+// answered records an answer. The applied argument is the applied index that the caller read before the call. When the
+// queue is full, only its last slot is replaced. The oldest answers are kept because their index is applied first;
+// otherwise a steady load could evict every answer before it became a proof.
 func (c *confirmation) answered(a answer, applied uint64) {
 	if a.index <= applied || a.at.IsZero() {
 		c.raise(a.at)
@@ -59,7 +60,7 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a.index <= c.applied {
-		c.raise(a.at) // the index was applied after the caller read it
+		c.raise(a.at) // The index was applied after the caller read it.
 		return
 	}
 	for i, w := range c.waiting {
@@ -73,7 +74,7 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.waiting = append(c.waiting, a)
 }
 
-// appliedTo turns the waiting answers up to this index into proofs.
+// appliedTo turns the queued answers up to index into proofs.
 func (c *confirmation) appliedTo(index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

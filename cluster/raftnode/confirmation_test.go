@@ -1,4 +1,4 @@
-// What counts as proof that a view was current.
+// This file tests what counts as proof that a view was current.
 
 package raftnode
 
@@ -16,7 +16,7 @@ func TestAnswerCountsOnceItsIndexIsApplied(t *testing.T) {
 	require.True(t, c.at().IsZero())
 	c.answered(answer{at: at(1), index: 10}, 10)
 	require.Equal(t, at(1), c.at())
-	// The leader had applied more than this node: its state machine may hang.
+	// The leader has applied more than this node, whose state machine may be hung.
 	c.answered(answer{at: at(2), index: 12}, 10)
 	c.answered(answer{at: at(3), index: 14}, 10)
 	require.Equal(t, at(1), c.at())
@@ -24,11 +24,11 @@ func TestAnswerCountsOnceItsIndexIsApplied(t *testing.T) {
 	require.Equal(t, at(2), c.at())
 	c.appliedTo(14)
 	require.Equal(t, at(3), c.at())
-	// It never goes back, and no time is no proof.
+	// The confirmation never decreases, and the zero time proves nothing.
 	c.raise(at(1))
 	c.raise(time.Time{})
 	require.Equal(t, at(3), c.at())
-	// However many come under steady load, those that wait longest are kept.
+	// Under steady load, the oldest answers are kept no matter how many more arrive.
 	for i := range 3 * pingsInFlight {
 		c.answered(answer{at: at(10 + i), index: uint64(100 + i)}, 14)
 	}
@@ -38,7 +38,7 @@ func TestAnswerCountsOnceItsIndexIsApplied(t *testing.T) {
 	c.answered(answer{at: at(50), index: 101}, 100)
 	c.appliedTo(101)
 	require.Equal(t, at(50), c.at(), "the newest of an index counts")
-	// It may be reached between the caller's look and this call.
+	// The index may be applied after the caller has read the applied index, but before this call.
 	c.answered(answer{at: at(60), index: 101}, 100)
 	require.Equal(t, at(60), c.at())
 }

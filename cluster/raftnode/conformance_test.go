@@ -1,4 +1,4 @@
-// The suite that every coordination engine passes.
+// This file runs the conformance suite that every cluster.Backend must pass.
 
 package raftnode
 

@@ -1,5 +1,5 @@
-// One node's files change while it is down: it refuses to start and says so, or it comes back and is equal to the others; what
-// was damaged is never voted, led or answered with.
+// This file damages the files of a stopped node. The node must either refuse to start with a clear error, or start and
+// reach the same state as the others. It must never vote, lead or answer on the basis of damaged data.
 
 package raftnode
 
@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// fileClasses are the patterns below a node's directory.
+// fileClasses maps each kind of file to its pattern within a node's directory.
 var fileClasses = map[string]string{
 	"log store":       "raft/raft.db",
 	"snapshot meta":   "raft/snapshots/*/meta.json",
@@ -34,22 +34,22 @@ var fileClasses = map[string]string{
 	"tail mark":       "identity/raft-tail",
 }
 
-// verdict is how a start over damaged files ended.
+// verdict is the outcome of starting a node with damaged files.
 type verdict int
 
 const (
 	refused verdict = iota
-	same            // everything that was promised is there, and the state is the one from before
-	equal           // that, and the node ran until it was equal to the others
+	same            // all acknowledged data is present, and the state is unchanged
+	equal           // like same, and the node then ran until it had caught up with the others
 )
 
-// past is what a node had promised before its files changed.
+// past is what a node had acknowledged before its files were damaged.
 type past struct {
-	terms    map[uint64]uint64 // of each entry
+	terms    map[uint64]uint64 // the term of each entry, by index
 	term     uint64
 	voteTerm uint64
 	vote     string
-	state    [32]byte // hash of what the node shows at its next start
+	state    [32]byte // the hash of the state that the node must show at its next start
 }
 
 func pastOf(t testing.TB, m *member) past {
@@ -71,8 +71,8 @@ func pastOf(t testing.TB, m *member) past {
 	return p
 }
 
-// forgotten reports what a start over damaged files no longer knows or shows.
-// Entries that the snapshot covers may be gone.
+// forgotten returns an error if the reopened store lacks anything that was acknowledged. Entries that the snapshot
+// covers may be missing.
 func (p past) forgotten(st *storage.Store) error {
 	if st.Found.Term != p.term {
 		return fmt.Errorf("term %d, not %d", st.Found.Term, p.term)
@@ -101,9 +101,9 @@ func (p past) forgotten(st *storage.Store) error {
 	return nil
 }
 
-// damageOne opens m's store over files that damage has changed. Refused or not, they
-// are put right again; accepted and with rejoin, the node runs until it is equal to the
-// others. was is what m had promised; without terms it is read first.
+// damageOne damages one of m's files and opens its store. The file is restored afterwards, whether or not the store was
+// refused. If it was accepted and rejoin is set, the node runs until it has caught up with the others. The argument was
+// holds what m had acknowledged, and is read first if it has no terms.
 func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern string, damage func(b []byte) ([]byte, string)) verdict {
 	f.t.Helper()
 	if was.terms == nil {
@@ -112,7 +112,7 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	paths, err := filepath.Glob(filepath.Join(m.dir, pattern))
 	require.NoError(f.t, err)
 	require.NotEmpty(f.t, paths, pattern)
-	path := paths[len(paths)-1] // of several snapshots the newest
+	path := paths[len(paths)-1] // If there are several snapshots, take the newest.
 	whole, err := os.ReadFile(path)
 	require.NoError(f.t, err)
 	bad, how := damage(whole)
@@ -142,7 +142,7 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 		require.NoError(f.t, m.node.Failure(), what)
 		m.close()
 		*was = past{}
-		// A snapshot never changes: what stands in for a damaged one leaves it as it is.
+		// A snapshot is never rewritten, so the damaged file is still there if another snapshot was used instead.
 		if now, err := os.ReadFile(path); err == nil && bytes.Equal(now, bad) {
 			require.NoError(f.t, os.WriteFile(path, whole, 0o600))
 		}
@@ -158,9 +158,9 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	return refused
 }
 
-// damaged runs so many flips and truncations of each given class of file on one node of three. Of rejoins accepted damages
-// there is one after which the node runs again, which takes a hundred times as long as to read its files.
-func damaged(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
+// runDamage flips bits in and truncates each given class of file on one of three nodes. The node is started again after
+// only one in rejoins accepted cases, because that takes a hundred times as long as reading its files.
+func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()
@@ -194,5 +194,5 @@ func damaged(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...str
 }
 
 func TestDamagedFiles(t *testing.T) {
-	damaged(t, 3, 2, 1, 5, slices.Sorted(maps.Keys(fileClasses))...)
+	runDamage(t, 3, 2, 1, 5, slices.Sorted(maps.Keys(fileClasses))...)
 }

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// The full counts of the disk faults; make test runs a few of each.
+// This file runs the disk faults at their full counts. The ordinary tests run only a few of each.
 
 package raftnode
 
@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// chaosSeed replays a run when FORGEYARD_CHAOS_SEED is set.
+// chaosSeed returns a random seed, or FORGEYARD_CHAOS_SEED if it is set to replay a run.
 func chaosSeed(t *testing.T) uint64 {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -34,19 +34,19 @@ func chaosSeed(t *testing.T) uint64 {
 	return seed
 }
 
-// counted begins a suite of the record of chaos runs; t is the test of all of it.
-func counted(t *testing.T) *record.Suite {
+// recordSuite starts a suite in the record of chaos runs. The test t must span the whole suite.
+func recordSuite(t *testing.T) *record.Suite {
 	t.Helper()
 	return record.Begin(t, "disk")
 }
 
 func TestChaosPowerCut(t *testing.T) {
 	const records, points = 4, 50
-	counts := counted(t)
+	counts := recordSuite(t)
 	seed := chaosSeed(t)
 	operations, lost := 0, 0
 	for n := range uint64(records) {
-		events := recorded(t, seed+n, 150)
+		events := recordDriver(t, seed+n, 150)
 		wrong, k := cutPower(t, events, points, allLosses, rand.New(rand.NewPCG(seed, n)))
 		require.Empty(t, wrong)
 		operations, lost = operations+len(events), lost+k
@@ -58,11 +58,11 @@ func TestChaosPowerCut(t *testing.T) {
 
 func TestChaosDamagedFiles(t *testing.T) {
 	const flips, cuts, rejoins = 100, 50, 1
-	counts := counted(t)
+	counts := recordSuite(t)
 	seed := chaosSeed(t)
 	for class := range fileClasses {
 		t.Run(class, func(t *testing.T) {
-			damaged(t, seed, flips, cuts, rejoins, class)
+			runDamage(t, seed, flips, cuts, rejoins, class)
 			counts.Add(class+": bit flipped", flips)
 			counts.Add(class+": end cut off", cuts)
 		})
@@ -71,7 +71,7 @@ func TestChaosDamagedFiles(t *testing.T) {
 
 func TestChaosDiskFails(t *testing.T) {
 	const positions = 3
-	counts := counted(t)
+	counts := recordSuite(t)
 	rng := rand.New(rand.NewPCG(chaosSeed(t), 1))
 	for name, c := range diskCases {
 		t.Run(name, func(t *testing.T) {
@@ -83,11 +83,11 @@ func TestChaosDiskFails(t *testing.T) {
 	}
 }
 
-// A disk that is slow or hangs, for as long as is drawn: leadership stays, or moves
-// within the watchdog's bound; nobody else stands, and the replicas are equal.
+// A disk is slow or hangs for a random time. Leadership must either stay or move within the watchdog's limit, no other
+// node may start an election, and the replicas must stay equal.
 func TestChaosSlowDisks(t *testing.T) {
 	const times = 20
-	counts := counted(t)
+	counts := recordSuite(t)
 	rng := rand.New(rand.NewPCG(chaosSeed(t), 2))
 	for name, c := range map[string]struct {
 		least, most time.Duration
@@ -107,15 +107,15 @@ func TestChaosSlowDisks(t *testing.T) {
 	}
 }
 
-// The node's file system has no room left, then some again: it goes on without a
-// restart, and holds whatever was acknowledged before, meanwhile and after.
+// The node's file system fills up and later has space again. The node must continue without a restart, and keep
+// everything that was acknowledged before, during and after.
 func TestChaosFileSystemFull(t *testing.T) {
-	counts := counted(t)
+	counts := recordSuite(t)
 	dir := t.TempDir()
 	raftDir := driverConfig(dir).Dir
 	mounted := mountSmall(t, raftDir, "1m")
 	n := startNode(t, dir)
-	n.reaches(t, 50)
+	n.awaitAcks(t, 50)
 	ballast := filepath.Join(raftDir, "ballast")
 	if !mounted {
 		t.Log("no file system of its own: mounting is not allowed here; TestChaosDiskFails has the fault")
@@ -139,7 +139,7 @@ func TestChaosFileSystemFull(t *testing.T) {
 		require.NoError(t, os.Remove(ballast))
 	}
 	k, _ := acksOf(n.Events())
-	n.reaches(t, k+100)
+	n.awaitAcks(t, k+100)
 	require.NoError(t, n.stdin.Close())
 	require.NoError(t, n.Wait(), "%s", n.log)
 	refused := 0
@@ -150,13 +150,13 @@ func TestChaosFileSystemFull(t *testing.T) {
 	}
 	t.Logf("%d operations found no space; %d proposals acknowledged", refused, acksIn(n.Events()))
 	_, last := acksOf(n.Events())
-	holdsIn(t, dir, last)
+	requireEntryIn(t, dir, last)
 	if mounted {
 		counts.Add("file system full", 1)
 	}
 }
 
-// mountSmall puts a file system of its own on dir, where that is allowed.
+// mountSmall mounts a small file system on dir, and reports whether it was permitted to.
 func mountSmall(t *testing.T, dir, size string) bool {
 	t.Helper()
 	require.NoError(t, os.Mkdir(dir, 0o700))

@@ -1,4 +1,5 @@
-// Disks that fail, fill up, are slow or hang: who leads, what is acknowledged, and what does not loop.
+// This file tests disks that fail, fill up, are slow or hang. It checks who leads, what is acknowledged, and that
+// nothing retries in a tight loop.
 
 package raftnode
 
@@ -22,12 +23,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// badDisk is a log store that takes time for each write, or refuses it.
+// badDisk is a log store that delays or refuses writes.
 type badDisk struct {
 	raft.LogStore
-	delay  atomic.Int64 // nanoseconds for each write
+	delay  atomic.Int64 // the delay of each write, in nanoseconds
 	refuse atomic.Pointer[error]
-	hits   atomic.Int64 // writes that were delayed or refused
+	hits   atomic.Int64 // the number of writes that were delayed or refused
 }
 
 func (d *badDisk) StoreLogs(entries []*raft.Log) error {
@@ -49,7 +50,7 @@ func (d *badDisk) below(c *Config) {
 func (d *badDisk) fail(err error) { d.refuse.Store(&err) }
 func (d *badDisk) heal()          { d.refuse.Store(nil); d.delay.Store(0) }
 
-// hangOnce has one write of the leader hang for twice as long as closing waits.
+// hangOnce makes one of the leader's writes hang for twice as long as Close waits.
 func (d *badDisk) hangOnce(t *testing.T, leader *Node) {
 	t.Helper()
 	d.delay.Store(int64(2 * closeBound))
@@ -65,7 +66,7 @@ var (
 	diskFailed = &fs.PathError{Op: "write", Path: storage.LogFile, Err: syscall.EIO}
 )
 
-// withDisks is a fleet of three voters, each on a disk of its own.
+// withDisks runs a test with three voters, each on its own badDisk.
 func withDisks(t *testing.T, run func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger), change ...func(*Config)) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		disks, l := map[fsm.NodeID]*badDisk{}, &ledger{hashes: map[uint64][32]byte{}}
@@ -86,7 +87,8 @@ func withDisks(t *testing.T, run func(t *testing.T, f *fleet, disks map[fsm.Node
 	})
 }
 
-// work proposes one change after the other for so long and returns how many were acknowledged. A refused one is asked again.
+// work proposes changes one after another for the given time, and returns how many were acknowledged. It retries a
+// refused change.
 func (f *fleet) work(during time.Duration, among ...*member) (acknowledged int) {
 	f.t.Helper()
 	for end := time.Now().Add(during); time.Now().Before(end); {
@@ -104,7 +106,7 @@ func (f *fleet) work(during time.Duration, among ...*member) (acknowledged int) 
 	return acknowledged
 }
 
-// ledger compares the hashes of the states of all nodes, entry by entry, over their restarts.
+// ledger compares the state hashes of all nodes after every entry, across restarts.
 type ledger struct {
 	mu       sync.Mutex
 	hashes   map[uint64][32]byte
@@ -127,7 +129,7 @@ func (l *ledger) watch(c *Config) {
 // equal waits until every running node has applied the same entries, and requires that their states never differed.
 func (l *ledger) equal(f *fleet) { l.equalOn(f, f.nodes...) }
 
-// equalOn is equal of some of the nodes, one of which leads.
+// equalOn is like equal, but only for the given nodes, one of which must lead.
 func (l *ledger) equalOn(f *fleet, nodes ...*member) {
 	f.t.Helper()
 	last := f.leader(nodes...).node.View().Index
@@ -145,9 +147,9 @@ func (l *ledger) equalOn(f *fleet, nodes ...*member) {
 	require.Empty(f.t, l.differ, "entries after which the states differ")
 }
 
-func TestSlowFollowerDisk(t *testing.T) { slowFollower(t, 400*time.Millisecond) }
+func TestSlowFollowerDiskCausesNoElection(t *testing.T) { slowFollower(t, 400*time.Millisecond) }
 
-// slowFollower has each write of one follower last so long, which may be far above the election timeout.
+// slowFollower delays every write of one follower by the given time, which may far exceed the election timeout.
 func slowFollower(t *testing.T, each time.Duration) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
@@ -165,9 +167,10 @@ func slowFollower(t *testing.T, each time.Duration) {
 	})
 }
 
-func TestSlowLeaderDisk(t *testing.T) { slowLeader(t, 400*time.Millisecond) }
+func TestLeaderWithASlowDiskKeepsLeading(t *testing.T) { slowLeader(t, 400*time.Millisecond) }
 
-// slowLeader has each write of the leader last so long. Slow is not hung: it goes on leading, and nobody stands against it.
+// slowLeader delays every write of the leader by the given time. A slow disk is not a hung one, so the leader must keep
+// leading and no other node may start an election.
 func slowLeader(t *testing.T, each time.Duration) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
@@ -186,7 +189,7 @@ func slowLeader(t *testing.T, each time.Duration) {
 
 func TestStorageStallMovesLeadershipWithinTheBound(t *testing.T) { hungLeader(t, 2*time.Second) }
 
-// hungLeader has the leader's disk hang for far longer than the watchdog's limit.
+// hungLeader makes the leader's disk hang for far longer than the watchdog's limit.
 func hungLeader(t *testing.T, limit time.Duration) {
 	t.Helper()
 	const hang = 15 * time.Second
@@ -201,20 +204,20 @@ func hungLeader(t *testing.T, limit time.Duration) {
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 		require.Contains(t, <-leader.exits, ErrStoreStalled.Code)
 		f.leader(f.others(leader)...)
-		// Two looks above the limit, then one election.
+		// The bound is the limit, two more checks by the watchdog, and one election.
 		require.Less(t, time.Since(begin), limit+limit/10+3*fast.ElectionTimeout)
 		require.Greater(t, f.work(5*time.Second, f.others(leader)...), 30)
 		require.LessOrEqual(t, f.leader(f.others(leader)...).node.View().RaftTerm, term+3, "one election, whose vote may split")
 		l.equalOn(f, f.others(leader)...)
 		require.Equal(t, int64(1), disks[leader.id].hits.Load())
 		disks[leader.id].heal()
-		<-time.After(hang) // a write that hangs for ever would hold its goroutine for ever
+		<-time.After(hang) // A write that hung forever would leak its goroutine.
 	}, func(c *Config) { c.StallLimit = limit })
 }
 
-// Who is asked to hand over while his disk hangs refuses: the library would take
-// the request up after the write, and never answer it when it stops before.
-func TestHandoverBehindAHungDisk(t *testing.T) {
+// A leader whose disk hangs must refuse to transfer leadership. The library would start the transfer only after the
+// write, and would never answer if it was stopped before then.
+func TestLeaderWithAHungDiskRefusesToTransfer(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
 		disks[leader.id].hangOnce(t, leader.node)
@@ -224,15 +227,15 @@ func TestHandoverBehindAHungDisk(t *testing.T) {
 	}, func(c *Config) { c.StallLimit = time.Hour })
 }
 
-// Who asks just as a disk begins to hang has an end of it once the hang is over,
-// although the node was closed meanwhile: the library forgets what it has queued.
-func TestAskedAsADiskBeginsToHang(t *testing.T) {
+// A call that is made just as the disk begins to hang must return once the hang is over, even if the node was closed in
+// the meantime. The library itself never answers the requests that it had queued.
+func TestCallDuringADiskHangReturnsAfterClose(t *testing.T) {
 	for name, ask := range map[string]func(context.Context, *Node) error{
 		"hand over": func(ctx context.Context, n *Node) error { return n.StepDown(ctx, "it is asked") },
 		"prove it":  func(ctx context.Context, n *Node) error { _, err := n.LinearizableView(ctx); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
-			for range 4 { // the library draws whether it takes up a request or its end first
+			for range 4 { // Repeat, because the library chooses randomly between a queued request and its shutdown.
 				withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 					briefly := func() context.Context {
 						ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -245,16 +248,16 @@ func TestAskedAsADiskBeginsToHang(t *testing.T) {
 					leader.connect(false)
 					require.ErrorIs(t, leader.node.Close(), ErrStoreStalled)
 					leader.node, leader.raft = nil, nil
-					<-time.After(2 * closeBound) // whoever still waits then keeps the test from ending
+					<-time.After(2 * closeBound) // A call that is still blocked after this makes the test fail.
 				}, func(c *Config) { c.StallLimit = time.Hour })
 			}
 		})
 	}
 }
 
-// A node that was closed while its disk hung lets go of its files when the disk is
-// back: its next process opens them.
-func TestClosedWhileItsDiskHungLetsGo(t *testing.T) {
+// A node that was closed while its disk hung must release its files when the disk recovers, so that the next process
+// can open them.
+func TestClosedNodeReleasesItsFilesWhenTheDiskRecovers(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()
 		disks[leader.id].hangOnce(t, leader.node)
@@ -269,16 +272,16 @@ func TestClosedWhileItsDiskHungLetsGo(t *testing.T) {
 	}, func(c *Config) { c.StallLimit = time.Hour })
 }
 
-// An error of the disk is the end of this process: what was to be written may be
-// there or not, and a second try could be answered with a success that is none.
-func TestFailedWriteEnds(t *testing.T) {
+// A disk error must end the process. The data may or may not have been written, and a second attempt could falsely
+// report success.
+func TestLeaderExitsAfterAFailedWrite(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
 		disks[leader.id].fail(diskFailed)
 		_, err := leader.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{State: fsm.ReadOnly}})
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 		require.Contains(t, <-leader.exits, cluster.ErrStoreFailed.Code)
-		disks[leader.id].heal() // the next write would succeed; it is never made
+		disks[leader.id].heal() // The next write would succeed, but it must never be attempted.
 		f.leader(f.others(leader)...)
 		require.Greater(t, f.work(3*time.Second, f.others(leader)...), 15)
 		require.ErrorIs(t, leader.node.Failure(), cluster.ErrStoreFailed)
@@ -288,7 +291,7 @@ func TestFailedWriteEnds(t *testing.T) {
 	})
 }
 
-func TestFailedFollowerWriteEnds(t *testing.T) {
+func TestFollowerExitsAfterAFailedWrite(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -302,8 +305,9 @@ func TestFailedFollowerWriteEnds(t *testing.T) {
 	})
 }
 
-// A full disk can be emptied: the node stays, another one leads, and it goes on where it was.
-func TestStorageStallFullDisk(t *testing.T) {
+// A full disk can be emptied, so the node must keep running. Another node leads meanwhile, and this one catches up
+// afterwards.
+func TestNodeSurvivesATemporarilyFullDisk(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()
 		disks[leader.id].fail(diskFull)
@@ -321,8 +325,8 @@ func TestStorageStallFullDisk(t *testing.T) {
 	})
 }
 
-// Bolt wraps no refusal of a file that it makes larger.
-func TestGrowingLogThatTheDiskRefuses(t *testing.T) {
+// Bolt does not wrap the error that it gets when it cannot grow its file.
+func TestFailureToGrowTheLogIsAStorageFailure(t *testing.T) {
 	for _, text := range []string{"file sync error: sync raft.db: input/output error", "file resize error: truncate raft.db: no space left on device"} {
 		err := storage.Guarded(storage.LogFile, func() error { return errors.New(text) })
 		require.ErrorIs(t, err, cluster.ErrStoreFailed)
@@ -331,7 +335,7 @@ func TestGrowingLogThatTheDiskRefuses(t *testing.T) {
 	}
 }
 
-func TestSpaceMayReturn(t *testing.T) {
+func TestOnlyUnsyncedFullDiskErrorsAreRetried(t *testing.T) {
 	require.True(t, spaceMayReturn(diskFull))
 	require.True(t, spaceMayReturn(errors.Join(&fs.PathError{Op: "write", Err: syscall.EDQUOT})))
 	require.False(t, spaceMayReturn(diskFailed))
@@ -340,15 +344,15 @@ func TestSpaceMayReturn(t *testing.T) {
 	require.False(t, spaceMayReturn(errors.Join(storage.ErrStoredUnmarked, diskFull)), "the entries are stored all the same")
 }
 
-// A follower that cannot store a snapshot is sent the next one later and later,
-// nothing of the attempts stays on its disk, and it catches up once there is room.
-func TestSnapshotsDoNotLoop(t *testing.T) {
+// A follower that cannot store a snapshot is sent it again at growing intervals. The failed attempts leave nothing on
+// its disk, and it catches up once there is space.
+func TestFailedSnapshotInstallationIsRetriedWithBackoff(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()
 		m := f.others(leader)[0]
 		m.close()
 		short := leader.node.lib.raft.ReloadableConfig()
-		short.TrailingLogs = 16 // fewer than the follower lacks
+		short.TrailingLogs = 16 // This is fewer entries than the follower lacks.
 		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 32, 4)
 		require.NoError(t, leader.node.lib.raft.Snapshot().Error())
@@ -369,7 +373,7 @@ func TestSnapshotsDoNotLoop(t *testing.T) {
 			}
 			return diskFull
 		}
-		m.connect(true) // only now is it sent anything
+		m.connect(true) // The follower has received nothing until now.
 		<-time.After(20 * time.Second)
 		require.Greater(t, attempts.Load(), int64(1))
 		require.Less(t, attempts.Load(), int64(20), "one a second at most")

@@ -1,4 +1,4 @@
-// A whole node in a process of its own, whose disk fails, fills up or hangs at the kernel.
+// This file runs a node in a separate process, and makes its disk fail, fill up or hang at the level of system calls.
 
 package raftnode
 
@@ -29,20 +29,20 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// processPatience bounds every wait for a fact of a process; a busy machine takes seconds to start one.
-const processPatience = 3 * time.Minute
+// processTimeout limits every wait for the child process. A busy machine can take seconds to start one.
+const processTimeout = 3 * time.Minute
 
-// envNode makes the supervised process a node instead of the driver.
+// envNode makes the child process run a node instead of the store driver.
 const envNode = "FORGEYARD_DISK_NODE"
 
-// runNode proposes one change after the other, with a snapshot now and then,
-// until its input ends, and notes in the journal what was acknowledged.
+// runNode proposes changes one after another until its input is closed, and takes a snapshot from time to time. It
+// records in the journal what was acknowledged.
 func runNode(ctx context.Context) (err error) {
 	if err := disk.Confine(); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
-	go func() { // ends with the process
+	go func() { // This goroutine ends with the process.
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop()
 	}()
@@ -74,10 +74,10 @@ func runNode(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, n.Close()) }()
 	for i := 0; ctx.Err() == nil; i++ {
 		if i%20 == 19 {
-			_ = n.lib.raft.Snapshot().Error() // a disk that refuses it has said so in the log
+			_ = n.lib.raft.Snapshot().Error() // If the disk refuses the snapshot, the error is already in the log.
 		}
-		bounded, cancel := context.WithTimeout(ctx, time.Second)
-		commit, err := n.Propose(bounded, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{
+		withDefaultTimeout, cancel := context.WithTimeout(ctx, time.Second)
+		commit, err := n.Propose(withDefaultTimeout, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{
 			ExpectedEpoch: n.View().MaintenanceEpoch, State: fsm.Maintenance(1 + i%2),
 		}})
 		cancel()
@@ -95,7 +95,7 @@ func runNode(ctx context.Context) (err error) {
 	return nil
 }
 
-// nodeProcess is a running node under supervision.
+// nodeProcess is a node in a child process whose disk access is intercepted.
 type nodeProcess struct {
 	*disk.Process
 	dir   string
@@ -116,47 +116,47 @@ func startNode(t *testing.T, dir string, faults ...disk.Fault) *nodeProcess {
 	return n
 }
 
-// acksOf is how many proposals were, and the last one.
+// acksOf returns the number of acknowledged proposals, and the last of them.
 func acksOf(events []disk.Event) (count int, last step) {
 	for _, e := range events {
 		if e.Path == journalFile && e.Op == disk.Write && e.Errno == 0 {
 			count++
-			_ = json.Unmarshal(e.Data, &last) // it wrote it itself
+			_ = json.Unmarshal(e.Data, &last) // The child wrote this data, so it is valid.
 		}
 	}
 	return count, last
 }
 
-// until waits for a fact of the process while it runs.
+// until waits until the condition holds, and fails if the process exits first.
 func (n *nodeProcess) until(t *testing.T, fact func() bool) {
 	t.Helper()
-	for end := time.Now().Add(processPatience); !fact(); <-time.After(5 * time.Millisecond) {
+	for end := time.Now().Add(processTimeout); !fact(); <-time.After(5 * time.Millisecond) {
 		if late := time.Now().After(end); late || n.Ended() && !fact() {
-			_ = n.Kill() // or it has ended
+			_ = n.Kill() // The process may have exited already.
 			require.FailNow(t, "it never came to that", "ended by itself: %v, %v, hits %v, %d acknowledged\n%s", !late, n.Wait(), n.Hits(), acksIn(n.Events()), n.log)
 		}
 	}
 }
 
-// reaches waits until so many proposals were acknowledged.
-func (n *nodeProcess) reaches(t *testing.T, count int) {
+// awaitAcks waits until count proposals have been acknowledged.
+func (n *nodeProcess) awaitAcks(t *testing.T, count int) {
 	t.Helper()
 	n.until(t, func() bool { return acksIn(n.Events()) >= count })
 }
 
-// holds requires the last acknowledged entry after a power cut of each kind.
-func holds(t *testing.T, events []disk.Event, seed uint64) {
+// requireSurvivesPowerCuts checks that the last acknowledged entry survives each kind of power cut.
+func requireSurvivesPowerCuts(t *testing.T, events []disk.Event, seed uint64) {
 	t.Helper()
 	_, last := acksOf(events)
 	for _, loss := range allLosses {
 		to := t.TempDir()
 		_, err := disk.PowerCut(to, events, loss, rand.New(rand.NewPCG(seed, uint64(loss))))
 		require.NoError(t, err)
-		holdsIn(t, to, last)
+		requireEntryIn(t, to, last)
 	}
 }
 
-func holdsIn(t *testing.T, dir string, last step) {
+func requireEntryIn(t *testing.T, dir string, last step) {
 	t.Helper()
 	cfg := driverConfig(dir)
 	require.NoError(t, cfg.setDefaults())
@@ -167,24 +167,25 @@ func holdsIn(t *testing.T, dir string, last step) {
 	require.NoError(t, st.Close())
 }
 
-// diskCase is a fault and what it must lead to.
+// diskCase is a disk fault and its expected outcome.
 type diskCase struct {
 	fault  disk.Fault
-	ends   int // the exit status, with the code; 0: the node goes on
-	spread int // it may hit any of so many operations after those that are skipped
+	ends   int // the expected exit status, or 0 if the node must keep running
+	spread int // the fault may hit any of this many operations after the skipped ones
 }
 
-// made is how many operations of each kind the making of a store needs at most.
-const made = 30
+// creationOps is the largest number of operations of one kind that creating a store takes.
+const creationOps = 30
 
-// diskCases hit the high-water mark after eight syncs where the node is to go on: the first ones may be those of its terms.
+// diskCases lists the faults. Where the node must keep running, a fault of the high-water mark skips eight syncs,
+// because the first ones may belong to a term change.
 var diskCases = map[string]diskCase{
-	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
-	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},
-	"log: a write fails once":         {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},
+	"log: a write fails once":         {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"store: it cannot be made":        {disk.Fault{Op: disk.Write, Path: storage.LogFile, Times: 1, Errno: unix.EIO}, 1, 0},
-	"log: no space for a while":       {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: made, Times: 5, Errno: unix.ENOSPC}, 0, 200},
-	"tail mark: a write fails":        {disk.Fault{Op: disk.Write, Path: storage.TailFile, Skip: made, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
+	"log: no space for a while":       {disk.Fault{Op: disk.Write, Path: storage.LogFile, Skip: creationOps, Times: 5, Errno: unix.ENOSPC}, 0, 200},
+	"tail mark: a write fails":        {disk.Fault{Op: disk.Write, Path: storage.TailFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"snapshot: a sync fails":          {disk.Fault{Op: disk.Sync, Path: "state.bin", Times: 2, Errno: unix.EIO}, 0, 3},
 	"snapshot: a write fails":         {disk.Fault{Op: disk.Write, Path: "state.bin", Times: 2, Errno: unix.EIO}, 0, 3},
 	"snapshot: no space":              {disk.Fault{Op: disk.Create, Path: "meta.json", Times: 2, Errno: unix.ENOSPC}, 0, 3},
@@ -196,7 +197,7 @@ var diskCases = map[string]diskCase{
 	"high-water mark: it has no room": {disk.Fault{Op: disk.Write, Path: storage.MarkFile, Skip: 8, Times: 2, Errno: unix.ENOSPC}, 0, 0},
 }
 
-// run starts a node, hits it so many matching operations later, and checks what follows.
+// run starts a node, injects the fault after the given number of further matching operations, and checks the outcome.
 func (c diskCase) run(t *testing.T, later int) {
 	t.Helper()
 	c.fault.Skip += later
@@ -210,7 +211,7 @@ func (c diskCase) run(t *testing.T, later int) {
 	} else {
 		n.until(t, func() bool { return n.Hits()[0] >= c.fault.Times })
 		k, _ := acksOf(n.Events())
-		n.reaches(t, k+30)
+		n.awaitAcks(t, k+30)
 		require.NoError(t, n.stdin.Close())
 		require.NoError(t, n.Wait(), "%s", n.log)
 	}
@@ -222,12 +223,12 @@ func (c diskCase) run(t *testing.T, later int) {
 	if c.ends != 0 {
 		require.Equal(t, acksIn(events[:at]), acksIn(events), "acknowledged after the disk had failed")
 	}
-	holds(t, events, uint64(later))
+	requireSurvivesPowerCuts(t, events, uint64(later))
 }
 
 func acksIn(events []disk.Event) int { k, _ := acksOf(events); return k }
 
-func TestDiskFails(t *testing.T) {
+func TestNodeProcessHandlesEachDiskFault(t *testing.T) {
 	for _, name := range []string{"store: it cannot be made", "log: a sync fails once", "log: no space for a while", "snapshot: its directory fails"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,4 +1,4 @@
-// Election stability: a crash is followed by one early election, and nothing else by any.
+// This file checks that a leader's crash causes exactly one early election, and that nothing else causes any.
 
 package raftnode
 
@@ -14,11 +14,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// earlyBound bounds the time from a crash to the next leader's barrier: the oldest
-// append, the rule's silence, its questions, one election.
+// earlyBound is the longest time from a crash to the next leader's barrier. It covers the age of the last append, the
+// required silence, the suspicion votes and one election.
 const earlyBound = 350 * time.Millisecond
 
-func TestElectionStabilityEarlyAfterACrash(t *testing.T) {
+func TestLeaderCrashCausesAnEarlyElection(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		learner := w.join()
 		old, term := w.leader(), w.term()
@@ -33,15 +33,15 @@ func TestElectionStabilityEarlyAfterACrash(t *testing.T) {
 		<-time.After(2 * time.Second)
 		require.Equal(t, term+1, w.term(), "the restarted node disturbs nobody")
 
-		// The next crash comes too soon: it is left to the timers.
+		// The next crash comes too soon for another early election, so the ordinary timers must handle it.
 		at = time.Now()
 		w.crash(next)
-		w.byTimers(at, term+1, w.others(next)...)
+		w.awaitTimedElection(at, term+1, w.others(next)...)
 	})
 }
 
-// TestElectionStabilityCostsNoTerm has, one after the other, what must disturb no leader.
-func TestElectionStabilityCostsNoTerm(t *testing.T) {
+// This test applies, one after another, disturbances that must not cause an election.
+func TestHarmlessDisturbancesCauseNoElection(t *testing.T) {
 	const watched = 2 * time.Second
 	wired(t, func(t *testing.T, w *wires) {
 		leader, learner := w.leader(), w.join()
@@ -52,7 +52,7 @@ func TestElectionStabilityCostsNoTerm(t *testing.T) {
 			fault func()
 		}{
 			{"the probe port is rejected", func() {
-				for range 4 { // each time the last echo is a moment old
+				for range 4 { // Repeat, so that the last echo is recent each time.
 					w.sim.Reject(w.ports[leader.id], true)
 					<-time.After(watched / 4)
 					w.sim.Reject(w.ports[leader.id], false)
@@ -70,7 +70,7 @@ func TestElectionStabilityCostsNoTerm(t *testing.T) {
 				<-time.After(watched)
 				w.sim.Delay(time.Millisecond, 3*time.Millisecond)
 			}},
-			{"testimony is asked for", func() { testimonyIsForVoters(t, w, leader, follower, learner) }},
+			{"testimony is asked for", func() { requireOnlyVotersTestify(t, w, leader, follower, learner) }},
 			{"a learner crashes", func() { w.kill(learner) }},
 		} {
 			c.fault()
@@ -81,14 +81,13 @@ func TestElectionStabilityCostsNoTerm(t *testing.T) {
 	})
 }
 
-// TestElectionStabilityCostsOneTerm: a leader that is dead costs one term that has a leader,
-// whatever is heard of its death.
-func TestElectionStabilityCostsOneTerm(t *testing.T) {
+// A dead leader must be followed by exactly one term that has a leader, however the others learn of its death.
+func TestDeadLeaderCausesExactlyOneLeaderChange(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		w.sim.LoseRefusals(true)
 		leader, term, at := w.leader(), w.term(), time.Now()
 		w.crash(leader)
-		next, term := w.byTimers(at, term, w.others(leader)...)
+		next, term := w.awaitTimedElection(at, term, w.others(leader)...)
 		w.kill(leader)
 		leader.start(w.plug(leader))
 		<-time.After(2 * time.Second)
@@ -100,15 +99,16 @@ func TestElectionStabilityCostsOneTerm(t *testing.T) {
 		w.kill(next)
 		next.start(w.plug(next))
 		require.LessOrEqual(t, time.Since(at), 50*time.Millisecond, "its port was closed for longer")
-		next, term = w.byTimers(at, term)
+		next, term = w.awaitTimedElection(at, term)
 		<-time.After(3 * time.Second)
 		require.Same(t, next, w.leader())
 		require.Equal(t, term, w.term())
 	})
 }
 
-// testimonyIsForVoters: only their certificates make them so.
-func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *member) {
+// requireOnlyVotersTestify checks that only voters take part in a suspicion vote, and that they are identified by their
+// certificates.
+func requireOnlyVotersTestify(t *testing.T, w *wires, leader, follower, learner *member) {
 	ask := func(as pki.Subject) error {
 		_, err := follower.node.election.handleTestify(t.Context(), transport.Peer{Subject: as}, []byte{0xa0})
 		return err
@@ -125,8 +125,8 @@ func testimonyIsForVoters(t *testing.T, w *wires, leader, follower, learner *mem
 	require.Equal(t, follower.node.lib.raft.LastIndex(), said.Position.Index)
 }
 
-// An append that came after the last look calls the campaign off: the leader is there.
-func TestElectionStabilityNoCampaignAfterAnAppend(t *testing.T) {
+// An append that arrives after the last check shows that the leader is alive, and must cancel the campaign.
+func TestLateAppendCancelsAnEarlyElection(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		follower := f.others(f.leader())[0]
 		engine := follower.node.election

@@ -1,4 +1,4 @@
-// The errors of the Raft engine, each with its stable code.
+// This file defines the package's errors, each with its stable code.
 
 package raftnode
 
@@ -7,38 +7,39 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
-// The errors that Open, Propose and the membership calls return.
+// These errors are returned by Open, Propose and the methods that change the membership.
 var (
-	// ErrStoreBackwards: the log store is older than this node's marks prove it once was.
+	// ErrStoreBackwards means that the log store is older than this node's marks say it was, as after restoring a
+	// backup.
 	ErrStoreBackwards = storage.ErrStoreBackwards
-	// ErrStoreUnmarked: the log store holds state but the identity marker is gone.
+	// ErrStoreUnmarked means that the log store holds state, but the identity marker is missing.
 	ErrStoreUnmarked = storage.ErrStoreUnmarked
-	// ErrStoreStalled: one log write has been outstanding too long.
+	// ErrStoreStalled means that a log write has taken too long.
 	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a log write hangs",
 		Hint: "check the disk under the data directory; the node stops so that another one can lead"}
 
-	// ErrOutcomeUnknown: the proposal was appended, but this node does not know whether it was committed.
+	// ErrOutcomeUnknown means that the proposal was appended, but this node does not know whether it was committed.
 	ErrOutcomeUnknown = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-RAFT-002", Message: "leadership was lost while the change was being committed",
 		Hint: "retry with the same request id, or read the view: the change may have been made", OutcomeUnknown: true}
-	// ErrNotPermitted: the sender may not propose this.
+	// ErrNotPermitted means that the sender may not make this proposal.
 	ErrNotPermitted = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-003", Message: "this node may not propose that",
 		Hint: "a member proposes only what it says of itself"}
-	// ErrTimers: the configured timers cannot work together.
+	// ErrTimers means that the configured timers cannot work together.
 	ErrTimers = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-005", Message: "the consensus timers cannot work",
 		Hint: "keep lease ≤ heartbeat ≤ election, and the lease at least a quarter of the heartbeat"}
-	// ErrApplyStalled: the state machine hangs in a committed entry.
+	// ErrApplyStalled means that the state machine hangs while applying a committed entry.
 	ErrApplyStalled = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-011", Message: "the state machine hangs",
 		Hint: "restart this node; keep its log of the last minutes, it is a defect"}
-	// ErrHandoverStuck: the library still reports a leadership transfer in progress, long after it must have ended.
+	// ErrHandoverStuck means that the library still reports a leadership transfer long after it should have ended.
 	ErrHandoverStuck = &cluster.Error{Kind: cluster.Internal, Code: "FY-RAFT-012", Message: "a hand-over of leadership never ends",
 		Hint: "restart this node, if nothing has: another voter leads meanwhile"}
-	// ErrConfigurationMoved: another membership change came first, or is still in progress.
+	// ErrConfigurationMoved means that another membership change came first, or is still in progress.
 	ErrConfigurationMoved = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-RAFT-008", Message: "the membership is changing",
 		Hint: "bring every voter up or remove those that are gone, read the members again, then decide"}
-	// ErrSuperseded: another process announced itself under this node id.
+	// ErrSuperseded means that another process has announced itself with this node's ID.
 	ErrSuperseded = &cluster.Error{Kind: cluster.Fenced, Code: "FY-RAFT-009", Message: "another process runs under this node id",
 		Hint: "two machines share one identity: stop one and issue it its own certificate"}
 
-	// ErrBootstrapTwice: bootstrap over existing state.
+	// ErrBootstrapTwice means that Bootstrap was requested for a node that already has state.
 	ErrBootstrapTwice = storage.ErrBootstrapTwice
 )

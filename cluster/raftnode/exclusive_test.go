@@ -1,4 +1,4 @@
-// Exclusive operations in a fleet: begun by a follower, abandoned by its restart, taken over by another.
+// This file tests an exclusive operation that a follower starts, abandons by restarting, and loses to another node.
 
 package raftnode
 

@@ -1,4 +1,5 @@
-// Leadership and proposals under faults: slow apply, lost leaders, hung disks, foreign entries, flips.
+// This file tests leadership and proposals under faults: slow applies, lost leaders, hung disks, unknown entries and
+// rapid leader changes.
 
 package raftnode
 
@@ -19,11 +20,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// gate is a log store whose calls can be held up.
+// gate is a log store whose writes can be blocked.
 type gate struct {
 	raft.LogStore
 	mu   sync.Mutex
-	held chan struct{} // open while calls pass
+	held chan struct{} // writes wait on this channel while the gate is held
 }
 
 func (g *gate) hold() (release func()) {
@@ -61,20 +62,20 @@ func exclusive(m *member) fsm.StartExclusiveOperation {
 	return fsm.StartExclusiveOperation{Scope: fsm.GlobalGcCoordination, Owner: m.id, Incarnation: m.cfg.Self.Incarnation}
 }
 
-func TestProposeViaFollower(t *testing.T) {
+func TestFollowerForwardsProposalsToTheLeader(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		m := f.others(f.leader())[0]
 		p := fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)}
 		first, err := m.node.Propose(t.Context(), p)
 		require.NoError(t, err)
 		require.NotZero(t, first.Epoch)
-		// The same request again is the same result: the retry after an unknown outcome.
+		// Repeating the request returns the same result, which makes a retry after an unknown outcome safe.
 		again, err := m.node.Propose(t.Context(), p)
 		require.NoError(t, err)
 		require.True(t, again.Replay)
 		require.Equal(t, first.Epoch, again.Epoch)
 
-		// The leader's refusal keeps its kind and code on the way back.
+		// The leader's rejection keeps its kind and code when it is returned to the follower.
 		_, err = m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.Equal(t, cluster.MembershipConflict, cluster.KindOf(err))
 		require.False(t, cluster.OutcomeUnknown(err))
@@ -149,17 +150,17 @@ func TestLeaderOnlyCommandsAreNeverForwarded(t *testing.T) {
 	})
 }
 
-func TestProposalOutcomeUnknown(t *testing.T) {
+func TestIsolatedLeaderReportsAnUnknownOutcome(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.connect(false)
-		// It still leads, appends, and can commit nothing.
+		// The isolated node still leads and appends the entry, but cannot commit it.
 		_, err := leader.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{State: fsm.ReadOnly}})
 		require.Error(t, err)
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 
-		// A member's own command goes on through the new leader once the cut heals:
-		// the first attempt's outcome is unknown, the request id makes the retry harmless.
+		// Once the partition heals, a member's command about itself is retried through the new leader. The first
+		// attempt's outcome is unknown, but the request ID makes the retry harmless.
 		f.leader(f.others(leader)...)
 		p := fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)}
 		done := make(chan error, 1)
@@ -169,7 +170,7 @@ func TestProposalOutcomeUnknown(t *testing.T) {
 	})
 }
 
-func TestNoQuorum(t *testing.T) {
+func TestProposalFailsWithoutAQuorum(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		for _, m := range f.others(leader) {
@@ -187,12 +188,12 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// A leader counts only once everything committed before it is applied here.
+// A node counts as the leader only after it has applied everything that was committed before its election.
 func TestBarrierBeforeLeadership(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		commit := f.propose(leader.node, fsm.SetMaintenance{State: fsm.NoScheduling})
-		// Whichever heir wins, its state machine stands still until it is let go.
+		// Whichever successor wins, its state machine is blocked until this channel is closed.
 		let := make(chan struct{})
 		var held atomic.Bool
 		var nodes []*Node
@@ -214,7 +215,7 @@ func TestBarrierBeforeLeadership(t *testing.T) {
 			f.propose(leader.node, fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: fsm.Maintenance(1 + i%2)})
 		}
 		last := leader.node.View().Index
-		// Every entry is committed, which takes an heir; the leader goes once both hold the log.
+		// Committing an entry needs one of the successors. Stop the leader once both of them have the whole log.
 		for _, n := range nodes {
 			f.eventually(func() bool { return n.lib.raft.LastIndex() >= last })
 		}
@@ -228,7 +229,7 @@ func TestBarrierBeforeLeadership(t *testing.T) {
 			}
 			return heir != nil
 		})
-		<-time.After(5 * leadershipPoll) // a leader that waited for nothing would count by now
+		<-time.After(5 * leadershipPoll) // A leader that did not wait for its barrier would be established by now.
 		_, leads := heir.Leadership()
 		require.False(t, leads, "it leads without its barrier")
 		require.Less(t, heir.View().Index, last)
@@ -238,8 +239,8 @@ func TestBarrierBeforeLeadership(t *testing.T) {
 	})
 }
 
-// A leader whose state machine hangs is acknowledged by everyone, but its view is
-// old: it proves nothing, to itself or to those that ping it, until it caught up.
+// A leader whose state machine hangs is still acknowledged by its followers, but its view is out of date. Until it
+// catches up, it must confirm neither its own view nor theirs.
 func TestLeaderThatDoesNotApplyGoesStale(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		bubble(t, 0, func(t *testing.T, f *fleet) {
@@ -288,8 +289,8 @@ func TestLeaderThatDoesNotApplyGoesStale(t *testing.T) {
 	}
 }
 
-// An entry of a kind this build does not know: apply stops for good, roles are
-// given up, the leadership is handed over, and nothing is skipped.
+// When a node meets an entry that its build does not know, it must stop applying permanently, give up its roles and
+// transfer leadership. It must not skip the entry.
 func TestUnknownEntryStopsApplying(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
@@ -306,7 +307,7 @@ func TestUnknownEntryStopsApplying(t *testing.T) {
 		_, err := m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.ErrorIs(t, err, cluster.ErrNewerBuild)
 
-		// A known entry behind it is not applied either, and no snapshot hides the gap.
+		// A later entry of a known kind is not applied either, and no snapshot may hide the gap.
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.NoError(t, err)
 		require.NoError(t, m.node.lib.raft.Apply(data, time.Second).Error())
@@ -315,7 +316,7 @@ func TestUnknownEntryStopsApplying(t *testing.T) {
 	})
 }
 
-func TestHungDiskStopsLeading(t *testing.T) {
+func TestLeaderWithAHungDiskStopsLeading(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.close()
@@ -323,7 +324,7 @@ func TestHungDiskStopsLeading(t *testing.T) {
 		leader.start(gated(&g), func(c *Config) { c.StallLimit = 300 * time.Millisecond })
 		f.leader()
 		f.eventually(func() bool { return leader.node.lib.raft.LastIndex() >= f.leader().node.lib.raft.LastIndex() })
-		f.eventually(func() bool { // until the gated node leads
+		f.eventually(func() bool { // Transfer leadership until the gated node has it.
 			l := f.leader()
 			if l != leader {
 				_ = l.node.StepDown(t.Context(), "the test wants the other one")
@@ -340,7 +341,7 @@ func TestHungDiskStopsLeading(t *testing.T) {
 		require.Contains(t, <-leader.exits, ErrStoreStalled.Code)
 		require.ErrorIs(t, leader.node.Failure(), ErrStoreStalled)
 		require.True(t, leader.node.Confirmed().IsZero())
-		// Its heartbeats have ended, so the others elect, and this one still answers.
+		// Its heartbeats have stopped, so the others elect a leader. The hung node must still answer calls.
 		next := f.leader(f.others(leader)...)
 		require.NotEqual(t, leader.id, next.id)
 		require.Len(t, leader.node.View().Members, 3)
@@ -348,15 +349,15 @@ func TestHungDiskStopsLeading(t *testing.T) {
 	})
 }
 
-func TestLeaderLifecycleFastFlipsWithASlowReader(t *testing.T) {
+func TestSlowSubscriberDoesNotBlockLeaderChanges(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
-		_, stop := f.nodes[0].node.Changes() // a reader that never reads
+		_, stop := f.nodes[0].node.Changes() // This subscriber never reads.
 		defer stop()
 		before := f.leader().node.View().RaftTerm
 		for range 50 {
 			l := f.leader()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_ = l.node.StepDown(ctx, "flip") // a refused handover is a flip less
+			_ = l.node.StepDown(ctx, "flip") // A refused transfer only means one leader change fewer.
 			cancel()
 		}
 		l := f.leader()
@@ -370,8 +371,8 @@ func TestLeaderLifecycleFastFlipsWithASlowReader(t *testing.T) {
 	})
 }
 
-// Two processes under one identity: the later start wins, the earlier one ends.
-func TestSupersededProcessEnds(t *testing.T) {
+// When two processes share one identity, the one that started later wins and the earlier one exits.
+func TestOlderProcessWithTheSameIdentityExits(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]

@@ -1,4 +1,5 @@
-// The slow ones of the field faults: thousands of entries, each durable; minutes of elections.
+// This file holds the slow cases of fieldfaults_test.go, which write thousands of synced entries or run minutes of
+// elections.
 
 //go:build chaos
 
@@ -11,24 +12,25 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// With entries that reach beyond the snapshot the library is stuck: the node
-// ends, and its next start catches up.
+// If the uncommitted entries reach beyond the snapshot, the library gets stuck. The node must exit, and catch up after
+// a restart.
 func TestFieldFaultReplicationSnapshotBeyond(t *testing.T) {
-	t.Run("FB-019", func(t *testing.T) { divergedTail(t, 2*trailingLogs) })
+	t.Run("uncommitted entries", func(t *testing.T) { divergedTail(t, 2*trailingLogs) })
 }
 
-// A leader that is back on its port before anybody can be sure that it was gone is answered by the timers: each of its
-// deaths costs one leader, and nobody stands against the next one. Ten minutes of virtual time, in which a start takes none.
+// A leader that is back on its port before the others can be sure of its death is replaced by the ordinary timers. Each
+// death must cost exactly one leader change. The test runs for ten minutes of virtual time, in which a restart is
+// instant.
 func TestChaosElectionsLeaderBackAtOnce(t *testing.T) {
 	const deaths = 50
-	counts := counted(t)
+	counts := recordSuite(t)
 	split := uint64(0)
 	wired(t, func(t *testing.T, w *wires) {
 		for range deaths {
 			old, term, at := w.leader(), w.term(), time.Now()
 			w.kill(old)
 			old.start(w.plug(old))
-			next, led := w.byTimers(at, term)
+			next, led := w.awaitTimedElection(at, term)
 			split += led - term - 1
 			<-time.After(12*time.Second - time.Since(at))
 			require.Equal(t, led, w.term())

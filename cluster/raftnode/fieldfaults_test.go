@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind.
+// This file reproduces faults that have been reported from other systems that use Raft.
 
 package raftnode
 
@@ -22,10 +22,9 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// A hand-over never ends at a node without a vote: with nobody else to lead, the
-// leader stays what it is, in its term.
-func TestFieldFaultLeaderTransfer(t *testing.T) {
-	t.Run("FB-002", func(t *testing.T) {
+// Leadership is never transferred to a nonvoter. If there is no other voter, the leader keeps leading in the same term.
+func TestLeadershipIsNeverTransferredToANonvoter(t *testing.T) {
+	t.Run("only a learner is left", func(t *testing.T) {
 		bubble(t, 1, func(t *testing.T, f *fleet) {
 			leader := f.leader()
 			learner := f.add()
@@ -42,14 +41,14 @@ func TestFieldFaultLeaderTransfer(t *testing.T) {
 	})
 }
 
-// flaky is a log store whose writes fail while it is told to.
+// flaky is a log store whose writes can be made to fail.
 type flaky struct {
 	raft.LogStore
 	broken atomic.Bool
 	failed atomic.Uint64
 }
 
-// errFlaky is what may pass by itself; after any other failed write the node ends.
+// errFlaky is a full-disk error, which can be temporary. Any other write error makes the node exit.
 var errFlaky = &fs.PathError{Op: "write", Path: storage.LogFile, Err: syscall.ENOSPC}
 
 func (s *flaky) StoreLogs(entries []*raft.Log) error {
@@ -60,14 +59,13 @@ func (s *flaky) StoreLogs(entries []*raft.Log) error {
 	return s.LogStore.StoreLogs(entries)
 }
 
-func TestFieldFaultReplicationSnapshot(t *testing.T) {
-	// With a few such entries none of them stays behind the snapshot, where this
-	// node could send it to others once it leads.
-	t.Run("FB-019", func(t *testing.T) { divergedTail(t, 50) })
+func TestFollowerCatchesUpAfterReplicationFaults(t *testing.T) {
+	// None of the uncommitted entries may survive the snapshot, or this node could send them to others once it leads.
+	t.Run("uncommitted entries", func(t *testing.T) { divergedTail(t, 50) })
 
-	// A follower's disk is full for three seconds under load. When it works again
-	// the follower is served at once, by the same leader.
-	t.Run("FB-020", func(t *testing.T) {
+	// A follower's disk is full for three seconds under load. When it has space again, the same leader must resume
+	// replication immediately.
+	t.Run("briefly full disk", func(t *testing.T) {
 		bubble(t, 2, func(t *testing.T, f *fleet) {
 			leader := f.leader()
 			m := f.add()
@@ -92,10 +90,10 @@ func TestFieldFaultReplicationSnapshot(t *testing.T) {
 	})
 }
 
-// After churn most of the file is free pages. No commit writes their list, and a
-// small entry costs a few pages.
-func TestFieldFaultStorageFiles(t *testing.T) {
-	t.Run("FB-015", func(t *testing.T) {
+// After many writes and deletions, most of the file consists of free pages. A commit must not write their list, so a
+// small entry costs only a few pages.
+func TestCommitDoesNotWriteTheFreePageList(t *testing.T) {
+	t.Run("after many deletions", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), storage.LogFile)
 		bolt, err := storage.OpenBolt(path, false)
 		require.NoError(t, err)
@@ -117,15 +115,15 @@ func TestFieldFaultStorageFiles(t *testing.T) {
 		require.LessOrEqual(t, after.TxStats.GetPageAlloc()-before.TxStats.GetPageAlloc(), int64(64<<10))
 		file, err := os.ReadFile(path)
 		require.NoError(t, err)
-		const freeListAt = 16 + 16 + 16 // behind the headers of page, meta and root bucket
+		const freeListAt = 16 + 16 + 16 // the offset after the page header, the meta header and the root bucket
 		for _, page := range []int{0, os.Getpagesize()} {
 			require.Equal(t, uint64(math.MaxUint64), binary.LittleEndian.Uint64(file[page+freeListAt:]), "the list of free pages is on the disk")
 		}
 	})
 }
 
-// divergedTail isolates a leader, which keeps so many entries that were never
-// committed, and lets the others go on until only a snapshot helps it.
+// divergedTail isolates a leader that holds the given number of uncommitted entries. The others continue until the old
+// leader can catch up only from a snapshot.
 func divergedTail(t *testing.T, uncommitted int) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		stale, rest, from := f.strand(uncommitted)
@@ -151,7 +149,7 @@ func divergedTail(t *testing.T, uncommitted int) {
 	})
 }
 
-// strand cuts the leader off, which keeps so many entries after from that were never committed.
+// strand isolates the leader, and makes it append the given number of entries that are never committed.
 func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uint64) {
 	f.t.Helper()
 	stale = f.leader()
@@ -160,7 +158,7 @@ func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uin
 		stale.link(o, false)
 	}
 	from = stale.node.lib.raft.LastIndex()
-	for range uncommitted { // nobody waits for them
+	for range uncommitted { // The test does not wait for these proposals.
 		stale.node.lib.raft.Apply(proposalBytes(f.t, stale), 0)
 	}
 	f.eventually(func() bool {
@@ -169,7 +167,7 @@ func (f *fleet) strand(uncommitted int) (stale *member, rest []*member, from uin
 	return stale, rest, from
 }
 
-// fill writes entries: proposals that are refused are entries too.
+// fill adds entries to the log. It does not matter if a proposal is rejected, since that is an entry too.
 func fill(t testing.TB, leader *member, proposers, each int) {
 	t.Helper()
 	var wait sync.WaitGroup
@@ -183,7 +181,7 @@ func fill(t testing.TB, leader *member, proposers, each int) {
 	wait.Wait()
 }
 
-// proposalBytes is a proposal as the log holds it.
+// proposalBytes returns a proposal encoded as in the log.
 func proposalBytes(t testing.TB, m *member) []byte {
 	t.Helper()
 	b, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})

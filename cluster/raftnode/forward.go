@@ -1,4 +1,4 @@
-// Forwarded proposals: what a member may ask its leader to commit, authorised by its certificate.
+// This file forwards proposals to the leader. The leader authorises each one by the sender's certificate.
 
 package raftnode
 
@@ -15,20 +15,20 @@ import (
 
 const methodPropose = "propose"
 
-// leaderLook is how often a forwarded call checks for a new leader. A follower is not notified when its leader
-// changes.
-const leaderLook = 100 * time.Millisecond
+// leaderPollInterval is how often a forwarded call checks for a new leader. It has to poll, because the library does
+// not notify a follower when its leader changes.
+const leaderPollInterval = 100 * time.Millisecond
 
 type proposeRequest struct {
-	Proposal []byte `cbor:"1,keyasint"`           // as in the log
-	Parent   string `cbor:"2,keyasint,omitempty"` // W3C traceparent; an older leader ignores it
+	Proposal []byte `cbor:"1,keyasint"`           // encoded as in the log
+	Parent   string `cbor:"2,keyasint,omitempty"` // the W3C traceparent, which an older leader ignores
 }
 
 type proposeReply struct {
 	Result fsm.Result `cbor:"1,keyasint"`
 	Index  uint64     `cbor:"2,keyasint"`
 	Term   uint64     `cbor:"3,keyasint"`
-	Replay bool       `cbor:"4,keyasint"` // not part of the log's own encoding of a result
+	Replay bool       `cbor:"4,keyasint"` // sent separately, because the encoding of Result omits it
 }
 
 func (r proposeReply) commit() cluster.Commit {
@@ -48,13 +48,13 @@ func (p *proposer) forward(ctx context.Context, leader fsm.NodeID, data []byte) 
 }
 
 // whileFollowing returns a context that is also cancelled when a different leader becomes known. Otherwise a hung
-// leader would block the call until its deadline, although the new leader could commit it. cancel waits for the
-// watching goroutine.
+// leader would block the call until its deadline, although the new leader could commit it. The cancel function waits
+// for the goroutine that watches the leader.
 func (p *proposer) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		look := time.NewTicker(leaderLook)
+		look := time.NewTicker(leaderPollInterval)
 		defer look.Stop()
 		for {
 			if now, known := p.lib.leader(); known && now != leader {
@@ -98,7 +98,7 @@ func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body 
 	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the
 	// leader vacates the role that the node has just renewed.
 	p.reports.Heard(member, from.Hello.Incarnation, p.cfg.Now())
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	commit, err := p.append(spans.Under(ctx, req.Parent), req.Proposal)
 	if err != nil {

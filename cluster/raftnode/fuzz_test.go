@@ -1,4 +1,4 @@
-// Fuzzing of what a node reads from outside: requests of the control family.
+// This file fuzzes the control messages that a node receives from other nodes.
 
 package raftnode
 
@@ -28,7 +28,7 @@ func FuzzControlRequest(f *testing.F) {
 		Roles: []cluster.RoleStatus{{Role: fsm.SchedulerLeader, Epoch: 7}},
 	}
 	own := report
-	own.Roles = make([]cluster.RoleStatus, 300) // more than a request may hold
+	own.Roles = make([]cluster.RoleStatus, 300) // This is more than a request may contain.
 	for name, v := range map[string]any{
 		"propose": proposeRequest{Proposal: proposal}, "propose nothing": proposeRequest{}, "propose rubbish": proposeRequest{Proposal: []byte{1, 2}},
 		"ping": pingRequest{Report: report}, "ping of all": pingRequest{Report: own}, "negative time": pingRequest{Report: cluster.HealthReport{PGWritableFor: -1}},
@@ -47,7 +47,7 @@ func FuzzControlRequest(f *testing.F) {
 		if err := DecodeRequest(b, &propose); err != nil {
 			require.ErrorIs(t, err, ErrMalformed)
 		} else if p, err := fsm.DecodeProposal(propose.Proposal); err == nil {
-			// Whoever sent it: only what a process says of itself may be forwarded.
+			// Whoever the sender is, it may forward only commands about itself.
 			other := cluster.Identity{Node: fsm.NodeID{15: 99}, Incarnation: inc}
 			require.False(t, forwardable(p.Command, other), "%#v", p.Command)
 		}
@@ -69,7 +69,7 @@ func FuzzControlRequest(f *testing.F) {
 	})
 }
 
-// What a leader answers: an answer says no more than this node asked, and proves nothing that is still to come.
+// FuzzControlReply fuzzes a leader's replies. A reply must never confirm a time that is later than the ping.
 func FuzzControlReply(f *testing.F) {
 	for name, v := range map[string]any{
 		"proposed": proposeReply{Result: fsm.Result{Epoch: 8, Config: 3}, Index: 10, Term: 2}, "replayed": proposeReply{Result: fsm.Result{Epoch: 8, NoOp: true}, Index: 10, Term: 2, Replay: true},
@@ -86,7 +86,7 @@ func FuzzControlReply(f *testing.F) {
 	corpus.Add(f, "an index below zero", []byte{0xa1, 0x02, 0x20})
 	sent := time.Date(2026, 11, 30, 0, 0, 0, 0, time.UTC)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// The transport's own bounds are wider; neither answer has anything that they would stop.
+		// The transport's decoding limits are looser than ours, and neither reply has a field that could reach them.
 		var proposed proposeReply
 		if DecodeRequest(b, &proposed) == nil {
 			commit := proposed.commit()

@@ -1,4 +1,5 @@
-// Leader transfer: a hand-over that is interrupted leaves the library refusing everything; the node ends, another leads.
+// This file tests failed leadership transfers. An interrupted transfer can make the library refuse every proposal, in
+// which case the node must exit so that another one leads.
 
 package raftnode
 
@@ -17,12 +18,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// wedge brings a leader into the library's state after FB-001: a transfer whose
-// TimeoutNow is never answered, a step-down amid it, and the leadership won again.
+// wedge reproduces hashicorp/raft#696. The leader starts a transfer whose TimeoutNow is never answered, steps down
+// during it, and is then elected again.
 func wedge(t *testing.T, f *fleet, leader *member) {
 	t.Helper()
-	leader.raft.noHeir = make(chan struct{})
-	t.Cleanup(func() { close(leader.raft.noHeir) })
+	leader.raft.blockTransfer = make(chan struct{})
+	t.Cleanup(func() { close(leader.raft.blockTransfer) })
 	leader.node.lib.raft.LeadershipTransfer()
 	f.eventually(func() bool {
 		return leader.node.lib.raft.Apply(nil, time.Second).Error() == raft.ErrLeadershipTransferInProgress //nolint:errorlint // the library's own value
@@ -31,7 +32,7 @@ func wedge(t *testing.T, f *fleet, leader *member) {
 	f.eventually(func() bool { return leader.node.lib.raft.State() != raft.Leader })
 	leader.connect(true)
 	for won := false; !won; {
-		next := f.holder()
+		next := f.raftLeader()
 		if won = next == leader; won {
 			break
 		}
@@ -42,8 +43,8 @@ func wedge(t *testing.T, f *fleet, leader *member) {
 	}
 }
 
-// holder is the node that the library says leads; nil while none does.
-func (f *fleet) holder() *member {
+// raftLeader returns the node that the library considers the leader, or nil if there is none.
+func (f *fleet) raftLeader() *member {
 	for _, m := range f.nodes {
 		if m.node != nil && m.node.lib.raft.State() == raft.Leader {
 			return m
@@ -52,7 +53,7 @@ func (f *fleet) holder() *member {
 	return nil
 }
 
-func TestLeaderTransferWedgedLeaderEnds(t *testing.T) {
+func TestLeaderStuckInATransferExits(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		wedge(t, f, leader)
@@ -68,7 +69,7 @@ func TestLeaderTransferWedgedLeaderEnds(t *testing.T) {
 	})
 }
 
-// warnings counts the failed hand-overs that a node's log tells of.
+// warnings is a log handler that counts the failed leadership transfers.
 type warnings struct {
 	slog.Handler
 	handovers *atomic.Int64
@@ -85,8 +86,9 @@ func (w warnings) WithAttrs(a []slog.Attr) slog.Handler {
 	return warnings{w.Handler.WithAttrs(a), w.handovers}
 }
 
-// A leader that gave up and has nobody to hand over to does not try; one whose heirs refuse tries less and less often.
-func TestHandOverIsNotRepeatedWithoutEnd(t *testing.T) {
+// A failed leader does not attempt a transfer if it has no possible successor. If its successors refuse, it retries at
+// growing intervals.
+func TestFailedTransferIsRetriedWithBackoff(t *testing.T) {
 	const during = 10 * time.Second
 	for name, c := range map[string]struct {
 		voters       int
@@ -105,7 +107,7 @@ func TestHandOverIsNotRepeatedWithoutEnd(t *testing.T) {
 				leader.raft.unfit = errLineCut
 				if c.voters == 1 {
 					require.NoError(t, leader.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
-				} else { // that entry would stop them all
+				} else { // An unknown entry would make the other nodes fail too.
 					leader.node.life.fail(cluster.ErrNewerBuild)
 				}
 				f.eventually(func() bool { return leader.node.Failure() != nil })
@@ -118,11 +120,11 @@ func TestHandOverIsNotRepeatedWithoutEnd(t *testing.T) {
 	}
 }
 
-// A hand-over that fails in time is none of the watchdog's business, and leaves no leader refused.
-func TestLeaderTransferThatFailsEndsNothing(t *testing.T) {
+// A transfer that fails promptly must not trigger the watchdog, and the leader must accept proposals again afterwards.
+func TestLeaderKeepsWorkingAfterAFailedTransfer(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
-		leader.raft.noHeir = make(chan struct{})
+		leader.raft.blockTransfer = make(chan struct{})
 		handed := make(chan error, 1)
 		go func() { handed <- leader.node.StepDown(t.Context(), "the test") }()
 		f.eventually(func() bool {
@@ -130,7 +132,7 @@ func TestLeaderTransferThatFailsEndsNothing(t *testing.T) {
 		})
 		require.ErrorIs(t, leader.node.lib.barrier(), raft.ErrLeadershipTransferInProgress)
 		require.ErrorIs(t, <-handed, cluster.ErrNoQuorum)
-		close(leader.raft.noHeir) // a transport answers in the end
+		close(leader.raft.blockTransfer) // A real transport always answers eventually.
 		f.eventually(func() bool { return leader.node.lib.barrier() == nil || leader.node.lib.raft.State() != raft.Leader })
 		<-time.After(2 * leader.node.leadership.transferLimit())
 		require.Empty(t, leader.exits)

@@ -1,4 +1,4 @@
-// A fleet of engines in one process, over an in-memory Raft transport and an in-memory control family.
+// This file runs a fleet of nodes in one process, connected by an in-memory Raft transport and in-memory control calls.
 
 package raftnode
 
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience bounds every wait for a fact; it is far above what any of them takes.
+// patience is the timeout of every wait. It is far longer than any of them should take.
 const patience = 15 * time.Second
 
 var fast = Timers{HeartbeatTimeout: 150 * time.Millisecond, ElectionTimeout: 150 * time.Millisecond, LeaderLeaseTimeout: 100 * time.Millisecond, CommitTimeout: 10 * time.Millisecond}
@@ -47,11 +47,11 @@ type acknowledged struct {
 
 func newMemRaft(self fsm.NodeID) *memRaft {
 	_, t := raft.NewInmemTransportWithTimeout(serverAddress(self), 200*time.Millisecond)
-	t.Connect(serverAddress(self), t) // for Campaign
+	t.Connect(serverAddress(self), t) // Campaign sends a message to this node itself.
 	return &memRaft{InmemTransport: t, self: self, ack: map[fsm.NodeID]rafttransport.Peer{}, sent: map[fsm.NodeID]acknowledged{}}
 }
 
-// switchboard is the control family between the nodes of one process.
+// switchboard routes control calls between the nodes of one process.
 type switchboard struct {
 	mu    sync.Mutex
 	lines map[fsm.NodeID]*line
@@ -63,7 +63,7 @@ type handler = transport.Handler
 type line struct {
 	board    *switchboard
 	self     fsm.NodeID
-	peer     transport.Peer // how others see this node
+	peer     transport.Peer // this node's identity, as the others see it
 	mu       sync.Mutex
 	handlers map[string]handler
 }
@@ -104,7 +104,7 @@ func (l *line) Call(ctx context.Context, to fsm.NodeID, _ transport.Family, meth
 	return cbor.Unmarshal(back, resp)
 }
 
-// fleet is the nodes of one cluster.
+// fleet holds the nodes of one cluster.
 type fleet struct {
 	t       testing.TB
 	dir     string
@@ -112,7 +112,7 @@ type fleet struct {
 	board   *switchboard
 	logs    slog.Handler
 	nodes   []*member
-	virtual bool // the fleet runs in a synctest bubble
+	virtual bool // whether the fleet runs in a synctest bubble
 }
 
 // member is one node across its restarts.
@@ -151,7 +151,7 @@ func (f *fleet) add() *member {
 	return m
 }
 
-// config is the configuration of the next start: a new incarnation.
+// config returns the configuration for the member's next start, with a new incarnation.
 func (m *member) config() Config {
 	self := cluster.Identity{Cluster: m.f.cluster, Node: m.id, Incarnation: cluster.NewIncarnationID()}
 	m.raft = newMemRaft(m.id)
@@ -177,7 +177,7 @@ func (m *member) describe(inc fsm.IncarnationID) fsm.Member {
 	}
 }
 
-// start opens the node and wires it to those that run.
+// start opens the node and connects it to the running ones.
 func (m *member) start(change ...func(*Config)) *Node {
 	m.f.t.Helper()
 	m.cfg = m.config()
@@ -200,7 +200,7 @@ func (m *member) connect(on bool) {
 	}
 }
 
-// link joins or cuts both directions between two nodes, for both families.
+// link connects or disconnects two nodes in both directions, for Raft messages and control calls.
 func (m *member) link(o *member, on bool) {
 	if on {
 		m.raft.Connect(serverAddress(o.id), o.raft.InmemTransport)
@@ -226,12 +226,12 @@ func (m *member) close() {
 
 func bootstrap(c *Config) { c.Bootstrap = true }
 
-// alone quickens the election of a node that needs nobody's vote.
+// alone shortens the election timers of a node that is the only voter.
 func alone(c *Config) {
 	c.Timers = Timers{HeartbeatTimeout: minTimer, ElectionTimeout: minTimer, LeaderLeaseTimeout: minTimer, CommitTimeout: 5 * time.Millisecond}
 }
 
-// bubble runs a test in virtual time with a fleet of so many voters.
+// bubble runs a test in virtual time, with a fleet of the given number of voters.
 func bubble(t *testing.T, voters int, run func(t *testing.T, f *fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -244,7 +244,7 @@ func bubble(t *testing.T, voters int, run func(t *testing.T, f *fleet)) {
 	})
 }
 
-// grow brings the fleet to the number of voters, bootstrapping a first node if there is none.
+// grow adds voters until the fleet has the given number. It bootstraps the first node if there is none.
 func (f *fleet) grow(voters int) {
 	f.t.Helper()
 	if len(f.nodes) == 0 {
@@ -321,7 +321,7 @@ func (f *fleet) leader(among ...*member) *member {
 	return found
 }
 
-// others are the running nodes but one.
+// others returns all running nodes except m.
 func (f *fleet) others(m *member) []*member {
 	return slices.DeleteFunc(slices.Clone(f.nodes), func(o *member) bool { return o == m || o.node == nil })
 }

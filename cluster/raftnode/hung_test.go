@@ -1,4 +1,5 @@
-// A state machine that hangs: leadership goes to another voter, or the process ends; a pause is no hang.
+// This file tests a state machine that hangs. Leadership must move to another voter, or else the process must exit. A
+// paused process must not count as hung.
 
 package raftnode
 
@@ -15,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// latch holds a node's state machine up while it is shut.
+// latch blocks a node's state machine until it is opened.
 type latch struct {
 	shut atomic.Bool
 	let  chan struct{}
@@ -37,7 +38,7 @@ func (l *latch) open() {
 	close(l.let)
 }
 
-// hang has the leader apply an entry that never ends.
+// hang makes the leader's state machine block while it applies c.
 func (l *latch) hang(t *testing.T, n *Node, c fsm.Command) {
 	t.Helper()
 	l.shut.Store(true)
@@ -47,7 +48,7 @@ func (l *latch) hang(t *testing.T, n *Node, c fsm.Command) {
 	require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 }
 
-func TestHungApplyHandsLeadershipOver(t *testing.T) {
+func TestLeaderWithAHungApplyTransfersLeadership(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		leader := f.add()
@@ -57,7 +58,7 @@ func TestHungApplyHandsLeadershipOver(t *testing.T) {
 		begin := time.Now()
 		l.hang(t, leader.node, exclusive(leader))
 		next := f.leader(f.others(leader)...)
-		// The bound: two looks above the limit, one poll, one hand-over, one election.
+		// The bound is the limit, two more checks by the watchdog, one poll, one transfer and one election.
 		require.Less(t, time.Since(begin), 330*time.Millisecond+leadershipPoll+3*fast.ElectionTimeout)
 		require.ErrorIs(t, leader.node.Failure(), ErrApplyStalled)
 		require.True(t, leader.node.Confirmed().IsZero())
@@ -65,7 +66,7 @@ func TestHungApplyHandsLeadershipOver(t *testing.T) {
 		require.Empty(t, leader.exits, "it could hand over, so it stays as a follower")
 		f.propose(next.node, fsm.SetMaintenance{State: fsm.ReadOnly})
 
-		// It votes and stores on, but does not keep a leadership it is given.
+		// The hung node still votes and stores entries, but gives up any leadership that it is handed.
 		err := next.node.StepDown(t.Context(), "the test")
 		require.NoError(t, err)
 		f.eventually(func() bool { return f.leader() != leader })
@@ -73,7 +74,7 @@ func TestHungApplyHandsLeadershipOver(t *testing.T) {
 	})
 }
 
-func TestHungApplyWithoutAnHeirEnds(t *testing.T) {
+func TestLeaderWithAHungApplyAndNoSuccessorExits(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		m := f.add()
@@ -87,9 +88,9 @@ func TestHungApplyWithoutAnHeirEnds(t *testing.T) {
 	})
 }
 
-// The library's own loop blocks once it cannot hand the state machine any more
-// entries; then nothing but the end of the process ends the leadership.
-func TestHungApplyThatBlocksTheLibraryEnds(t *testing.T) {
+// The library's main loop blocks once the state machine's queue is full. After that, only exiting the process can end
+// the leadership.
+func TestNodeExitsWhenAHungApplyBlocksTheLibrary(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		leader := f.add()
@@ -99,7 +100,7 @@ func TestHungApplyThatBlocksTheLibraryEnds(t *testing.T) {
 		l.shut.Store(true)
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)})
 		require.NoError(t, err)
-		blocked := func() bool { // one more entry is not even stored
+		blocked := func() bool { // The library is blocked when another entry is not even stored.
 			last := leader.node.lib.raft.LastIndex()
 			leader.node.lib.raft.Apply(data, time.Millisecond)
 			for range 50 {
@@ -119,23 +120,23 @@ func TestHungApplyThatBlocksTheLibraryEnds(t *testing.T) {
 	})
 }
 
-// TestPauseIsNoStall: what a stopped process did not see does not count.
-func TestPauseIsNoStall(t *testing.T) {
+// Time during which the process was paused must not count as a stall.
+func TestProcessPauseDoesNotCountAsAStall(t *testing.T) {
 	const gap = time.Second
 	var op timer
 	s := stall{timer: &op}
 	now := time.Now()
-	require.Zero(t, s.look(now, gap))
+	require.Zero(t, s.check(now, gap))
 	op.start(now)
 	now = now.Add(time.Hour)
-	require.Equal(t, gap, s.look(now, gap), "an hour asleep")
+	require.Equal(t, gap, s.check(now, gap), "an hour asleep")
 	for range 3 {
 		now = now.Add(gap / 2)
-		s.look(now, gap)
+		s.check(now, gap)
 	}
-	require.Equal(t, gap+3*gap/2, s.look(now, gap), "seen under way all the time")
+	require.Equal(t, gap+3*gap/2, s.check(now, gap), "seen under way all the time")
 	op.start(now)
-	require.Zero(t, s.look(now, gap), "another operation")
+	require.Zero(t, s.check(now, gap), "another operation")
 	op.stop()
-	require.Zero(t, s.look(now.Add(gap), gap))
+	require.Zero(t, s.check(now.Add(gap), gap))
 }

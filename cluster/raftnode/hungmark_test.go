@@ -1,4 +1,5 @@
-// A disk that hangs under the high-water mark: entries go on being applied, the process ends as for any write, closing is bounded.
+// This file tests a disk that hangs while the high-water mark is written. Entries must still be applied, the process
+// must exit as for any hung write, and Close must return in time.
 
 package raftnode
 
@@ -17,12 +18,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// hungMark holds each write of a high-water mark up once it was told to.
+// hungMark blocks every write of the high-water mark once it is armed.
 type hungMark struct {
 	on    atomic.Bool
-	hangs chan struct{} // holds a value once a write hangs; capacity 1
+	hangs chan struct{} // receives a value when a write starts to hang; its capacity is 1
 	let   chan struct{}
-	end   func() // ends the hang; it may be called again
+	end   func() // ends the hang, and may be called more than once
 }
 
 func newHungMark() *hungMark {
@@ -48,18 +49,18 @@ func maintenance(leader *member, to fsm.Maintenance) fsm.Command {
 	return fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: to}
 }
 
-// begin returns once a write of the node's mark hangs. Who applies must not wait for it: the clock of
-// a bubble stands still while anybody waits for a mutex, so that is looked at, and not waited for.
+// begin returns once a write of the node's mark hangs. Applying entries must not wait for that write. This is checked
+// directly and not with a timeout, because virtual time stops while a goroutine waits for a mutex.
 func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	t.Helper()
 	h.on.Store(true)
 	commit := f.propose(f.leader().node, maintenance(f.leader(), fsm.NoScheduling))
 	<-h.hangs
-	m.node.replica.store.High.Load() // blocks if a write that hangs holds the lock that an apply needs
+	m.node.replica.store.High.Load() // This blocks if the hung write holds a lock that an apply needs.
 	f.eventually(func() bool { return m.node.View().Index >= commit.Index })
 }
 
-func TestHungMarkIsAHungDisk(t *testing.T) {
+func TestNodeExitsWhenAHighWaterMarkWriteHangs(t *testing.T) {
 	const limit = 2 * time.Second
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -95,8 +96,9 @@ func TestHungMarkIsAHungDisk(t *testing.T) {
 	})
 }
 
-// A node that is closed while its mark hangs is closed in time, takes no part any more, and lets go of its files when the disk is back.
-func TestClosedWhileItsMarkHangs(t *testing.T) {
+// A node that is closed while its mark hangs must close in time, stop taking part in the cluster, and release its files
+// when the disk recovers.
+func TestCloseReturnsWhileAHighWaterMarkWriteHangs(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		h := newHungMark()
@@ -128,8 +130,9 @@ func TestClosedWhileItsMarkHangs(t *testing.T) {
 	})
 }
 
-// A restart without a leader replays the log up to the mark. So no node may act on a revocation that its mark lacks.
-func TestRevocationIsMarkedBeforeItIsSeen(t *testing.T) {
+// A node that restarts without a leader replays its log only up to the mark. It must therefore not act on a revocation
+// that the mark does not cover yet.
+func TestRevocationIsDurableBeforeItIsPublished(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m, h := f.add(), newHungMark()
 		defer h.end()

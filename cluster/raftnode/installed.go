@@ -1,4 +1,5 @@
-// Workarounds for the library's handling of the log when a snapshot is installed, or a leader overwrites its end.
+// This file works around defects in how the library handles the log when a snapshot is installed or when a leader
+// overwrites the log's last entries. Each workaround says which upstream change would make it unnecessary.
 
 package raftnode
 
@@ -19,23 +20,25 @@ type installedLog struct {
 	snapshots *storage.Snapshots
 	stuck     func(*cluster.Error)
 
-	// before has the index and term of the entry just before the log's first, taken from an installed snapshot. It is
-	// nil if there is no such snapshot on disk.
+	// before holds the index and term of the entry that precedes the log's first entry, taken from an installed
+	// snapshot. It is nil if there is no such snapshot on disk.
 	before atomic.Pointer[raft.Log]
-	empty  atomic.Bool // the log is empty, so the next append sets before
+	empty  atomic.Bool // whether the log is empty, in which case the next append sets before
 
-	// left is a range of entries that a snapshot replaced but a full disk could not delete; nil if there is none.
-	left atomic.Pointer[span]
+	// undeleted is a range of entries that a snapshot replaced, but that could not be deleted because the disk was
+	// full. It is nil if there is no such range.
+	undeleted atomic.Pointer[span]
 	// kept is set when a snapshot was installed that covers only a prefix of the log, and the log was kept.
 	kept atomic.Bool
-	// shortened is set after the log's end was deleted, until the entries that replace it are stored.
+	// shortened is set from the deletion of the log's last entries until their replacements are stored.
 	shortened atomic.Bool
 }
 
-// span is a range of entries, both ends included.
+// span is an inclusive range of log indexes.
 type span struct{ low, high uint64 }
 
-// newInstalledLog wraps log for the library. It calls stuck when only a restart can make the library work again.
+// newInstalledLog wraps log for the library. The result calls stuck when only a restart can make the library work
+// again.
 func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cluster.Error)) (*installedLog, error) {
 	l := &installedLog{logStore: log, snapshots: snapshots, stuck: stuck}
 	first, err := l.FirstIndex()
@@ -46,10 +49,10 @@ func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cl
 	return l, l.begin(first)
 }
 
-// begin sets before from the snapshot that ends just before entry first, if there is one.
+// begin sets l.before from the snapshot that ends just before the index first, if there is one.
 func (l *installedLog) begin(first uint64) error {
 	if first <= 2 {
-		return nil // no snapshot ends at entry 1
+		return nil // No snapshot ends at entry 1.
 	}
 	all, err := l.snapshots.All()
 	if err != nil {
@@ -63,18 +66,18 @@ func (l *installedLog) begin(first uint64) error {
 	return nil
 }
 
-// IsMonotonic makes the library drop the whole log once it has installed a
-// snapshot (raft.MonotonicLogStore).
+// IsMonotonic implements raft.MonotonicLogStore. It makes the library delete the whole log after installing a snapshot.
 func (*installedLog) IsMonotonic() bool { return true }
 
 // GetLog implements raft.LogStore. A follower checks the entry that precedes each append, and the library looks for it
-// only in the log. After a snapshot is installed that entry is not in the log, so GetLog answers from before.
-// Otherwise one lost reply would make the leader send the snapshot again.
+// only in the log. After a snapshot is installed, that entry is not in the log, so GetLog answers from l.before.
+// Otherwise one lost reply would make the leader send the snapshot again. This can be removed when the library also
+// compares that entry with its last snapshot.
 func (l *installedLog) GetLog(index uint64, entry *raft.Log) error {
 	if l.kept.Swap(false) {
 		l.stuck(cluster.ErrStoreFailed.Because("a snapshot was installed of what the log has; a new start reads anew who votes by that log"))
 	}
-	if left := l.left.Load(); left != nil && index <= left.high {
+	if undeleted := l.undeleted.Load(); undeleted != nil && index <= undeleted.high {
 		return raft.ErrLogNotFound
 	}
 	if before := l.before.Load(); before != nil && before.Index == index {
@@ -105,7 +108,7 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 			return err
 		}
 		if meta != nil && low <= meta.Index {
-			return l.overtaken(meta, low, high)
+			return l.deleteAfterSnapshot(meta, low, high)
 		}
 	}
 	err = l.logStore.DeleteRange(low, high)
@@ -113,11 +116,11 @@ func (l *installedLog) DeleteRange(low, high uint64) error {
 	return err
 }
 
-// overtaken deletes the log after a snapshot was installed, unless the log contains the snapshot's last entry. If
-// conflicting entries reached the snapshot's index, the process must exit. The library still caches the last of them,
-// so it would reject every append and be sent the snapshot again for ever (hashicorp/raft#697). A restart rereads the
-// log.
-func (l *installedLog) overtaken(snapshot *raft.SnapshotMeta, low, high uint64) error {
+// deleteAfterSnapshot deletes the log after a snapshot was installed, unless the log contains the snapshot's last
+// entry. If conflicting entries reached the snapshot's index, the process must exit. The library still caches the last
+// of them, so it would reject every append and be sent the snapshot again forever. A restart rereads the log. The exit
+// can be removed when hashicorp/raft#697 is fixed.
+func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, high uint64) error {
 	var same raft.Log
 	if high >= snapshot.Index {
 		if err := l.logStore.GetLog(snapshot.Index, &same); err != nil {
@@ -138,23 +141,24 @@ func (l *installedLog) overtaken(snapshot *raft.SnapshotMeta, low, high uint64) 
 		l.stuck(cluster.ErrStoreFailed.Wrap(err,
 			"the log reached entry %d, none of it committed beyond the installed snapshot of entry %d; a new start goes on from there", high, snapshot.Index))
 	case err != nil:
-		l.left.Store(&span{low, high})
+		l.undeleted.Store(&span{low, high})
 	}
 	return err
 }
 
-// StoreLogs implements raft.LogStore. It handles two full-disk failures that the library ignores.
+// StoreLogs implements raft.LogStore. It handles two failures on a full disk that the library ignores, and can be
+// removed when the library handles them.
 //
-// If a log that a snapshot replaced could not be deleted, the deletion is retried first. Otherwise there would be a
-// gap between the old entries and the new ones.
+// If a log that a snapshot replaced could not be deleted, the deletion is retried first. Otherwise there would be a gap
+// between the old entries and the new ones.
 //
-// If the log's end was deleted and its replacement cannot be stored, the process exits. The library still caches the
-// deleted end, so it would vote and lead on entries that it no longer has.
+// If the log's last entries were deleted and their replacements cannot be stored, the process exits. The library still
+// caches the last deleted entry, so it would vote and lead on the basis of entries that it no longer has.
 func (l *installedLog) StoreLogs(entries []*raft.Log) error {
 	var err error
-	if left := l.left.Load(); left != nil {
-		if err = l.logStore.DeleteRange(left.low, left.high); err == nil {
-			l.left.Store(nil)
+	if undeleted := l.undeleted.Load(); undeleted != nil {
+		if err = l.logStore.DeleteRange(undeleted.low, undeleted.high); err == nil {
+			l.undeleted.Store(nil)
 		}
 	}
 	if err == nil && l.empty.Load() {

@@ -1,4 +1,4 @@
-// An installed snapshot takes the log's place, also when a crash comes in between.
+// This file checks that an installed snapshot replaces the log, even if the node crashes in between.
 
 package raftnode
 
@@ -16,15 +16,16 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// keeping is a log whose disk fails when something is to be removed from it.
-type keeping struct{ raft.LogStore }
+// undeletableLog is a log store whose deletions fail.
+type undeletableLog struct{ raft.LogStore }
 
-func (keeping) DeleteRange(uint64, uint64) error { return errors.New("the disk fails, as was ordered") }
+func (undeletableLog) DeleteRange(uint64, uint64) error {
+	return errors.New("the disk fails, as was ordered")
+}
 
-// TestInterruptedInstallation: a follower has a snapshot installed, and its process
-// ends before the log is gone that the snapshot has overtaken. It starts again, is
-// sent what follows, and starts a second time.
-func TestInterruptedInstallation(t *testing.T) {
+// A follower installs a snapshot, but its process exits before the replaced log is deleted. It must be able to restart,
+// receive the later entries, and restart again.
+func TestNodeRestartsAfterAnInterruptedSnapshotInstallation(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -32,7 +33,7 @@ func TestInterruptedInstallation(t *testing.T) {
 		leader.leaveBehind(16)
 		begins, _ := leader.node.replica.store.Bolt.FirstIndex()
 
-		n := m.start(func(c *Config) { c.WrapLog = func(s raft.LogStore) raft.LogStore { return keeping{s} } })
+		n := m.start(func(c *Config) { c.WrapLog = func(s raft.LogStore) raft.LogStore { return undeletableLog{s} } })
 		require.Contains(t, <-m.exits, cluster.ErrStoreFailed.Code)
 		last, err := n.replica.store.Bolt.LastIndex()
 		require.NoError(t, err)
@@ -51,7 +52,7 @@ func TestInterruptedInstallation(t *testing.T) {
 	})
 }
 
-// fullOnce is a log whose disk has no room for the first removal, and room again afterwards.
+// fullOnce is a log store whose disk is full for the first deletion only.
 type fullOnce struct {
 	raft.LogStore
 	removals *atomic.Int64
@@ -64,9 +65,9 @@ func (f fullOnce) DeleteRange(low, high uint64) error {
 	return f.LogStore.DeleteRange(low, high)
 }
 
-// TestInstallationWithoutRoom: the same when the disk is full for a moment. The process
-// goes on, and so does its log behind the snapshot.
-func TestInstallationWithoutRoom(t *testing.T) {
+// This test is like the previous one, but the disk is only full for a moment. The process must keep running, and its
+// log must continue after the snapshot.
+func TestSnapshotInstallationSurvivesABrieflyFullDisk(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -87,10 +88,10 @@ func TestInstallationWithoutRoom(t *testing.T) {
 	})
 }
 
-// fullAfterwards is a log whose disk has no room for the first entries after a removal.
+// fullAfterwards is a log store whose disk is full for the first append after a deletion.
 type fullAfterwards struct {
 	raft.LogStore
-	full *atomic.Int32 // 0: nothing was removed yet, 1: no room, 2: room again
+	full *atomic.Int32 // 0 before the first deletion, 1 while the disk is full, and 2 afterwards
 }
 
 func (f fullAfterwards) DeleteRange(low, high uint64) error {
@@ -105,10 +106,10 @@ func (f fullAfterwards) StoreLogs(entries []*raft.Log) error {
 	return f.LogStore.StoreLogs(entries)
 }
 
-// TestConflictWithoutRoom: a leader that was cut off has entries that nobody committed. The
-// next leader has them removed, and then the disk has no room for its own. The library would
-// go on believing in what it removed, so the process ends, and goes on anew.
-func TestConflictWithoutRoom(t *testing.T) {
+// An isolated leader holds uncommitted entries. The next leader makes it delete them, and then its disk is too full for
+// their replacements. The library would keep using the deleted entries, so the process must exit and recover after a
+// restart.
+func TestNodeExitsIfItCannotReplaceConflictingEntries(t *testing.T) {
 	var full atomic.Int32
 	wrap := func(c *Config) { c.WrapLog = func(s raft.LogStore) raft.LogStore { return fullAfterwards{s, &full} } }
 	bubble(t, 3, func(t *testing.T, f *fleet) {
@@ -129,10 +130,9 @@ func TestConflictWithoutRoom(t *testing.T) {
 	})
 }
 
-// TestFullDiskIsNoConflict: a follower's disk is full for a while, and the leader's log
-// begins just before what the follower lacks. It goes on where it was as soon as there is
-// room, and is not sent a snapshot of what it has.
-func TestFullDiskIsNoConflict(t *testing.T) {
+// A follower's disk is full for a while, and the leader's log begins just before the entries that the follower lacks.
+// The follower must resume as soon as there is space, and must not be sent a snapshot of entries that it already has.
+func TestFollowerResumesWithoutASnapshotAfterAFullDisk(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		leader := w.leader()
 		m := w.others(leader)[0]
@@ -160,7 +160,7 @@ func TestFullDiskIsNoConflict(t *testing.T) {
 	})
 }
 
-// slowAt is a log whose disk takes long for one entry, once.
+// slowAt is a log store that is slow to store one particular entry, once.
 type slowAt struct {
 	raft.LogStore
 	index uint64
@@ -174,10 +174,9 @@ func (s slowAt) StoreLogs(entries []*raft.Log) error {
 	return s.LogStore.StoreLogs(entries)
 }
 
-// TestLostAnswerBehindASnapshot: a follower has a snapshot installed, and then takes so long
-// to store the first entry behind it that its leader gives the answer up. Sent again the entry
-// fits, though the log does not have the one before it.
-func TestLostAnswerBehindASnapshot(t *testing.T) {
+// A follower installs a snapshot, and then takes so long to store the next entry that the leader's request times out.
+// The resent entry must be accepted, although the log does not contain its predecessor.
+func TestResentEntryIsAcceptedAfterASnapshot(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		leader := w.leader()
 		m := w.others(leader)[0]
@@ -200,7 +199,7 @@ func TestLostAnswerBehindASnapshot(t *testing.T) {
 	})
 }
 
-// TestInstalledSnapshotIsNotWrittenAgain: nothing happens after a snapshot was installed.
+// An idle node must not keep rewriting a snapshot that it has installed.
 func TestInstalledSnapshotIsNotWrittenAgain(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -222,7 +221,7 @@ func TestInstalledSnapshotIsNotWrittenAgain(t *testing.T) {
 	})
 }
 
-// leaveBehind writes so much that whoever was not there needs a snapshot.
+// leaveBehind writes so many entries that an absent node needs a snapshot to catch up.
 func (m *member) leaveBehind(entries int) {
 	m.f.t.Helper()
 	short := m.node.lib.raft.ReloadableConfig()
@@ -232,12 +231,12 @@ func (m *member) leaveBehind(entries int) {
 	require.NoError(m.f.t, m.node.lib.raft.Snapshot().Error())
 }
 
-// TestStoreBehindAnInstalledSnapshot is the same for each log that such an end can
-// leave: what the snapshot has overtaken goes, what follows it stays.
-func TestStoreBehindAnInstalledSnapshot(t *testing.T) {
+// This test opens every kind of log that an interrupted installation can leave. Entries that the snapshot replaced must
+// be deleted, and later ones must be kept.
+func TestOpenDeletesEntriesThatASnapshotReplaced(t *testing.T) {
 	const snapshotTerm = 2
 	for name, c := range map[string]struct {
-		terms func(i, snapshot uint64) uint64 // of the log's entries; 0: it ends before this one
+		terms func(i, snapshot uint64) uint64 // returns the term of entry i, or 0 if the log ends before it
 		left  bool
 	}{
 		"it ends before the snapshot":             {terms: func(i, s uint64) uint64 { return map[bool]uint64{true: 1}[i < s-5] }},
@@ -280,12 +279,12 @@ func TestStoreBehindAnInstalledSnapshot(t *testing.T) {
 	}
 }
 
-// TestLogBehindAnInstalledSnapshot is what becomes of each log that a running node can
-// have then. The process ends where the library would go on believing in another one.
-func TestLogBehindAnInstalledSnapshot(t *testing.T) {
+// This test installs a snapshot over every kind of log that a running node can have. The process must exit wherever the
+// library's cached idea of the log would be wrong.
+func TestInstalledSnapshotReplacesOrKeepsTheLog(t *testing.T) {
 	const snapshot, snapshotTerm = uint64(20), 2
 	for name, c := range map[string]struct {
-		last, term  uint64 // of the log, and of its entries
+		last, term  uint64 // the log's last index, and the term of its entries
 		stays, ends bool
 	}{
 		"it ends before the snapshot":             {last: 15, term: 1},
@@ -309,7 +308,8 @@ func TestLogBehindAnInstalledSnapshot(t *testing.T) {
 			l := &installedLog{logStore: log, snapshots: st.Snapshots, stuck: func(*cluster.Error) { ended = true }}
 			require.NoError(t, l.DeleteRange(1, c.last))
 			require.False(t, ended && c.stays, "its leader is to hear first that the snapshot is there")
-			_ = l.GetLog(snapshot, &raft.Log{}) // for the next append, or for a follower when it leads
+			// The library reads this entry for the next append, or for a follower when it leads.
+			_ = l.GetLog(snapshot, &raft.Log{})
 			require.Equal(t, c.ends, ended)
 			first, err := l.FirstIndex()
 			require.NoError(t, err)

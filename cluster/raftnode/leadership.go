@@ -90,7 +90,7 @@ func (l *leadership) verify(ctx context.Context) error {
 		}
 		return cluster.ErrNotLeader
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if err := l.lib.verifyLeadership(ctx); err != nil {
 		return cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
@@ -256,10 +256,10 @@ func (l *leadership) transfer(ctx context.Context, target fsm.NodeID) error {
 	now, log := l.cfg.Now(), l.replica.log
 	timeout := l.conditions.current().timers.Election
 	l.transferTimeout.Store(int64(timeout))
-	if max(log.logWrite.lasts(now), log.stableWrite.lasts(now)) > timeout {
+	if max(log.logWrite.elapsed(now), log.stableWrite.elapsed(now)) > timeout {
 		return ErrStoreStalled.Because("leadership cannot be handed over")
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	return l.lib.transferLeadership(ctx, target)
 }

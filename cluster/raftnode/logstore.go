@@ -1,4 +1,5 @@
-// Wrappers of the log and stable stores that time writes, count bytes, record the durable term and report failures.
+// This file wraps the log store and the stable store, in order to time writes, count bytes, record the durable term and
+// report failures.
 
 package raftnode
 
@@ -22,20 +23,20 @@ import (
 type logStore struct {
 	raft.LogStore
 	now    func() time.Time
-	broken func(error) // a read failed: the log is damaged under the running node
-	failed func(error) // a write failed: the library steps down
+	broken func(error) // called when a read fails, which means that the log was damaged while the node ran
+	failed func(error) // called when a write fails; the library then steps down
 
-	// dead is set when a write fails and leaves the disk's content unknown. No write is tried after that, because a
+	// dead is set when a write fails and leaves the disk's content unknown. No write is attempted after that, because a
 	// repeated fsync can succeed although the first one lost the data.
 	dead atomic.Bool
 
-	writing func(last uint64) // before a write of entries; may be nil
+	writing func(last uint64) // called before entries are written; may be nil
 	wrote   func([]*raft.Log)
 
 	logWrite, stableWrite timer
-	otherWrites           several // deletions, snapshots, the high-water mark
+	otherWrites           multiTimer // times deletions, snapshots and the high-water mark
 
-	stableStored atomic.Pointer[time.Time] // when the last write of a term or a vote ended
+	stableStored atomic.Pointer[time.Time] // the time at which the last write of a term or vote finished
 }
 
 func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
@@ -53,7 +54,7 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// write runs one write of log, term or vote.
+// write performs one write of log entries, a term or a vote, and reports its failure.
 func (s *logStore) write(do func() error) error {
 	if s.dead.Load() {
 		return errStoreDead
@@ -101,18 +102,18 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	return s.write(func() error { return s.LogStore.DeleteRange(low, high) })
 }
 
-// stableStore holds the term and the vote. After saving a term it raises the high-water mark; in that order, the mark
-// never exceeds what the store holds.
+// stableStore holds the term and the vote. It raises the high-water mark after saving a term, so the mark never exceeds
+// what the store holds.
 //
-// The library panics if it cannot save a term or a vote. So a write is retried here while the disk is full, and never
-// returns after any other error. Meanwhile this node neither votes nor leads, and the watchdog treats the wait as a
-// hung log write.
+// The library panics if it cannot save a term or a vote. A write is therefore retried here while the disk is full, and
+// never returns after any other error. Meanwhile this node neither votes nor leads, and the watchdog treats the wait as
+// a hung log write. The retries can be removed when the library handles these errors.
 type stableStore struct {
 	raft.StableStore
 	high *storage.HighWater
 	log  *logStore
 	stop context.Context
-	once bool // return a write error instead of retrying; for bootstrap, when no vote has been given yet
+	once bool // return a write error instead of retrying; used for bootstrap, before any vote is cast
 }
 
 const stableRetry = 100 * time.Millisecond
@@ -121,12 +122,12 @@ func (s stableStore) Set(key, value []byte) error {
 	return s.persist(func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 skips the write if the value is unchanged. At start the library rewrites the term that it has just read.
-// The watchdog is not running yet, so a hung or full disk would block Open for ever.
+// SetUint64 skips the write if the value is unchanged. On startup the library rewrites the term that it has just read.
+// The watchdog is not running yet, so a hung or full disk would block Open forever.
 func (s stableStore) SetUint64(key []byte, value uint64) error {
 	if was, err := s.GetUint64(key); was == value && (err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound)) {
 		if string(key) == storage.KeyCurrentTerm {
-			_ = s.high.RaiseTerm(value) // a crash may have left the mark lower; if this fails, markLoop retries
+			_ = s.high.RaiseTerm(value) // A crash may have left the mark lower. If this fails, markLoop retries.
 		}
 		return nil
 	}
@@ -153,7 +154,7 @@ func (s stableStore) persist(write func() error) error {
 		select {
 		case <-time.After(stableRetry):
 		case <-s.stop.Done():
-			// We cannot return: an error makes the library panic, and success would grant a vote that is not saved.
+			// Returning an error would make the library panic, and returning nil would grant a vote that is not saved.
 			runtime.Goexit()
 		}
 	}

@@ -1,4 +1,5 @@
-// The Raft state machine: it decodes and applies entries and publishes immutable views. It stops at an unknown entry.
+// This file adapts package fsm to the library. It decodes and applies entries, publishes immutable views, and stops at
+// an entry that it cannot decode.
 
 package raftnode
 
@@ -16,30 +17,30 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// machine is the raft.FSM and its raft.ConfigurationStore. The library calls it
-// from one goroutine; everything readers touch is an atomic pointer.
+// machine implements raft.FSM and raft.ConfigurationStore. The library calls it from one goroutine. Other goroutines
+// read only its atomic fields.
 type machine struct {
-	state   *fsm.State
-	stopped error  // set at the first entry that cannot be applied; nothing is applied after it
-	begun   uint64 // the value of passed after the last snapshot restore
+	state      *fsm.State
+	stopped    error  // set at the first entry that cannot be applied, after which nothing is applied
+	restoredAt uint64 // the value of passed after the last snapshot was restored
 
 	view       atomic.Pointer[fsm.View]
-	shared     atomic.Pointer[fsm.State]     // a copy of the state behind view; never changed
-	configured atomic.Pointer[configuration] // the newest committed one, nil while unknown
-	passed     atomic.Uint64                 // every entry up to this index has been applied; it only rises
-	busy       timer                         // how long the current Apply has run
+	shared     atomic.Pointer[fsm.State]     // an immutable copy of the state that view shows
+	configured atomic.Pointer[configuration] // the newest committed configuration, or nil while it is unknown
+	passed     atomic.Uint64                 // every entry up to this index has been applied; it never decreases
+	busy       timer                         // times the current call of Apply
 	now        func() time.Time
 
-	// Set before the library starts.
+	// These callbacks must be set before the library starts.
 	published func(fsm.View)
-	giveUp    func(*cluster.Error)
-	caughtUp  func(index uint64)                // called when passed has risen to index
-	revoking  func(index uint64)                // called before a view is published in which a credential has ended; may be nil
-	before    func()                            // called first in Apply
+	fail      func(*cluster.Error)
+	caughtUp  func(index uint64)                // called when passed has increased to index
+	revoking  func(index uint64)                // called before publishing a view in which a credential is revoked; may be nil
+	before    func()                            // called at the start of Apply
 	hashed    func(index uint64, hash [32]byte) // called after every change of the state; may be nil
 }
 
-// configuration is a committed one, with the index of its entry.
+// configuration is a committed Raft configuration and the index of its log entry.
 type configuration struct {
 	index    uint64
 	suffrage Suffrage
@@ -51,8 +52,8 @@ type applied struct {
 	err    error
 }
 
-// newMachine starts with the view of restored, which is known to be committed. The library itself learns the commit
-// index only from the next leader.
+// newMachine returns a machine whose first view is that of restored, which is known to be committed. The library itself
+// learns the commit index only from the next leader.
 func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()
@@ -62,10 +63,10 @@ func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	return m
 }
 
-// current is the newest committed view.
+// current returns the newest committed view.
 func (m *machine) current() fsm.View { return *m.view.Load() }
 
-// publish makes the state visible, unless the restored view is still ahead of the replay.
+// publish makes the state visible to readers, unless the restored view is still ahead of the entries replayed so far.
 func (m *machine) publish() {
 	v := m.state.View()
 	if v.Index < m.view.Load().Index {
@@ -76,8 +77,8 @@ func (m *machine) publish() {
 	m.published(v)
 }
 
-// tell passes the state's hash to the test hook.
-func (m *machine) tell() {
+// reportHash passes the state's hash to the test hook.
+func (m *machine) reportHash() {
 	if m.hashed != nil {
 		m.hashed(m.state.View().Index, m.state.Hash())
 	}
@@ -104,11 +105,11 @@ func (m *machine) Apply(entry *raft.Log) any {
 		// Skipping the entry would make this replica diverge from those that can read it.
 		e := cluster.ErrNewerBuild.Wrap(err, "entry %d of term %d cannot be read by this build", entry.Index, entry.Term)
 		m.stopped = e
-		m.giveUp(e)
+		m.fail(e)
 		return applied{err: e}
 	}
 	res, err := m.state.Apply(entry.Index, entry.Term, p)
-	m.tell()
+	m.reportHash()
 	switch p.Command.(type) {
 	case fsm.RemoveServiceToken, fsm.SetCutoff, fsm.RevokeCertificate, fsm.RotateAuthority:
 		if m.revoking != nil {
@@ -124,8 +125,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	return applied{commit: cluster.Commit{Result: res, Index: entry.Index, Term: entry.Term}, err: err}
 }
 
-// StoreConfiguration implements raft.ConfigurationStore: it is called for every
-// committed configuration entry.
+// StoreConfiguration implements raft.ConfigurationStore. The library calls it for every committed configuration entry.
 func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 	m.configure(&configuration{index: index, suffrage: suffrageOf(c)})
 	if m.stopped == nil {
@@ -142,7 +142,7 @@ func (m *machine) configure(c *configuration) {
 	}
 }
 
-// configuredAt is the index of the newest committed configuration entry, 0 while unknown.
+// configuredAt returns the index of the newest committed configuration entry, or 0 while it is unknown.
 func (m *machine) configuredAt() uint64 {
 	if c := m.configured.Load(); c != nil {
 		return c.index
@@ -150,7 +150,7 @@ func (m *machine) configuredAt() uint64 {
 	return 0
 }
 
-// raise reports whether it made x larger.
+// raise sets x to the value to if that is larger, and reports whether it did.
 func raise(x *atomic.Uint64, to uint64) bool {
 	for {
 		old := x.Load()
@@ -163,14 +163,15 @@ func raise(x *atomic.Uint64, to uint64) bool {
 	}
 }
 
-// Snapshot implements raft.FSM. The state is small enough to encode at once.
+// Snapshot implements raft.FSM. The state is small enough to be encoded synchronously.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.stopped != nil {
-		return nil, m.stopped // the log must not be compacted past an entry that was not applied
+		return nil, m.stopped // The log must not be compacted past an entry that was not applied.
 	}
-	if m.begun > 0 && m.passed.Load() == m.begun {
-		// When the log is empty after an installed snapshot, the library miscounts the entries since that snapshot as
-		// a huge number. It would rewrite the same snapshot every few seconds until the next entry.
+	if m.restoredAt > 0 && m.passed.Load() == m.restoredAt {
+		// When the log is empty after an installed snapshot, the library's count of the entries since that snapshot
+		// underflows. It would then rewrite the same snapshot every few seconds until the next entry. This check can be
+		// removed when the library counts correctly.
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	b, err := m.state.EncodeSnapshot()
@@ -184,28 +185,28 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 func (m *machine) Restore(r io.ReadCloser) error {
 	state, err := storage.ReadSnapshot(r)
 	if errors.Is(err, fsm.ErrIncompatible) {
-		m.giveUp(cluster.ErrNewerBuild.Wrap(err, "the snapshot cannot be read by this build"))
+		m.fail(cluster.ErrNewerBuild.Wrap(err, "the snapshot cannot be read by this build"))
 	}
 	if err != nil {
 		return err
 	}
 	m.state = state
-	m.tell()
+	m.reportHash()
 	m.publish()
 	// The snapshot's configuration entry may have a higher index than its last command.
 	m.pass(max(state.View().Index, m.configuredAt()))
-	m.begun = m.passed.Load()
+	m.restoredAt = m.passed.Load()
 	return nil
 }
 
-// encoded is a snapshot ready to be written.
+// encoded is a snapshot that is ready to be written.
 type encoded struct {
 	bytes []byte
 	hash  [32]byte
 }
 
-// Persist implements raft.FSMSnapshot. It first decodes the bytes into a scratch state, because the log must not be
-// truncated on the strength of a snapshot that cannot be read back.
+// Persist implements raft.FSMSnapshot. It first decodes the bytes into a temporary state, because the log must not be
+// truncated if the snapshot cannot be read back.
 func (e encoded) Persist(sink raft.SnapshotSink) error {
 	err := e.verify()
 	if err == nil {

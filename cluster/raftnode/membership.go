@@ -87,7 +87,7 @@ func (m *membership) change(ctx context.Context, change suffrageChange, node fsm
 		return err
 	}
 	previous := m.replica.machine.configuredAt()
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if err := m.lib.changeSuffrage(ctx, change, node, previous); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (m *membership) awaitCommitted(ctx context.Context, done func(committed Suf
 	if err := m.life.usable(); err != nil {
 		return err
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	poll := time.NewTicker(settlePoll)
 	defer poll.Stop()

@@ -1,4 +1,4 @@
-// The library's in-memory transport with what RaftTransport adds.
+// This file extends the library's in-memory transport to a RaftTransport.
 
 package raftnode
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// memRaft is the in-memory Raft transport with acknowledgements recorded.
+// memRaft is an in-memory Raft transport that records acknowledgements.
 type memRaft struct {
 	*raft.InmemTransport
 	self fsm.NodeID
@@ -22,8 +22,8 @@ type memRaft struct {
 	ack  map[fsm.NodeID]rafttransport.Peer
 	sent map[fsm.NodeID]acknowledged
 
-	noHeir chan struct{} // holds every TimeoutNow up until it is closed; nil: none
-	unfit  error         // what every TimeoutNow is answered with; nil: what the heir says
+	blockTransfer chan struct{} // if not nil, every TimeoutNow blocks until it is closed
+	unfit         error         // if not nil, every TimeoutNow fails with this error
 }
 
 func (m *memRaft) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -82,8 +82,8 @@ func (m *memRaft) Campaign(context.Context) error {
 }
 
 func (m *memRaft) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	if m.noHeir != nil {
-		<-m.noHeir
+	if m.blockTransfer != nil {
+		<-m.blockTransfer
 	}
 	if m.unfit != nil {
 		return m.unfit

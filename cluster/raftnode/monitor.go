@@ -115,7 +115,7 @@ func (m *monitor) update() {
 		timers:       timers,
 		trouble:      trouble,
 		grace:        timers.Confirmation + m.relayGrace() - cluster.ConfirmationBound,
-		disk:         before.disk.Next(probed, m.probeStall.look(now, 2*monitorInterval)),
+		disk:         before.disk.Next(probed, m.probeStall.check(now, 2*monitorInterval)),
 		sick:         fleet.Sick,
 	})
 	if after.public != before.public {

@@ -59,7 +59,7 @@ func Open(cfg Config) (*Node, error) {
 func (n *Node) start(store *storage.Store) error {
 	// Two parts share each of these values, so that the lower one needs no reference to the higher one.
 	confirmed := new(confirmation)
-	growth := newVolume(n.cfg.Snapshots.Bytes)
+	growth := newLogGrowth(n.cfg.Snapshots.Bytes)
 	memberReports := reports.NewStore()
 	n.conditions = newConditionBoard(n.cfg.Timers)
 

@@ -1,4 +1,4 @@
-// The engine as a fleet: election, proposals from anywhere, confirmation, restart.
+// This file tests the ordinary operation of a fleet: elections, proposals, confirmation and restarts.
 
 package raftnode
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestThreeNodeElects(t *testing.T) {
+func TestThreeNodesElectOneLeader(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		for _, m := range f.nodes {
@@ -51,7 +51,7 @@ func TestEveryStartCommitsItsIncarnation(t *testing.T) {
 	})
 }
 
-func TestDurableRestart(t *testing.T) {
+func TestStateSurvivesARestart(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		epoch := f.propose(leader.node, fsm.BumpEpoch{
@@ -64,8 +64,8 @@ func TestDurableRestart(t *testing.T) {
 		}
 		for _, m := range f.nodes {
 			n := m.start()
-			// Known at once, before any leader says what is committed: without its
-			// members a node could neither dial nor admit anyone.
+			// The members must be known immediately, before a leader says what is committed. Otherwise the node could
+			// neither dial nor admit its peers.
 			require.Len(t, n.View().Members, 3)
 			require.Equal(t, f.cluster, n.View().ClusterID)
 		}
@@ -82,7 +82,7 @@ func leaderTerm(t *testing.T, m *member) uint64 {
 	return l.Term
 }
 
-func TestRaftDirContents(t *testing.T) {
+func TestRaftDirectoryHoldsOnlyTheLogAndSnapshots(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap)
@@ -104,13 +104,13 @@ func TestConfirmationFollowsTheMajority(t *testing.T) {
 		for _, m := range f.nodes {
 			f.eventually(func() bool { return time.Since(m.node.Confirmed()) < cluster.ConfirmationBound })
 		}
-		// Reports reach the leader, its own included.
+		// The leader has a report from every node, including itself.
 		f.eventually(func() bool { return len(leader.node.Reports()) == 3 })
 
 		cut := time.Now()
 		leader.connect(false)
 		f.leader(f.others(leader)...)
-		// The isolated leader proves nothing that is newer than the cut.
+		// The isolated leader cannot confirm any time after the partition.
 		require.False(t, leader.node.Confirmed().After(cut))
 		f.eventually(func() bool { _, leads := leader.node.Leadership(); return !leads })
 		require.False(t, leader.node.Confirmed().After(cut))
@@ -175,14 +175,14 @@ func TestNeverFoundsAClusterByItself(t *testing.T) {
 	})
 }
 
-// After a crash, without any orderly end, the view is at most a moment old.
+// After a crash, the restored view must be at most a moment out of date.
 func TestViewSurvivesACrash(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		m := f.others(f.leader())[0]
 		var high storage.Mark
 		f.eventually(func() bool {
 			_, err := storage.ReadSealed(filepath.Join(m.cfg.IdentityDir, storage.MarkFile), &high)
-			// The mark also counts configuration entries, of which a view knows nothing.
+			// The mark can be ahead of the view, because it also counts configuration entries.
 			return err == nil && high.Applied >= m.node.View().Index
 		})
 		crashed := filepath.Join(f.dir, "crashed")
@@ -194,9 +194,9 @@ func TestViewSurvivesACrash(t *testing.T) {
 	})
 }
 
-// The committed configuration is what a majority stored, known again at once after
-// a restart; the log may hold a change that never was.
-func TestCommittedSuffrageIsNotTheLogs(t *testing.T) {
+// The committed configuration is the one that a majority has stored, and it must be known immediately after a restart.
+// The log may also hold a change that was never committed.
+func TestCommittedSuffrageExcludesUncommittedChanges(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		three := leader.node.Suffrage().Voters
@@ -219,8 +219,8 @@ func TestCommittedSuffrageIsNotTheLogs(t *testing.T) {
 	})
 }
 
-// A follower that applies late announces itself once, not until its view has caught up.
-func TestAnnouncedOnceThoughAppliedLate(t *testing.T) {
+// A follower that is slow to apply must announce itself once, and not repeatedly until its view has caught up.
+func TestSlowFollowerAnnouncesItselfOnlyOnce(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]

@@ -1,4 +1,5 @@
-// Offline access to a stopped node's store, for recovery: reading it, listing its files, and creating a new one.
+// This file gives recovery tools access to the store of a stopped node. They can read it, list its files or create a
+// new one.
 
 package raftnode
 
@@ -15,29 +16,29 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Files are the Raft files of one node. Dir and IdentityDir are those of its Config.
+// Files identifies the Raft files of one node. Dir and IdentityDir are the same as in the node's Config.
 type Files struct {
 	Self             cluster.Identity
 	Dir, IdentityDir string
 }
 
-// Paths lists every file and directory of the store, whether it exists or not.
+// Paths lists every file and directory of the store, whether or not it exists.
 func (f Files) Paths() []string {
 	return append(storage.Paths(f.Dir, f.IdentityDir), filepath.Join(f.IdentityDir, bootsFile))
 }
 
-// CheckUnused refuses a store that a process has open. A missing or damaged one is unused.
+// CheckUnused returns an error if a process has the store open. A missing or damaged store counts as unused.
 func (f Files) CheckUnused() error { return storage.CheckUnused(f.Dir) }
 
-// Read returns the state after every entry in the store, which is empty when there is no store. Entries that this node
-// does not know to be committed count too, because the lost majority may have committed them.
+// Read returns the state that results from applying every entry in the store, or an empty state if there is no store.
+// It includes entries that this node does not know to be committed, because the lost majority may have committed them.
 func (f Files) Read() (*fsm.State, Position, error) {
 	found, err := storage.ReadAll(f.Dir, f.Self)
 	return found.State, Position{Term: found.Term, Index: found.Held()}, err
 }
 
-// Found creates a store that begins with state and has this node as its only voter. None of Paths may exist. The
-// snapshot is written last, so an interrupted call leaves a node that belongs to no cluster.
+// Found creates a store that begins with state and has this node as its only voter. None of the files in Paths may
+// exist. The snapshot is written last, so an interrupted call leaves a node that belongs to no cluster.
 func (f Files) Found(state *fsm.State) (err error) {
 	cfg := Config{Self: f.Self, Dir: f.Dir, IdentityDir: f.IdentityDir, Bootstrap: true}
 	if err := cfg.setDefaults(); err != nil {
@@ -65,7 +66,7 @@ func (f Files) Found(state *fsm.State) (err error) {
 	return encoded{bytes: content, hash: state.Hash()}.Persist(sink)
 }
 
-// Snapshots lists the snapshots, newest first. The node may be running.
+// Snapshots lists the snapshots, newest first. It may be called while the node is running.
 func (f Files) Snapshots() ([]StoredSnapshot, error) {
 	all, err := storage.ListSnapshots(f.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -90,20 +91,21 @@ func HadState(identityDir string) bool { return storage.HadState(identityDir) }
 
 const bootsFile = "raft-boots.json"
 
-// Boots is a data directory's count of its starts.
+// Boots records how many times a node has started from a data directory.
 type Boots struct {
 	Count uint64 `json:"count"`
-	// Outdated is the evidence that this directory is an old copy. Once it is set, the directory is never used again.
+	// Outdated describes the evidence that this directory is an old copy. Once it is set, the directory is never used
+	// again.
 	Outdated string `json:"outdated,omitempty"`
 }
 
-// Boots reads the count, which is zero in a directory that has none yet.
+// Boots returns the directory's boot count, which is zero if none has been recorded.
 func (f Files) Boots() (b Boots, err error) {
 	_, err = storage.ReadSealed(filepath.Join(f.IdentityDir, bootsFile), &b)
 	return b, err
 }
 
-// SetBoots replaces the count durably.
+// SetBoots durably replaces the boot count.
 func (f Files) SetBoots(b Boots) error {
 	return storage.WriteSealed(filepath.Join(f.IdentityDir, bootsFile), b)
 }

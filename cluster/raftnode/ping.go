@@ -1,4 +1,5 @@
-// Control pings: a follower confirms its view and reports its health. The leader replies and stores the reports.
+// This file implements pings. A follower sends them to confirm its view and report its health, and the leader stores
+// the reports.
 
 package raftnode
 
@@ -18,21 +19,21 @@ const methodPing = "ping"
 
 type pingRequest struct {
 	Report cluster.HealthReport `cbor:"1,keyasint"`
-	// Measurements are sent from feature version 8 on.
+	// Measurements is sent only from feature version 8 on.
 	Measurements reports.Measurements `cbor:"2,keyasint,omitzero"`
 }
 
 type pingReply struct {
-	// Age is how long before this answer the leader was last confirmed by a majority.
+	// Age is the time between the leader's last confirmation by a majority and this reply.
 	Age time.Duration `cbor:"1,keyasint"`
-	// Index is what the leader had applied.
+	// Index is the leader's applied index.
 	Index uint64 `cbor:"2,keyasint"`
-	// Assessment is zero in a calm fleet, and before feature version 8.
+	// Assessment is zero if no daemon is sick and none has paused recently, and before feature version 8.
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
-// proof returns what this reply proves for a ping sent at that time. A negative Age is ignored, so the proof is never
-// later than the ping, and no guard outlives this node's last contact with the leader.
+// proof returns what this reply proves about a ping that was sent at the given time. A negative Age is ignored, so the
+// proof is never later than the ping, and no guard outlives this node's last contact with the leader.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
 }
@@ -42,7 +43,7 @@ func (r pingReply) proof(sent time.Time) answer {
 func (c *contact) pingLoop() {
 	changed, unsubscribe := c.life.changes.Subscribe()
 	defer unsubscribe()
-	room := make(chan struct{}, pingsInFlight)
+	slots := make(chan struct{}, pingsInFlight)
 	var sent sync.WaitGroup
 	defer sent.Wait()
 	last := time.Now()
@@ -53,7 +54,7 @@ func (c *contact) pingLoop() {
 		select {
 		case <-c.life.running.Done():
 			return
-		case <-changed: // perhaps this node was given a role
+		case <-changed: // This node may have been assigned a role.
 		case <-due.C:
 			timed = true
 		}
@@ -69,19 +70,19 @@ func (c *contact) pingLoop() {
 			continue
 		}
 		select {
-		case room <- struct{}{}:
+		case slots <- struct{}{}:
 			sent.Go(func() {
-				defer func() { <-room }()
+				defer func() { <-slots }()
 				c.ping(leader)
 			})
-		default: // the link is dead and its pings have not timed out yet
+		default: // The link is down, and the earlier pings have not timed out yet.
 		}
 	}
 }
 
-// pingInterval is short while this node owns a role, because its guards expire without pings. It is also short while
-// there is no leader, so that a new one gets a report at once. On the leader it is long: there is nobody to ping, and
-// losing leadership wakes the loop.
+// pingInterval returns the time between pings. It is short while this node owns a role, because its guards expire
+// without pings. It is also short while there is no leader, so that a new leader gets a report immediately. On the
+// leader it is long, because there is nobody to ping and losing leadership wakes the loop.
 func (c *contact) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 	switch {
 	case known && leader == c.cfg.Self.Node:
@@ -111,7 +112,8 @@ func (c *contact) ping(leader fsm.NodeID) {
 	c.confirmation.answered(reply.proof(sent), c.replica.machine.passed.Load())
 }
 
-// handlePing succeeds only while this node leads and a majority has confirmed it.
+// handlePing stores a follower's report and answers its ping. It succeeds only while this node leads and a majority has
+// confirmed it.
 func (c *contact) handlePing(_ context.Context, from transport.Peer, body []byte) (any, error) {
 	var req pingRequest
 	if err := DecodeRequest(body, &req); err != nil {

@@ -1,4 +1,5 @@
-// A process that uses the store as the library does and says in a journal what it was promised; its disk is supervised.
+// This file contains the driver, a child process that uses the store as the library does. It records in a journal what
+// the store has acknowledged, while the test intercepts its disk access.
 
 package raftnode
 
@@ -22,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// The driver's orders.
+// These environment variables configure the driver.
 const (
 	envDriverDir   = "FORGEYARD_DISK_DIR"
 	envDriverSeed  = "FORGEYARD_DISK_SEED"
@@ -31,22 +32,23 @@ const (
 
 const journalFile = "journal"
 
-// step is a line of the journal: written before the store is asked, and again with Done after it has answered.
+// step is a line of the journal. It is written before the store is called, and again with Done set after the call
+// returns.
 type step struct {
 	Kind        string
-	First, Last uint64 // entries concerned; a compaction keeps those after Last
+	First, Last uint64 // the affected entries; a compaction keeps those after Last
 	Term        uint64
 	Candidate   string
 	Done        bool
 }
 
-// The kinds of steps.
+// These are the kinds of steps.
 const (
 	stepAppend  = "append"
 	stepVote    = "vote"
 	stepMark    = "mark"
 	stepConfirm = "commit"
-	stepReplace = "replace" // the entries from First on are another leader's
+	stepReplace = "replace" // replaces the entries from First on with another leader's
 	stepSnap    = "snapshot"
 	stepCompact = "compact"
 	stepReopen  = "reopen"
@@ -59,7 +61,7 @@ func driverConfig(dir string) Config {
 	}
 }
 
-// driver holds what the library would remember.
+// driver holds the state that the library would keep in memory.
 type driver struct {
 	cfg     Config
 	rng     *rand.Rand
@@ -75,7 +77,7 @@ type driver struct {
 	terms                                map[uint64]uint64
 }
 
-// drive is the main function of the supervised process. It fails when the disk does.
+// drive runs random steps against the store. It returns an error if the disk fails.
 func drive(ctx context.Context) error {
 	if err := disk.Confine(); err != nil {
 		return err
@@ -111,14 +113,14 @@ func (d *driver) open() (err error) {
 	if d.st, err = openStore(d.cfg); err != nil {
 		return err
 	}
-	failed := func(error) {} // each step returns its error
+	failed := func(error) {} // Each step returns its own error.
 	d.log = &logStore{LogStore: d.st.Log, now: time.Now, broken: failed, failed: failed, wrote: func([]*raft.Log) {}}
 	d.stable = stableStore{StableStore: d.st.Stable, high: d.st.High, log: d.log, stop: d.ctx}
 	return nil
 }
 
-// promised runs a step between its two lines.
-func (d *driver) promised(s step, do func() error) error {
+// journaled runs a step, and writes a journal line before and after it.
+func (d *driver) journaled(s step, do func() error) error {
 	line := func() error {
 		b, err := json.Marshal(s)
 		if err == nil {
@@ -151,16 +153,16 @@ func (d *driver) step() error {
 	case p < 90:
 		return d.install()
 	case p < 96:
-		return d.promised(step{Kind: stepMark, Last: d.applied}, d.st.High.Flush)
+		return d.journaled(step{Kind: stepMark, Last: d.applied}, d.st.High.Flush)
 	default:
-		return d.promised(step{Kind: stepReopen}, func() error { return errors.Join(d.st.Close(), d.open()) })
+		return d.journaled(step{Kind: stepReopen}, func() error { return errors.Join(d.st.Close(), d.open()) })
 	}
 }
 
 func (d *driver) vote() error {
 	d.term += 1 + d.rng.Uint64N(2)
 	s := step{Kind: stepVote, Term: d.term, Candidate: fmt.Sprint("candidate ", d.rng.IntN(100))}
-	return d.promised(s, func() error {
+	return d.journaled(s, func() error {
 		for _, set := range []func() error{
 			func() error { return d.stable.SetUint64([]byte(storage.KeyCurrentTerm), s.Term) },
 			func() error { return d.stable.SetUint64([]byte(keyLastVoteTerm), s.Term) },
@@ -174,7 +176,7 @@ func (d *driver) vote() error {
 	})
 }
 
-// The library's own keys for a vote.
+// These are the keys under which the library stores a vote.
 const (
 	keyLastVoteTerm = "LastVoteTerm"
 	keyLastVoteCand = "LastVoteCand"
@@ -182,7 +184,7 @@ const (
 
 func (d *driver) append() error {
 	s := step{Kind: stepAppend, First: d.last + 1, Last: d.last + 1 + d.rng.Uint64N(5), Term: d.term}
-	return d.promised(s, func() error { return d.store(s) })
+	return d.journaled(s, func() error { return d.store(s) })
 }
 
 func (d *driver) store(s step) error {
@@ -195,7 +197,7 @@ func (d *driver) store(s step) error {
 	return d.log.StoreLogs(entries)
 }
 
-// driverEntry is the entry that a leader of the term puts at the index: every fifth is larger than a page.
+// driverEntry returns the entry that a leader of the term writes at the index. Every fifth entry is larger than a page.
 func driverEntry(index, term uint64) *raft.Log {
 	e := &raft.Log{Index: index, Term: term, Type: raft.LogBarrier, Data: make([]byte, 40)}
 	switch index % 5 {
@@ -218,10 +220,10 @@ func driverEntry(index, term uint64) *raft.Log {
 	return e
 }
 
-// commit has the state machine apply some entries, which is what the mark may state.
+// commit applies some entries to the state machine, after which the high-water mark may cover them.
 func (d *driver) commit() error {
 	upTo := d.applied + 1 + d.rng.Uint64N(d.last-d.applied)
-	return d.promised(step{Kind: stepConfirm, Last: upTo}, func() error {
+	return d.journaled(step{Kind: stepConfirm, Last: upTo}, func() error {
 		for ; d.applied < upTo; d.applied++ {
 			var e raft.Log
 			if err := d.log.GetLog(d.applied+1, &e); err != nil {
@@ -234,22 +236,22 @@ func (d *driver) commit() error {
 			if err != nil {
 				return err
 			}
-			_, _ = d.fsm.Apply(e.Index, e.Term, p) // refused or not, as a node does
+			_, _ = d.fsm.Apply(e.Index, e.Term, p) // A node also continues after a rejected command.
 		}
 		d.st.High.RaiseApplied(d.applied)
 		return nil
 	})
 }
 
-// replace is what a follower does whose uncommitted entries conflict with the leader's.
+// replace acts like a follower whose uncommitted entries conflict with the leader's.
 func (d *driver) replace() error {
 	from := d.applied + 1 + d.rng.Uint64N(d.last-d.applied)
 	d.term++
-	if err := d.promised(step{Kind: stepVote, Term: d.term}, func() error { return d.stable.SetUint64([]byte(storage.KeyCurrentTerm), d.term) }); err != nil {
+	if err := d.journaled(step{Kind: stepVote, Term: d.term}, func() error { return d.stable.SetUint64([]byte(storage.KeyCurrentTerm), d.term) }); err != nil {
 		return err
 	}
 	s := step{Kind: stepReplace, First: from, Last: from + d.rng.Uint64N(3), Term: d.term}
-	return d.promised(s, func() error {
+	return d.journaled(s, func() error {
 		if err := d.log.DeleteRange(from, d.last); err != nil {
 			return err
 		}
@@ -267,10 +269,10 @@ func (d *driver) takeSnapshot() error {
 	}
 	s := step{Kind: stepCompact, First: d.first, Last: keep}
 	d.first = keep + 1
-	return d.promised(s, func() error { return d.log.DeleteRange(s.First, s.Last) })
+	return d.journaled(s, func() error { return d.log.DeleteRange(s.First, s.Last) })
 }
 
-// install is what a follower does that is sent a snapshot: it takes the place of the whole log.
+// install acts like a follower that receives a snapshot, which replaces its whole log.
 func (d *driver) install() error {
 	index := d.last + 1 + d.rng.Uint64N(10)
 	if err := d.writeSnapshot(index, d.term); err != nil {
@@ -280,12 +282,12 @@ func (d *driver) install() error {
 	last := d.last
 	d.first, d.last, d.applied, d.terms[index] = index+1, index, index, d.term
 	d.st.High.RaiseApplied(index)
-	return d.promised(s, func() error { return d.log.DeleteRange(s.First, last) })
+	return d.journaled(s, func() error { return d.log.DeleteRange(s.First, last) })
 }
 
 func (d *driver) writeSnapshot(index, term uint64) error {
 	d.snapshot = index
-	return d.promised(step{Kind: stepSnap, Last: index, Term: term}, func() error {
+	return d.journaled(step{Kind: stepSnap, Last: index, Term: term}, func() error {
 		conf := raft.Configuration{Servers: []raft.Server{{ID: serverID(d.cfg.Self.Node), Address: serverAddress(d.cfg.Self.Node)}}}
 		_, transport := raft.NewInmemTransport("")
 		sink, err := d.st.Snapshots.Create(1, index, term, conf, 1, transport)

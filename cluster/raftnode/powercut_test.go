@@ -1,4 +1,5 @@
-// The power fails at any moment: what the store had promised is there, and the node starts again.
+// This file simulates a power cut at arbitrary moments. Everything that the store had acknowledged must survive, and
+// the node must start again.
 
 package raftnode
 
@@ -23,8 +24,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// driven starts the driver with a supervised disk.
-func driven(t *testing.T, dir string, seed uint64, steps int, faults ...disk.Fault) (*disk.Process, *bytes.Buffer) {
+// startDriver starts the driver with its disk access intercepted.
+func startDriver(t *testing.T, dir string, seed uint64, steps int, faults ...disk.Fault) (*disk.Process, *bytes.Buffer) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), envDriverDir+"="+dir, envDriverSeed+"="+strconv.FormatUint(seed, 10), envDriverSteps+"="+strconv.Itoa(steps))
@@ -35,17 +36,17 @@ func driven(t *testing.T, dir string, seed uint64, steps int, faults ...disk.Fau
 	return p, &out
 }
 
-// promise is what the store had answered when the power failed.
+// promise is what the store had acknowledged when the power failed.
 type promise struct {
 	term, voteTerm uint64
 	candidate      string
 	first, last    uint64
 	terms          map[uint64]uint64
 	snapshot       uint64
-	open           step // begun and not answered; its effect may be there or not
+	open           step // the step that was started but not acknowledged, which may or may not have taken effect
 }
 
-// promises reads the journal out of the events before the cut.
+// promises reads the journal from the events that precede the power cut.
 func promises(events []disk.Event) (promise, error) {
 	p := promise{first: 1, terms: map[uint64]uint64{}}
 	for _, e := range events {
@@ -81,7 +82,7 @@ func promises(events []disk.Event) (promise, error) {
 	return p, nil
 }
 
-// kept reports what of the promise the directory does not hold.
+// kept returns an error if the directory lacks anything that was acknowledged.
 func (p promise) kept(dir string) error {
 	cfg := driverConfig(dir)
 	if err := cfg.setDefaults(); err != nil {
@@ -109,7 +110,7 @@ func (p promise) kept(dir string) error {
 		last = p.open.First - 1
 	}
 	if s := st.Found.Snapshot; s != nil && s.Index > last {
-		first = s.Index + 1 // it was installed, and a start drops the log that it has overtaken
+		first = s.Index + 1 // The snapshot was installed, so startup deletes the log that it replaced.
 	}
 	for i := first; i <= last; i++ {
 		var e raft.Log
@@ -135,14 +136,14 @@ func (p promise) keptVote(st *storage.Store) error {
 		candidate = string(v)
 	}
 	given := term == p.voteTerm && candidate == p.candidate
-	giving := p.open.Candidate != "" && term == p.open.Term // its answer has not left yet
+	giving := p.open.Candidate != "" && term == p.open.Term // The vote has not been sent to the candidate yet.
 	if !given && !giving {
 		return fmt.Errorf("voted in term %d for %q, not in %d for %q", term, candidate, p.voteTerm, p.candidate)
 	}
 	return nil
 }
 
-// cutPower checks so many crash points of a record and returns what was found wrong.
+// cutPower checks the given number of crash points in a recording, and returns the problems that it found.
 func cutPower(t *testing.T, events []disk.Event, points int, losses []disk.Loss, rng *rand.Rand) (wrong []string, lost int) {
 	t.Helper()
 	dir := t.TempDir()
@@ -164,10 +165,10 @@ func cutPower(t *testing.T, events []disk.Event, points int, losses []disk.Loss,
 	return wrong, lost
 }
 
-// recorded runs the driver to its end.
-func recorded(t *testing.T, seed uint64, steps int) []disk.Event {
+// recordDriver runs the driver to completion, and returns its disk events.
+func recordDriver(t *testing.T, seed uint64, steps int) []disk.Event {
 	t.Helper()
-	p, out := driven(t, t.TempDir(), seed, steps)
+	p, out := startDriver(t, t.TempDir(), seed, steps)
 	require.NoError(t, p.Wait(), "%s", out)
 	events := p.Events()
 	last, err := promises(events)
@@ -179,15 +180,15 @@ func recorded(t *testing.T, seed uint64, steps int) []disk.Event {
 
 var allLosses = []disk.Loss{disk.Drop, disk.Cut, disk.Tear}
 
-func TestPowerCut(t *testing.T) {
+func TestAcknowledgedWritesSurviveAPowerCut(t *testing.T) {
 	const seed = 7
-	events := recorded(t, seed, 60)
+	events := recordDriver(t, seed, 60)
 	wrong, lost := cutPower(t, events, 4, allLosses, rand.New(rand.NewPCG(seed, 2)))
 	require.Empty(t, wrong)
 	require.NotZero(t, lost, "no power cut took anything")
 	t.Logf("%d operations recorded, %d lost at 4 crash points", len(events), lost)
 
-	// A store that does not wait for its disk is found out.
+	// The test must detect a store that does not sync its writes.
 	unsynced := slices.DeleteFunc(slices.Clone(events), func(e disk.Event) bool { return e.Op == disk.Sync && strings.HasSuffix(e.Path, storage.LogFile) })
 	p, err := promises(unsynced)
 	require.NoError(t, err)
@@ -197,7 +198,7 @@ func TestPowerCut(t *testing.T) {
 	require.Error(t, p.kept(to))
 }
 
-// driveMain is the supervised process' main function.
+// driveMain is the main function of the child process.
 func driveMain() int {
 	run := drive
 	if os.Getenv(envNode) != "" {

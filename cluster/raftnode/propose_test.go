@@ -1,4 +1,4 @@
-// What a caller is told of a proposal that was tried more than once.
+// This file tests the error that a caller gets for a proposal that was attempted more than once.
 
 package raftnode
 
@@ -14,10 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// TestOnlyVerdictsSettleAnUnknownOutcome: after an attempt that may have been
-// committed, or still comes to the log, nothing but the state machine's own refusal
-// for a reason that lasts makes the outcome certain.
-func TestOnlyVerdictsSettleAnUnknownOutcome(t *testing.T) {
+// After an attempt that may have been committed, or may still reach the log, only a permanent rejection by the state
+// machine makes the outcome certain.
+func TestOnlyPermanentRejectionsSettleAnUnknownOutcome(t *testing.T) {
 	verdict := func(c fsm.RejectCode) error { return cluster.FromRejection(&fsm.Rejection{Code: c}) }
 	transported := func(k cluster.Kind, code string) error { return &cluster.Error{Kind: k, Code: code} }
 	for _, c := range []struct {
@@ -32,14 +31,14 @@ func TestOnlyVerdictsSettleAnUnknownOutcome(t *testing.T) {
 		{verdict(fsm.RejectConfig), true},
 		{verdict(fsm.RejectRemoved), true},
 		{verdict(fsm.RejectInvalid), true},
-		// An attempt on its way may be appended when these have passed.
+		// An attempt that is still in flight may be appended after these conditions have passed.
 		{verdict(fsm.RejectUninitialised), false},
 		{verdict(fsm.RejectHeld), false},
 		{verdict(fsm.RejectAbandoned), false},
 		{verdict(fsm.RejectMember), false},
 		{verdict(fsm.RejectBound), false},
 		{verdict(fsm.RejectUnsupported), false},
-		// The second attempt meets a leader that does not know this node yet, or is of an older build.
+		// The second attempt reaches a leader that does not know this node yet, or that runs an older build.
 		{transported(cluster.JoinRejected, "FY-NET-012"), false},
 		{transported(cluster.IncompatibleVersion, "FY-NET-026"), false},
 		{transported(cluster.TransportFailure, "FY-NET-015"), false},
@@ -63,10 +62,9 @@ func TestOnlyVerdictsSettleAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// TestFailedEngineKnowsNoOutcome: a leader that is cut off appends a proposal, loses
-// its leadership, and then its engine ends while the proposal is tried again: the entry
-// is on its disk, and may be committed yet.
-func TestFailedEngineKnowsNoOutcome(t *testing.T) {
+// An isolated leader appends a proposal, loses its leadership, and then fails while the proposal is being retried. The
+// outcome must be reported as unknown, because the entry is on its disk and may still be committed.
+func TestFailedNodeReportsAnUnknownOutcome(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.connect(false)
@@ -88,9 +86,8 @@ func TestFailedEngineKnowsNoOutcome(t *testing.T) {
 	})
 }
 
-// TestHungLeaderHoldsNoProposal: what was sent to a leader that does not answer is sent
-// to the next one as soon as there is one.
-func TestHungLeaderHoldsNoProposal(t *testing.T) {
+// A proposal that was forwarded to an unresponsive leader must be sent to the next leader as soon as there is one.
+func TestForwardedProposalMovesToTheNextLeader(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		old := f.leader()
 		follower := f.others(old)[0]

@@ -1,4 +1,4 @@
-// Proposals: the leader appends them, and other nodes forward them. Errors say whether the outcome is unknown.
+// This file commits proposals. The leader appends them to the log, and other nodes forward them to the leader.
 
 package raftnode
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// proposePause is the wait between attempts while no leader takes the proposal.
+// proposePause is the pause between attempts while no leader accepts the proposal.
 const proposePause = 50 * time.Millisecond
 
 // proposer commits proposals. It appends them if this node leads, and otherwise forwards them to the leader. It also
@@ -48,7 +48,7 @@ func (p *proposer) propose(ctx context.Context, proposal fsm.Proposal) (commit c
 	}
 	ctx, end := spans.Propose(ctx, proposal.Command)
 	defer func() { end(commit, err) }()
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	changed, unsubscribe := p.life.changes.Subscribe()
 	defer unsubscribe()
@@ -71,7 +71,8 @@ func (p *proposer) propose(ctx context.Context, proposal fsm.Proposal) (commit c
 	}
 }
 
-// admits keeps a command of an inactive feature version out of the log: older replicas would stop at it.
+// admits returns an error for a command whose feature version is not active. Such a command must stay out of the log,
+// because older replicas would stop at it.
 func (p *proposer) admits(c fsm.Command) error {
 	var rejection *fsm.Rejection
 	if errors.As(p.replica.view().Admits(c), &rejection) {
@@ -92,8 +93,8 @@ func withOutcome(err error, unknown bool, c fsm.Command) error {
 	return &doubtful
 }
 
-// worthRetrying reports whether another attempt can succeed. A leader-only command cannot once this node stops
-// leading.
+// worthRetrying reports whether another attempt can succeed. A command that only the leader may propose cannot succeed
+// once this node has stopped leading.
 func (p *proposer) worthRetrying(err error, c fsm.Command) bool {
 	if !cluster.KindOf(err).Retryable() || p.life.closed() {
 		return false
@@ -120,15 +121,15 @@ func (p *proposer) attempt(ctx context.Context, c fsm.Command, data []byte) (clu
 	return p.forward(ctx, leader, data)
 }
 
-// append hands the proposal to the log and waits for its result.
+// append adds the proposal to the log and waits for its result.
 func (p *proposer) append(ctx context.Context, data []byte) (commit cluster.Commit, err error) {
 	ctx, end := spans.Commit(ctx)
 	defer func() { end(commit, err) }()
 	return p.lib.apply(ctx, data)
 }
 
-// bounded adds the default timeout to a context that has no deadline.
-func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+// withDefaultTimeout adds the default timeout to a context that has no deadline.
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}

@@ -1,4 +1,5 @@
-// Removal: a voter that is gone for good does not stop its own removal, and afterwards stops nothing.
+// This file tests the removal of voters. A voter that is permanently gone must block neither its own removal nor
+// anything afterwards.
 
 package raftnode
 
@@ -16,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestRemoveServerThatIsGone(t *testing.T) {
+func TestDeadVoterCanBeRemoved(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		gone := f.others(leader)[0]
@@ -36,7 +37,7 @@ func TestRemoveServerThatIsGone(t *testing.T) {
 	})
 }
 
-func TestRemoveServerNeedsTheOthers(t *testing.T) {
+func TestRemovalNeedsTheRemainingVoters(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		others := f.others(leader)
@@ -49,10 +50,9 @@ func TestRemoveServerNeedsTheOthers(t *testing.T) {
 	})
 }
 
-// TestUnknownOutcomeRemovalAmidWrites: with many writes in flight a leader hands over
-// and is removed by the next one. Every caller is told an outcome, whatever was
-// acknowledged is in the state of all who stay, and their states never differ.
-func TestUnknownOutcomeRemovalAmidWrites(t *testing.T) {
+// With many writes in flight, a leader transfers leadership and is removed by its successor. Every caller must get a
+// result, every acknowledged write must be in the state of all remaining nodes, and their states must never differ.
+func TestRemovingALeaderUnderLoadLosesNoWrite(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {
 		old := f.leader()
 		var callers sync.WaitGroup
@@ -102,9 +102,9 @@ func TestUnknownOutcomeRemovalAmidWrites(t *testing.T) {
 	})
 }
 
-// TestElectionStabilityRemovedNodeUnsettlesNobody: a voter that was removed while it
-// was away, and comes back with what it had, costs no term and no leader.
-func TestElectionStabilityRemovedNodeUnsettlesNobody(t *testing.T) {
+// A voter that was removed while it was down, and then restarts with its old files, must not cause a new term or a
+// leader change.
+func TestRemovedVoterCausesNoElectionWhenItReturns(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		away := f.others(leader)[0]
@@ -123,10 +123,9 @@ func TestElectionStabilityRemovedNodeUnsettlesNobody(t *testing.T) {
 	})
 }
 
-// TestChangeUnderWayIsNoFact: who asks for a change that another caller has just
-// begun is told of success when it is committed, and not because it is in the log:
-// it goes when the leader does.
-func TestChangeUnderWayIsNoFact(t *testing.T) {
+// A caller may ask for a membership change that another caller has just started. It must be told of success only when
+// the change is committed, because an uncommitted entry can be lost with its leader.
+func TestMembershipChangeSucceedsOnlyOnceCommitted(t *testing.T) {
 	for name, ask := range map[string]func(ctx context.Context, leader *member, next, other fsm.NodeID) error{
 		"add a learner": func(ctx context.Context, l *member, next, _ fsm.NodeID) error { return l.node.AddNonvoter(ctx, next) },
 		"give the vote": func(ctx context.Context, l *member, _, other fsm.NodeID) error { return l.node.AddVoter(ctx, other) },

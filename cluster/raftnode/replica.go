@@ -44,7 +44,7 @@ func newReplica(cfg *Config, life *lifecycle, store *storage.Store, applied func
 		store.High.RaiseApplied(index)
 		applied(index)
 	}
-	m.giveUp = life.fail
+	m.fail = life.fail
 	m.revoking = r.persistRevocation
 	m.before = cfg.beforeApply
 	m.hashed = cfg.Applied
@@ -73,7 +73,7 @@ func wrapped[S any](store S, wrap func(S) S) S {
 
 // libraryStores returns the stores to start the library with. Their writes are timed for the watchdog, and growth counts
 // the bytes that are appended after each snapshot.
-func (r *replica) libraryStores(growth *volume) (libraryStores, error) {
+func (r *replica) libraryStores(growth *logGrowth) (libraryStores, error) {
 	r.log.wrote = growth.wrote
 	r.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {
 		growth.reset()

@@ -1,4 +1,4 @@
-// Elections on slow disks.
+// This file tests elections on slow disks.
 
 package raftnode
 
@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
-// slowTerms takes a second to store a term, and notes whether a lower one follows.
+// slowTerms is a stable store that takes a second to store a term, and records whether a lower term is stored
+// afterwards.
 type slowTerms struct {
 	Stable
 	writing, lowered atomic.Bool
@@ -30,7 +31,7 @@ func (s *slowTerms) SetUint64(key []byte, value uint64) error {
 	return err
 }
 
-// restartWithSlowTerms restarts a follower on a disk that is as slow as its probe says.
+// restartWithSlowTerms restarts a follower with a slow stable store, and with a disk probe that is equally slow.
 func (w *wires) restartWithSlowTerms(m *member) *slowTerms {
 	slow := &slowTerms{}
 	w.kill(m)
@@ -73,7 +74,7 @@ func TestLateHeartbeatDoesNotLowerTheStoredTerm(t *testing.T) {
 		from := []byte(serverID(leader.id))
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from}, Term: term}
 		sent := time.Now()
-		// The answer may come too late.
+		// The reply may time out.
 		_ = leader.cfg.Transport.AppendEntries(serverID(candidate.id), serverAddress(candidate.id), heartbeat, &raft.AppendEntriesResponse{})
 		w.settle()
 		require.True(t, candidate.cfg.Transport.Heard(leader.id).After(sent), "the heartbeat has not arrived")

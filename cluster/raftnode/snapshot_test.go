@@ -1,4 +1,5 @@
-// Snapshots: restart with an equal state, a bounded log, membership after an installed snapshot.
+// This file tests snapshots. A restart must restore the same state, the log must stay bounded, and an installed
+// snapshot must carry the membership.
 
 package raftnode
 
@@ -19,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// What a daemon is configured with by default is what the engine does by itself.
-func TestDefaultsAreThoseOfTheConfiguration(t *testing.T) {
+// The defaults of the daemon's configuration must equal this package's own defaults.
+func TestDefaultsMatchTheDaemonConfiguration(t *testing.T) {
 	c := config.Default().Cluster
 	require.Equal(t, SnapshotPolicy{}.withDefaults(), SnapshotPolicy{Entries: uint64(c.Snapshots.Entries), Bytes: uint64(c.Snapshots.Bytes), Trailing: trailingLogs})
 	heartbeat, election, lease := c.Timers.Scaled()
@@ -54,7 +55,7 @@ func TestRestartFromSnapshot(t *testing.T) {
 	})
 }
 
-func TestLogBounded(t *testing.T) {
+func TestLogSizeStaysBounded(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap)
@@ -63,7 +64,7 @@ func TestLogBounded(t *testing.T) {
 		for range 32 {
 			proposers.Go(func() {
 				for range 100 {
-					// Rejected or not, each is an entry.
+					// Each proposal is an entry, even if it is rejected.
 					_, _ = m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 				}
 			})
@@ -78,7 +79,7 @@ func TestLogBounded(t *testing.T) {
 }
 
 func TestSnapshotTriggers(t *testing.T) {
-	const many, each = 40, 100 // entries, and below the bytes of one
+	const many, each = 40, 100 // a number of entries, and a lower bound on the size of each in bytes
 	for name, c := range map[string]struct {
 		policy SnapshotPolicy
 		taken  bool
@@ -117,8 +118,8 @@ func snapshots(t *testing.T, m *member) []*raft.SnapshotMeta {
 	return list
 }
 
-// A follower that was away so long that it needs a snapshot learns the
-// configuration index from it, and can lead a membership change.
+// A follower that catches up from a snapshot must learn the configuration index from it, so that it can change the
+// membership when it leads.
 func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -158,7 +159,7 @@ func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 	})
 }
 
-// An installed snapshot counts as applied once the state machine has it, and then all of it.
+// An installed snapshot counts as applied only when the state machine has restored it, and then up to its last index.
 func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
@@ -167,7 +168,7 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		old := m.node.View().Index
 		m.close()
 		short := leader.node.lib.raft.ReloadableConfig()
-		short.TrailingLogs = 4 // fewer than the follower lacks
+		short.TrailingLogs = 4 // This is fewer entries than the follower lacks.
 		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 16, 4)
 		next := f.add()
@@ -194,7 +195,7 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 		<-time.After(2 * cluster.ConfirmationBound)
 		passed, mark, confirmed, view := n.replica.machine.passed.Load(), n.replica.store.High.Load().Applied, n.Confirmed(), n.View().Index
 		let <- struct{}{}
-		<-held // by the entry that announces its new incarnation
+		<-held // The state machine is now blocked in the entry that announces its new incarnation.
 		restored := n.replica.machine.passed.Load()
 		close(free)
 		let <- struct{}{}
@@ -209,7 +210,8 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 	})
 }
 
-// How much of the log an installed snapshot takes away is known also while the disk does not give its state.
+// The index of the newest snapshot must be known even while its state cannot be read, because it determines how much of
+// the log is deleted.
 func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, f *fleet) {
 		m := f.leader()
@@ -229,7 +231,7 @@ func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
 	})
 }
 
-func TestSnapshotThatCannotBeReadBack(t *testing.T) {
+func TestSnapshotIsDiscardedIfItCannotBeReadBack(t *testing.T) {
 	state := fsm.NewState()
 	b, err := state.EncodeSnapshot()
 	require.NoError(t, err)

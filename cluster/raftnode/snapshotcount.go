@@ -1,4 +1,4 @@
-// Counting the snapshots that could not be written, for the alert on them.
+// This file counts the snapshots that could not be written, so that an alert can report them.
 
 package raftnode
 

@@ -1,4 +1,5 @@
-// The store refuses every doubt with its own code and leaves the files as they are.
+// This file checks that a store that may be damaged is refused with a specific code, and that its files are left
+// unchanged.
 
 package raftnode
 
@@ -23,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// files is a fingerprint of every file under a directory.
+// files returns a fingerprint of every file under a directory.
 func files(t testing.TB, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -39,8 +40,8 @@ func files(t testing.TB, dir string) map[string]string {
 	return out
 }
 
-// lived is a stopped node that bootstrapped, committed and took a snapshot.
-func lived(t *testing.T) *member {
+// stoppedNode returns a stopped node that has bootstrapped, committed entries and taken a snapshot.
+func stoppedNode(t *testing.T) *member {
 	t.Helper()
 	f := newFleet(t)
 	m := f.add()
@@ -56,7 +57,7 @@ func lived(t *testing.T) *member {
 	return m
 }
 
-func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
+func TestSuspectStoreIsRefusedAndLeftUnchanged(t *testing.T) {
 	db := func(m *member) string { return filepath.Join(m.dir, "raft", storage.LogFile) }
 	edit := func(t *testing.T, path string, at int64, with []byte) {
 		t.Helper()
@@ -66,7 +67,7 @@ func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, file.Close())
 	}
-	original, foreign := lived(t), lived(t)
+	original, foreign := stoppedNode(t), stoppedNode(t)
 	for name, c := range map[string]struct {
 		damage func(t *testing.T, m *member)
 		want   *cluster.Error
@@ -143,7 +144,7 @@ func TestStorageFilesInDoubtAreRefusedUntouched(t *testing.T) {
 }
 
 func TestDamagedSnapshots(t *testing.T) {
-	m := lived(t)
+	m := stoppedNode(t)
 	n := m.start(alone)
 	m.f.leader()
 	require.NoError(t, n.lib.raft.Snapshot().Error())
@@ -160,9 +161,9 @@ func TestDamagedSnapshots(t *testing.T) {
 	require.Equal(t, before, files(t, m.dir))
 }
 
-func TestDirectoryInUse(t *testing.T) {
+func TestDirectoryInUseIsRefused(t *testing.T) {
 	t.Parallel()
-	m := lived(t)
+	m := stoppedNode(t)
 	m.start(alone)
 	start := time.Now()
 	before := files(t, filepath.Join(m.dir, "identity"))
@@ -174,10 +175,10 @@ func TestDirectoryInUse(t *testing.T) {
 	require.Equal(t, before[storage.MarkerFile], files(t, filepath.Join(m.dir, "identity"))[storage.MarkerFile])
 }
 
-// A lock held by another process is seen too, not only one of this process.
-func TestStorageFilesInUseByAnotherProcess(t *testing.T) {
+// A lock must also be detected when another process holds it.
+func TestStoreLockedByAnotherProcessIsRefused(t *testing.T) {
 	t.Parallel()
-	m := lived(t)
+	m := stoppedNode(t)
 	flock, err := exec.LookPath("flock")
 	require.NoError(t, err)
 	holder := exec.CommandContext(t.Context(), flock, "-x", filepath.Join(m.dir, "raft", storage.LogFile), "sh", "-c", "echo held; read x")
@@ -188,7 +189,7 @@ func TestStorageFilesInUseByAnotherProcess(t *testing.T) {
 	require.NoError(t, holder.Start())
 	defer func() {
 		require.NoError(t, in.Close())
-		_ = holder.Wait() // read meets the end of its input and fails
+		_ = holder.Wait() // The shell's read command fails at the end of its input.
 	}()
 	_, err = out.Read(make([]byte, 4))
 	require.NoError(t, err)
@@ -197,21 +198,21 @@ func TestStorageFilesInUseByAnotherProcess(t *testing.T) {
 }
 
 func TestBootstrapOverStateIsRefused(t *testing.T) {
-	m := lived(t)
+	m := stoppedNode(t)
 	before := files(t, m.dir)
 	cfg := m.config()
 	cfg.Bootstrap = true
 	_, err := Open(cfg)
 	require.ErrorIs(t, err, ErrBootstrapTwice)
 	require.Equal(t, before, files(t, m.dir))
-	// Without it the node goes on where it was.
+	// Without Bootstrap, the node starts with its existing state.
 	m.start(alone)
 	m.f.leader()
 	require.Equal(t, m.f.cluster, m.node.View().ClusterID)
 }
 
-// A crash between the library's bootstrap and the founding command: the next
-// start, without the flag, finishes the operator's explicit act.
+// The node crashes between the library's bootstrap and the InitCluster command. The next start must finish the
+// bootstrap that the operator asked for, even without the flag.
 func TestBootstrapFinishedAfterCrash(t *testing.T) {
 	f := newFleet(t)
 	m := f.add()
@@ -227,7 +228,7 @@ func TestBootstrapFinishedAfterCrash(t *testing.T) {
 	f.eventually(func() bool { return m.node.View().ClusterID == f.cluster })
 }
 
-func TestElectionStabilityTimersThatCannotWork(t *testing.T) {
+func TestUnworkableTimersAreRefused(t *testing.T) {
 	ms := time.Millisecond
 	for name, timers := range map[string]Timers{
 		"lease far below heartbeat": {30 * time.Second, 30 * time.Second, time.Second, 20 * ms},
@@ -251,8 +252,8 @@ func TestElectionStabilityTimersThatCannotWork(t *testing.T) {
 	require.NoError(t, fast.validate())
 }
 
-// What the disk refuses to give is not called damaged: it would be thrown away.
-func TestRefusedReadIsNotDamage(t *testing.T) {
+// A file that cannot be read must not be reported as damaged, or the operator would discard it.
+func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EACCES, syscall.EMFILE, syscall.ENOSPC, syscall.EROFS} {
 		err := fmt.Errorf("entry 7: %w", &fs.PathError{Op: "read", Path: storage.LogFile, Err: errno})
 		require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, err, "x"), cluster.ErrStoreFailed, errno)
@@ -269,15 +270,15 @@ func TestRefusedReadIsNotDamage(t *testing.T) {
 	require.ErrorIs(t, storage.Classify(cluster.ErrStoreCorrupt, cluster.ErrStoreForeign, "x"), cluster.ErrStoreForeign)
 }
 
-// blindLog is a log whose end the disk no longer gives.
+// blindLog is a log store whose last index cannot be read.
 type blindLog struct{ raft.LogStore }
 
 func (blindLog) LastIndex() (uint64, error) {
 	return 0, &fs.PathError{Op: "read", Path: storage.LogFile, Err: syscall.EIO}
 }
 
-func TestRefusedReadWhenTheEngineBeginsIsNotDamage(t *testing.T) {
-	m := lived(t)
+func TestReadErrorDuringStartupIsNotReportedAsDamage(t *testing.T) {
+	m := stoppedNode(t)
 	cfg := m.config()
 	cfg.WrapLog = func(l Log) Log { return blindLog{l} }
 	_, err := Open(cfg)
@@ -287,17 +288,17 @@ func TestRefusedReadWhenTheEngineBeginsIsNotDamage(t *testing.T) {
 	m.f.leader()
 }
 
-// pageFault is what the runtime panics with when a page of a mapped file cannot be read.
+// pageFault imitates the runtime's panic value for an unreadable page of a mapped file.
 type pageFault struct{}
 
 func (pageFault) Error() string { return "unexpected fault address" }
 func (pageFault) RuntimeError() {}
 func (pageFault) Addr() uintptr { return 4096 }
 
-// A snapshot that the disk does not give may be whole: none older is taken for it,
-// and it is not called damaged, whatever is wrong with another one.
+// An unreadable snapshot may be intact. The node must neither fall back to an older one nor report it as damaged,
+// whatever is wrong with the other snapshots.
 func TestUnreadableSnapshotIsRefused(t *testing.T) {
-	original := lived(t)
+	original := stoppedNode(t)
 	original.start(alone)
 	original.f.leader()
 	for range 2 {
@@ -314,11 +315,11 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		damage  func(*testing.T, Config) // before, for good
-		refuse  int                      // a file of which snapshot
+		damage  func(*testing.T, Config) // permanent damage that is done first
+		refuse  int                      // the snapshot of which one file is made unreadable
 		file    string
 		refused bool
-		from    int // which one a start goes on from, when it is not refused or no longer
+		from    int // the snapshot that the node starts from, if it is not refused or once the file is readable again
 	}{
 		"newest, its state":                      {nil, newest, storage.StateFile, true, newest},
 		"newest, its seal":                       {nil, newest, storage.SealFile, true, newest},
@@ -347,7 +348,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 			}
 			path, aside := filepath.Join(cfg.Dir, storage.SnapshotsDir, taken[c.refuse].ID, c.file), filepath.Join(t.TempDir(), c.file)
 			require.NoError(t, os.Rename(path, aside))
-			require.NoError(t, os.Mkdir(path, 0o700)) // to read a directory is refused
+			require.NoError(t, os.Mkdir(path, 0o700)) // Reading a directory fails.
 			if c.refused {
 				before := files(t, m.dir)
 				_, err := openStore(cfg)
@@ -365,7 +366,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-// sealNoise adds a newest snapshot that is as it was written, but no state.
+// sealNoise adds a newest snapshot that has valid checksums, but does not contain a valid state.
 func sealNoise(t *testing.T, cfg Config) {
 	t.Helper()
 	s, err := storage.OpenSnapshots(cfg.Dir, cfg.Logger)

@@ -1,4 +1,4 @@
-// This file defines our form of a Raft configuration.
+// This file defines this package's representation of a Raft configuration.
 
 package raftnode
 

@@ -1,4 +1,4 @@
-// The engine's timers, snapshot intervals and timeouts.
+// This file defines the Raft timers, the snapshot intervals and the other timeouts.
 
 package raftnode
 
@@ -10,20 +10,20 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/adaptive"
 )
 
-// Timers are the consensus timers. The library jitters them: an
-// election starts between one and two ElectionTimeouts, heartbeats leave about
-// every HeartbeatTimeout/10. The engine lengthens them while disks are slow, elections fail or daemons pause.
+// Timers holds the Raft timers. The library randomises them: an election starts after one to two ElectionTimeouts, and
+// heartbeats are sent about every HeartbeatTimeout/10. A node lengthens them while disks are slow, elections fail or
+// daemons pause.
 type Timers struct {
-	HeartbeatTimeout   time.Duration // silence after which a follower campaigns
-	ElectionTimeout    time.Duration // how long a campaign may last
-	LeaderLeaseTimeout time.Duration // silence of a majority after which a leader steps down
-	CommitTimeout      time.Duration // an idle follower learns of a commit after one to two times this
+	HeartbeatTimeout   time.Duration // how long a follower waits for the leader before it starts an election
+	ElectionTimeout    time.Duration // how long one election may take
+	LeaderLeaseTimeout time.Duration // how long a leader waits for a majority before it steps down
+	CommitTimeout      time.Duration // an idle follower learns of a commit within one to two times this
 }
 
 // DefaultTimers returns the default timers, with which a failover takes at most about 1.5 s. The leader repeats its
-// commit index to every follower each CommitTimeout, even when idle; the transport holds those repeats back. A
-// follower's confirmation waits for the commit index, and 100 ms is the longest CommitTimeout that keeps it well
-// within ConfirmationBound.
+// commit index to every follower once per CommitTimeout, even when idle, but the transport suppresses those repeats. A
+// follower's confirmation waits for the commit index, and 100 ms is the longest CommitTimeout that keeps it well within
+// ConfirmationBound.
 func DefaultTimers() Timers {
 	return Timers{
 		HeartbeatTimeout:   500 * time.Millisecond,
@@ -47,9 +47,9 @@ const (
 	// trailingLogs is the default of SnapshotPolicy.Trailing.
 	trailingLogs = 1024
 
-	// defaultStallLimit is how long one log write, or one apply, may be under way before the node stops leading.
+	// defaultStallLimit is how long one log write or one apply may take before the node stops leading.
 	defaultStallLimit = 10 * time.Second
-	// markInterval is how often the high-water mark follows the applied index.
+	// markInterval is how often the high-water mark is raised to the applied index.
 	markInterval = time.Second
 
 	// idlePing is the ping interval of a node that owns no role. It is short enough to keep the node's view confirmed
@@ -57,25 +57,27 @@ const (
 	idlePing = cluster.ConfirmationBound / 2
 	// pingsInFlight limits unanswered pings, so that they do not pile up on a dead link.
 	pingsInFlight = 8
-	// announceBackoff bounds the retries of the new incarnation's announcement.
+	// announceBackoffMin and announceBackoffMax limit the pause between attempts to announce a new incarnation.
 	announceBackoffMin = 100 * time.Millisecond
 	announceBackoffMax = 2 * time.Second
-	// announceRefusedMax is the longest pause before a refused announcement is repeated, which costs a log entry.
+	// announceRefusedMax is the longest pause before a rejected announcement is repeated. Each repetition costs a log
+	// entry.
 	announceRefusedMax = time.Minute
-	// announceWarnAfter is the refusal that is logged. The first ones can come from a view that lags.
+	// announceWarnAfter is the number of rejections after which a warning is logged. The first few can be caused by a
+	// view that is out of date.
 	announceWarnAfter = 5
 	// settleBound is how long a membership change waits for every voter to store it.
 	settleBound = 2 * time.Second
 	settlePoll  = 5 * time.Millisecond
 	// drainBound is how long Close waits for proposals in flight.
 	drainBound = 2 * time.Second
-	// closeBound is how long Close then waits for the library to stop, for a second drain and for the store's last
-	// writes. A hung disk could block these for ever.
+	// closeBound is how long Close waits after that for the library to stop, for a second drain and for the store's
+	// last writes. A hung disk could block these forever.
 	closeBound = 10 * time.Second
 )
 
-// validate rejects timers under which no leader could stay elected. The library accepts a lease far below the
-// heartbeat interval, which makes every leader step down at once.
+// validate rejects timers with which no leader could stay elected. The library accepts a lease far below the heartbeat
+// interval, which makes every leader step down immediately.
 func (t Timers) validate() error {
 	for _, x := range []struct {
 		name  string
@@ -95,13 +97,14 @@ func (t Timers) validate() error {
 	case t.LeaderLeaseTimeout > t.HeartbeatTimeout:
 		return ErrTimers.Because("leader lease timeout %s is above heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	case t.LeaderLeaseTimeout < t.HeartbeatTimeout/4:
-		// Heartbeats leave every HeartbeatTimeout/10 at best; below a quarter two lost ones depose the leader.
+		// Heartbeats are sent every HeartbeatTimeout/10 at best. With a shorter lease, two lost heartbeats would depose
+		// the leader.
 		return ErrTimers.Because("leader lease timeout %s is below a quarter of heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	}
 	return nil
 }
 
-// adaptable returns the timers from which package adaptive starts.
+// adaptable returns the base timers for package adaptive.
 func (t Timers) adaptable() adaptive.Timers {
 	return adaptive.Timers{Heartbeat: t.HeartbeatTimeout, Election: t.ElectionTimeout, Lease: t.LeaderLeaseTimeout, Confirmation: cluster.ConfirmationBound}
 }

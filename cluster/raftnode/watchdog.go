@@ -64,13 +64,13 @@ func (w *watchdog) run() {
 // check returns an exit code and an error if the process must exit.
 func (w *watchdog) check(now time.Time) (code int, e *cluster.Error) {
 	step := 2 * w.interval
-	if d := max(w.logWrite.look(now, step), w.stableWrite.look(now, step), w.otherWrite.look(now, step)); d > w.cfg.StallLimit {
+	if d := max(w.logWrite.check(now, step), w.stableWrite.check(now, step), w.otherWrite.check(now, step)); d > w.cfg.StallLimit {
 		return ExitStorage, ErrStoreStalled.Because("a write has been outstanding for %s", d.Round(time.Millisecond))
 	}
 	if d := w.lib.transferStall(&w.transfer, now, step); d > w.leadership.transferLimit() {
 		return ExitHung, ErrHandoverStuck.Because("proposals have been refused for %s", d.Round(time.Millisecond))
 	}
-	d := w.apply.look(now, step)
+	d := w.apply.check(now, step)
 	if d <= w.cfg.StallLimit {
 		return 0, nil
 	}

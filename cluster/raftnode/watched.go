@@ -1,5 +1,5 @@
-// Timing the writes other than appends: snapshots, log deletions and the high-water mark. When it installs a snapshot
-// the library does the first two on its main loop, so a disk that hangs there blocks everything.
+// This file times the writes other than appends: snapshots, log deletions and the high-water mark. When the library
+// installs a snapshot, it does the first two on its main loop, so a disk that hangs there blocks everything.
 
 package raftnode
 
@@ -11,31 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// several is a timer for concurrent operations. It reports the oldest.
-type several struct {
+// multiTimer is a timer for concurrent operations. It reports the oldest one that is still running.
+type multiTimer struct {
 	timer
-	mu    sync.Mutex
-	under []*time.Time
+	mu      sync.Mutex
+	running []*time.Time
 }
 
 // start registers an operation and returns the function that ends it.
-func (s *several) start(now time.Time) (stop func()) {
+func (s *multiTimer) start(now time.Time) (stop func()) {
 	op := &now
-	s.change(func() { s.under = append(s.under, op) })
+	s.change(func() { s.running = append(s.running, op) })
 	return func() {
-		s.change(func() { s.under = slices.DeleteFunc(s.under, func(t *time.Time) bool { return t == op }) })
+		s.change(func() { s.running = slices.DeleteFunc(s.running, func(t *time.Time) bool { return t == op }) })
 	}
 }
 
-func (s *several) change(do func()) {
+func (s *multiTimer) change(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	do()
-	if len(s.under) == 0 {
+	if len(s.running) == 0 {
 		s.stop()
 		return
 	}
-	s.since.Store(s.under[0])
+	s.since.Store(s.running[0])
 }
 
 // watchedSnapshots wraps a snapshot store and times its writes.

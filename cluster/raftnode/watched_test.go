@@ -1,4 +1,5 @@
-// A disk that hangs where nothing is appended: a follower that waits for it can neither vote nor append, and must end.
+// This file tests a disk that hangs in a write other than an append. A follower that waits for it can neither vote nor
+// append, so it must exit.
 
 package raftnode
 
@@ -12,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// hangsAt blocks one kind of write until it is let go.
+// hangsAt blocks one kind of write until it is released.
 type hangsAt struct {
 	name string
 	let  chan struct{}
@@ -65,7 +66,7 @@ func (s hangingSink) Close() error {
 	return s.SnapshotSink.Close()
 }
 
-func TestHungInstallationEnds(t *testing.T) {
+func TestNodeExitsWhenASnapshotInstallationHangs(t *testing.T) {
 	const limit = 2 * time.Second
 	for _, where := range []string{"create", "write", "close", "delete", ""} {
 		t.Run(where, func(t *testing.T) {
@@ -74,7 +75,7 @@ func TestHungInstallationEnds(t *testing.T) {
 				m := f.others(leader)[0]
 				m.close()
 				short := leader.node.lib.raft.ReloadableConfig()
-				short.TrailingLogs = 4 // fewer than the follower lacks
+				short.TrailingLogs = 4 // This is fewer entries than the follower lacks.
 				require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 				fill(t, leader, 16, 4)
 				require.NoError(t, leader.node.lib.raft.Snapshot().Error())
@@ -99,23 +100,22 @@ func TestHungInstallationEnds(t *testing.T) {
 	}
 }
 
-// TestSeveralOperations: a timer of operations that may be under way together shows the oldest.
-func TestSeveralOperations(t *testing.T) {
-	var s several
+func TestMultiTimerReportsTheOldestOperation(t *testing.T) {
+	var s multiTimer
 	now := time.Now()
 	first := s.start(now)
 	second := s.start(now.Add(time.Second))
-	require.Equal(t, 3*time.Second, s.lasts(now.Add(3*time.Second)))
+	require.Equal(t, 3*time.Second, s.elapsed(now.Add(3*time.Second)))
 	first()
-	require.Equal(t, 2*time.Second, s.lasts(now.Add(3*time.Second)))
+	require.Equal(t, 2*time.Second, s.elapsed(now.Add(3*time.Second)))
 	third := s.start(now.Add(2 * time.Second))
 	second()
-	require.Equal(t, time.Second, s.lasts(now.Add(3*time.Second)))
+	require.Equal(t, time.Second, s.elapsed(now.Add(3*time.Second)))
 	third()
-	require.Zero(t, s.lasts(now.Add(3*time.Second)))
+	require.Zero(t, s.elapsed(now.Add(3*time.Second)))
 }
 
-// refusingStable refuses every write.
+// refusingStable is a stable store that refuses every write.
 type refusingStable struct {
 	raft.StableStore
 	writes *int
@@ -124,8 +124,8 @@ type refusingStable struct {
 func (s refusingStable) Set([]byte, []byte) error       { *s.writes++; return diskFailed }
 func (s refusingStable) SetUint64([]byte, uint64) error { *s.writes++; return diskFailed }
 
-// Who opens a store on a disk that refuses a term is told, or needs no write at all; nobody waits.
-func TestStartOnADiskThatRefusesTerms(t *testing.T) {
+// On a disk that refuses to store a term, Open must either return an error or need no write at all. It must not block.
+func TestOpenDoesNotBlockIfTheTermCannotBeStored(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		writes := 0
 		refuse := func(c *Config) {
@@ -156,7 +156,7 @@ func TestStartOnADiskThatRefusesTerms(t *testing.T) {
 		require.Equal(t, 1, writes)
 
 		m := f.add()
-		n, err := open(m) // a new member writes none
+		n, err := open(m) // A new member does not write a term.
 		require.NoError(t, err)
 		require.NoError(t, n.Close())
 		m = f.add()

@@ -1,4 +1,5 @@
-// Decoding requests and errors of the control family, for this package and others that register handlers there.
+// This file decodes requests and errors of the control family, for this package and for others that register handlers
+// in it.
 
 package raftnode
 
@@ -11,11 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// ErrMalformed: a request of the control family that this build cannot read.
+// ErrMalformed means that this build cannot decode a request of the control family.
 var ErrMalformed = &cluster.Error{Kind: cluster.IncompatibleVersion, Code: "FY-RAFT-010", Message: "the request cannot be read",
 	Hint: "upgrade the older build"}
 
-// requestMode is built once and safe for concurrent use.
+// requestMode returns the CBOR decoding mode for requests. It is built once and is safe for concurrent use.
 var requestMode = sync.OnceValues(func() (cbor.DecMode, error) {
 	return cbor.DecOptions{
 		DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden,
@@ -36,8 +37,8 @@ func DecodeRequest(body []byte, into any) error {
 	return nil
 }
 
-// CallError converts a failed call's error back to a cluster.Error with its kind and code. OutcomeUnknown is set if
-// the call may have reached the peer.
+// CallError converts the error of a failed call back to a cluster.Error with its kind and code. OutcomeUnknown is set
+// if the call may have reached the peer.
 func CallError(err error) error {
 	var own *cluster.Error
 	var wire interface {

@@ -1,4 +1,4 @@
-// Nodes on a simulated network: real QUIC, real Raft transport, early election on.
+// This file runs nodes on a simulated network, with real QUIC, the real Raft transport and early election.
 
 package raftnode
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// wires joins the members of a fleet. Use it from the test's goroutine.
+// wires connects the members of a fleet to the simulated network. It must be used from the test's goroutine.
 type wires struct {
 	*fleet
 	sim  *netsim.Network
@@ -32,20 +32,22 @@ type wires struct {
 	probes int
 }
 
-// wire is what a running node holds of the network.
+// wire holds a running node's network resources.
 type wire struct {
 	conn     net.PacketConn
 	endpoint *transport.Endpoint
 }
 
-// wired runs a test with three voters under the shipped timers.
+// wired runs a test with three voters and the default timers.
 func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ca, err := pki.NewAuthority("", pki.AuthorityOptions{Validity: pki.Validity{NotBefore: time.Unix(0, 0)}})
 		require.NoError(t, err)
 		w := &wires{fleet: newFleet(t), sim: netsim.New(1), ca: ca, ports: map[fsm.NodeID]string{}, open: map[*member]wire{}}
-		defer func() { // also after a failure: a bubble that is left with goroutines panics, and ends all other tests
+		// Clean up after a failure too. A bubble that ends with running goroutines panics, which aborts all other
+		// tests.
+		defer func() {
 			for _, m := range w.nodes {
 				w.kill(m)
 			}
@@ -93,7 +95,7 @@ func (w *wires) settle() {
 	<-time.After(3 * time.Second)
 }
 
-// plug connects a member's next process.
+// plug returns an option that connects a member's next process to the network.
 func (w *wires) plug(m *member) func(*Config) {
 	return func(c *Config) {
 		cert, err := w.ca.Issue(pki.Node(w.cluster, m.id), pki.Validity{NotBefore: time.Unix(0, 0)})
@@ -125,13 +127,14 @@ func (w *wires) probePort() string {
 	return fmt.Sprintf("10.1.%d.%d:40000", w.probes/250, w.probes%250+1)
 }
 
-// crash takes a node's port away, as the end of its process does; the rest of it runs on unheard.
+// crash closes a node's port, as the death of its process would. The node keeps running, but no other node can reach
+// it.
 func (w *wires) crash(m *member) {
 	w.t.Helper()
 	require.NoError(w.t, w.open[m].conn.Close())
 }
 
-// kill crashes a node, unless that has happened, and waits for what is left of it.
+// kill crashes a node if that has not happened yet, and waits for its goroutines to end.
 func (w *wires) kill(m *member) {
 	w.t.Helper()
 	if m.node == nil {
@@ -139,10 +142,10 @@ func (w *wires) kill(m *member) {
 	}
 	_ = w.open[m].conn.Close()
 	m.close()
-	_ = w.open[m].endpoint.Close() // its socket is closed
+	_ = w.open[m].endpoint.Close() // Its socket is already closed.
 }
 
-// term is the highest term of the running nodes.
+// term returns the highest term among the running nodes.
 func (w *wires) term() (highest uint64) {
 	for _, m := range w.nodes {
 		if m.node != nil {
@@ -152,11 +155,12 @@ func (w *wires) term() (highest uint64) {
 	return highest
 }
 
-// byTimers waits for the successor of a leader that died at that time and in that term, and requires that the timers
-// alone elected it. Two of them may end at once and split the votes: that costs a term, and a whole election timeout.
-func (w *wires) byTimers(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
+// awaitTimedElection waits for the successor of a leader that died at the given time and term, and requires that the
+// ordinary timers elected it. Two timers may expire together and split the vote, which costs one more term and a whole
+// election timeout.
+func (w *wires) awaitTimedElection(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
 	w.t.Helper()
-	const oldestAppend = 110 * time.Millisecond // when a leader dies
+	const oldestAppend = 110 * time.Millisecond // the greatest age of the last append when a leader dies
 	next, led = w.leader(among...), w.term()
 	require.Greater(w.t, led, term)
 	timers, splits := DefaultTimers(), time.Duration(led-term-1)

@@ -115,7 +115,7 @@ func (l *library) lastPosition() early.Position {
 // other result.
 func (l *library) noteRefusal(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		l.refusals.keepOn(l.cfg.Now())
+		l.refusals.startIfStopped(l.cfg.Now())
 		return
 	}
 	l.refusals.stop()
@@ -129,7 +129,7 @@ func (l *library) noteRefusal(err error) {
 // which blocks forever. The "transfer in progress" flag then stays set in later terms too, and only a restart clears
 // it, so the watchdog exits the process. This can be removed when hashicorp/raft#696 is fixed.
 func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) time.Duration {
-	d := s.look(now, maxStep)
+	d := s.check(now, maxStep)
 	if d > 0 && !l.isLeader() {
 		l.refusals.stop()
 		return 0
