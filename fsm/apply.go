@@ -1,33 +1,32 @@
-// Apply: one log entry in, one result or rejection out, the same on every replica.
+// This file applies a log entry to the state. Every replica computes the same result or the same rejection.
 
 package fsm
 
-// Apply applies the entry at index of term. It is pure: the outcome depends on
-// the state, the term and the proposal alone. The error is a *Rejection, and
-// then nothing but the position in the log has changed.
+// Apply applies the proposal in the log entry with the given index and term. The outcome depends only on the state, the
+// term and the proposal. The error is always a *Rejection, in which case nothing has changed except the state's log
+// position.
 //
-// A request id that was accepted before, within the last MaxRecent requests,
-// returns its first result with Replay set and changes nothing. Rejected
-// requests are not remembered: a retry is judged anew.
+// If the request id is among the last MaxRecent accepted requests, Apply changes nothing and returns the original
+// result with Replay set. Rejected requests are not remembered, so a retry of one is evaluated again.
 func (s *State) Apply(index, term uint64, p Proposal) (Result, error) {
 	s.at = entry{Index: index, Term: term}
 	if res, ok := s.body.replay(p.Request); ok {
 		return res, nil
 	}
 	if err := p.check(); err != nil {
-		return Result{}, s.body.describe(reject(RejectInvalid, "%s", err))
+		return Result{}, s.body.withConfig(reject(RejectInvalid, "%s", err))
 	}
-	// Commands work on a copy, so that no rejection can leave half a change behind.
+	// Commands work on a copy, so that a rejection cannot leave a partial change behind.
 	next := s.body.clone()
 	if next.ClusterID.IsZero() && p.Command.Kind() != KindInitCluster {
 		return Result{}, reject(RejectUninitialised, "the cluster is not initialised")
 	}
 	if rej := admits(next.Feature, p.Command); rej != nil {
-		return Result{}, s.body.describe(rej)
+		return Result{}, s.body.withConfig(rej)
 	}
 	res, rej := p.Command.apply(&next, s.at)
 	if rej != nil {
-		return Result{}, s.body.describe(rej)
+		return Result{}, s.body.withConfig(rej)
 	}
 	res.Config = next.Config.Version
 	next.remember(p.Request, res)
@@ -35,8 +34,8 @@ func (s *State) Apply(index, term uint64, p Proposal) (Result, error) {
 	return res, nil
 }
 
-// describe adds what the proposer needs to form a better proposal.
-func (b *body) describe(r *Rejection) *Rejection {
+// withConfig adds the current configuration version to a rejection, so that the proposer can correct its proposal.
+func (b *body) withConfig(r *Rejection) *Rejection {
 	r.Config = b.Config.Version
 	return r
 }

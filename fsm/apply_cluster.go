@@ -1,4 +1,5 @@
-// Commands about the cluster as a whole: creation, maintenance, features.
+// This file applies the commands that concern the whole cluster: its creation, its maintenance state and its feature
+// version.
 
 package fsm
 
@@ -23,7 +24,7 @@ func (c SetMaintenance) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.State == b.Maintenance {
 		return Result{Epoch: b.MaintenanceEpoch, NoOp: true}, nil
 	}
-	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, MaintenanceNote{}, b.take()
+	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, MaintenanceNote{}, b.nextEpoch()
 	return Result{Epoch: b.MaintenanceEpoch}, nil
 }
 
@@ -41,6 +42,6 @@ func (c ActivateFeature) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{}, nil
 }
 
-// supports reports whether a build of this range may run with the feature
-// version active. There is no lower end: a build keeps what it once activated.
+// supports reports whether a build with this version range may run while feature version f is active. Min is not
+// checked, because a build supports every earlier feature version.
 func (r VersionRange) supports(f FeatureVersion) bool { return uint32(f) <= r.Max }

@@ -1,4 +1,4 @@
-// Commands about cluster-wide exclusive operations.
+// This file applies the commands that start and complete exclusive operations.
 
 package fsm
 
@@ -19,7 +19,7 @@ func (c StartExclusiveOperation) apply(b *body, _ entry) (Result, *Rejection) {
 	if role, coordinated := c.Scope.Coordinator(); coordinated && !b.grant(role).HeldBy(c.Owner, c.Incarnation) {
 		return Result{}, reject(RejectNotOwner, "%s is started by the owner of %s only", c.Scope, role)
 	}
-	x := ExclusiveLease{Scope: c.Scope, Owner: c.Owner, Incarnation: c.Incarnation, Epoch: b.take()}
+	x := ExclusiveLease{Scope: c.Scope, Owner: c.Owner, Incarnation: c.Incarnation, Epoch: b.nextEpoch()}
 	if held {
 		b.Exclusive[i] = x
 	} else {
@@ -28,7 +28,7 @@ func (c StartExclusiveOperation) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{Epoch: x.Epoch}, nil
 }
 
-// expectScope: the scope is free, or held by exactly the abandoned operation that is taken over.
+// expectScope checks that the scope is free, or that it is held by exactly the abandoned operation that c takes over.
 func (c StartExclusiveOperation) expectScope(b *body, i int, held bool) *Rejection {
 	if !held {
 		if c.Abandoned != 0 {

@@ -1,4 +1,4 @@
-// Checks, application and invariants of the commands of feature version 2.
+// This file validates and applies the commands of feature version 2, and checks the invariants of their state.
 
 package fsm
 
@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// maxRecovered keeps recovered counters far below PostgreSQL's bigint.
+// maxRecovered limits the generation and epoch that a recovery may set, to keep them far below the maximum of
+// PostgreSQL's bigint.
 const maxRecovered = 1 << 62
 
 func (n MaintenanceNote) check() error {
@@ -31,7 +32,7 @@ func (c DeclareMaintenance) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.ExpectedEpoch != b.MaintenanceEpoch {
 		return Result{}, staleEpoch("maintenance", c.ExpectedEpoch, b.MaintenanceEpoch)
 	}
-	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, c.Note, b.take()
+	b.Maintenance, b.MaintenanceNote, b.MaintenanceEpoch = c.State, c.Note, b.nextEpoch()
 	return Result{Epoch: b.MaintenanceEpoch}, nil
 }
 
@@ -50,7 +51,8 @@ func (b *body) revoke(r Revocation, now UnixMilli) (Result, *Rejection) {
 	if _, known := slices.BinarySearchFunc(b.Revoked, r, compareRevocations); known {
 		return Result{NoOp: true}, nil
 	}
-	// Prune only when full: a proposer with a wrong clock then rarely drops a live entry.
+	// Remove expired entries only when the list is full, so that a proposer with a wrong clock rarely drops a valid
+	// entry.
 	if len(b.Revoked) >= MaxRevoked {
 		b.Revoked = slices.DeleteFunc(b.Revoked, func(old Revocation) bool { return old.Expires < now })
 	}
@@ -107,14 +109,15 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.Refound {
 		b.Founded = c.To
 	}
-	// Vacant roles too: their last release may say that the database is ahead, which blocks placement.
+	// Include the roles that are already vacant. Their last release may say that the database is ahead, which would
+	// block their placement.
 	for _, g := range b.Roles {
 		b.vacate(g, CodeGenerationRaised, "a recovery raised the generation")
 	}
 	return Result{Epoch: b.Epoch}, nil
 }
 
-// checkFeature2 holds the invariants of the facts of feature version 2.
+// checkFeature2 checks the invariants of the fields that feature version 2 added.
 func (b *body) checkFeature2() error {
 	if b.Feature < Feature2 {
 		if b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
@@ -122,7 +125,7 @@ func (b *body) checkFeature2() error {
 		}
 		return nil
 	}
-	if len(b.Revoked) > MaxRevoked || !strictly(b.Revoked, compareRevocations) || b.Founded > b.Generation {
+	if len(b.Revoked) > MaxRevoked || !strictlySorted(b.Revoked, compareRevocations) || b.Founded > b.Generation {
 		return errors.New("revocations or the founded generation out of bounds")
 	}
 	if b.Rotation != (Rotation{}) {

@@ -1,21 +1,21 @@
-// Commands about members: admission, promotion, change, removal.
+// This file applies the commands that admit, promote, update and remove members.
 
 package fsm
 
 import "slices"
 
-// Legal moves of a member's state:
+// mayBecome reports whether UpdateMember may change a member's state from s to another state. The table shows all legal
+// transitions, and the command that makes each of them.
 //
-//	from     \ to  Active   Draining  Leaving   Removed
-//	(none)         Joining by AddLearner, Active by InitCluster
-//	Joining        update   -         -         force
-//	Active         -        update    -         force
-//	Draining       update   -         update    force
-//	Leaving        -        -         -         remove
-//	Removed        -        -         -         -
+//	from \ to  Active  Draining  Leaving  Removed
+//	Joining    update  -         -        force
+//	Active     -       update    -        force
+//	Draining   update  -         update   force
+//	Leaving    -       -         -        remove
 //
-// update = UpdateMember, remove = RemoveMember, force = RemoveMember{Force}.
-// Removed is never stored: the entry goes and its id stays as a tombstone.
+// Here "update" is UpdateMember, "remove" is RemoveMember, and "force" is RemoveMember with Force. A member starts as
+// Joining after AddLearner, or as Active after InitCluster. The state Removed is never stored: the member's entry is
+// deleted, and its id is kept as a tombstone.
 func (s MemberState) mayBecome(to MemberState) bool {
 	switch s {
 	case Joining, Draining:
@@ -83,10 +83,10 @@ func (c RemoveMember) apply(b *body, _ entry) (Result, *Rejection) {
 		return Result{}, reject(RejectMember, "node %s is the only voter", c.Node)
 	}
 	if len(b.Removed) >= MaxRemoved {
-		// A dropped tombstone would let a removed id return, so the bound stops removals instead.
+		// Dropping a tombstone would let a removed id rejoin, so at the limit further removals are refused instead.
 		return Result{}, reject(RejectBound, "the cluster has its maximum of %d removed ids", MaxRemoved)
 	}
-	b.strip(c.Node, CodeMemberRemoved, "the member was removed")
+	b.vacateRolesOf(c.Node, CodeMemberRemoved, "the member was removed")
 	b.Config.Members = slices.Delete(b.Config.Members, i, i+1)
 	b.Config.Version++
 	j, _ := b.removed(c.Node)
@@ -116,14 +116,14 @@ func (c UpdateMember) apply(b *body, _ entry) (Result, *Rejection) {
 		return Result{NoOp: true}, nil
 	}
 	if m.Incarnation != old.Incarnation {
-		b.strip(c.Node, CodeIncarnationEnded, "the owner's process was replaced by a new one")
+		b.vacateRolesOf(c.Node, CodeIncarnationEnded, "the owner's process was replaced by a new one")
 	}
 	b.Config.Members[i] = m
 	b.Config.Version++
 	return Result{}, nil
 }
 
-// over lays the set fields of the command over a member.
+// over returns m with the non-zero fields of the command applied to it.
 func (c UpdateMember) over(m Member) Member {
 	if !c.Incarnation.IsZero() {
 		m.Incarnation = c.Incarnation
@@ -160,8 +160,8 @@ func (b *body) onlyVoter(n NodeID) bool {
 	return !slices.ContainsFunc(b.Config.Members, func(m Member) bool { return m.Role == Voter && m.Node != n })
 }
 
-// process returns the member that this very process is; a process that is not
-// the committed incarnation of its node may do nothing.
+// process returns the member entry of node n, provided that inc is its committed incarnation. A process with any other
+// incarnation may not change the state.
 func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	i, known := b.member(n)
 	if !known {
@@ -174,10 +174,9 @@ func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	return m, nil
 }
 
-// strip takes every role from a node. Its exclusive operations stay held
-// without anybody's authority: they are abandoned until a successor has inspected
-// what they did.
-func (b *body) strip(n NodeID, code, reason string) {
+// vacateRolesOf vacates every role that a node owns. The node's exclusive operations stay held, but nobody may complete
+// them. They are abandoned until a successor has inspected their effects.
+func (b *body) vacateRolesOf(n NodeID, code, reason string) {
 	for _, g := range b.Roles {
 		if g.Owner == n {
 			b.vacate(g, code, reason)

@@ -1,10 +1,10 @@
-// Commands about roles: assignment, renewal, release, and the leadership that may assign.
+// This file applies the commands that assign, renew and release roles, and the one that begins a leadership.
 
 package fsm
 
 import "slices"
 
-// Release codes that Apply itself records when it vacates a role.
+// These are the release codes that Apply records when it vacates a role as a side effect of another command.
 const (
 	CodeIncarnationEnded = "FY-ROLE-020" // the owner restarted
 	CodeMemberRemoved    = "FY-ROLE-021" // the owner was removed
@@ -24,7 +24,7 @@ func (c AssignRole) apply(b *body, _ entry) (Result, *Rejection) {
 	if m.Role != Voter || m.State != Active {
 		return Result{}, reject(RejectMember, "node %s is %s %s; only an Active Voter owns a role", m.Node, m.State, m.Role)
 	}
-	g := RoleGrant{Role: c.Role, Epoch: b.take(), Owner: c.Owner, Incarnation: c.Incarnation}
+	g := RoleGrant{Role: c.Role, Epoch: b.nextEpoch(), Owner: c.Owner, Incarnation: c.Incarnation}
 	b.setGrant(g)
 	return Result{Epoch: g.Epoch}, nil
 }
@@ -36,10 +36,9 @@ func (c BumpEpoch) apply(b *body, e entry) (Result, *Rejection) {
 	return c.renewGrant(b)
 }
 
-// beginLeadership commits the LeaderEpoch of a new leadership, once per term
-// Raft alone decides who leads, so any member process may begin one, but
-// only inside the term it leads: a proposal that a later leader appended is
-// refused. Repeating it in the same term by the same process changes nothing.
+// beginLeadership commits the LeaderEpoch of a new leadership, at most once per term. Raft alone decides who leads, so
+// any member's process may propose this. The entry must belong to the term that the command names, so a proposal that a
+// later leader appended is refused. If the same process repeats the command in the same term, nothing changes.
 func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	if _, rej := b.process(c.Node, c.Incarnation); rej != nil {
 		return Result{}, rej
@@ -62,15 +61,14 @@ func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 		return Result{}, staleEpoch("the leadership", c.ExpectedEpoch, now.Epoch.Epoch)
 	}
 	b.Leader = leader{
-		Epoch: LeaderEpoch{Term: c.Term, Epoch: b.take()},
+		Epoch: LeaderEpoch{Term: c.Term, Epoch: b.nextEpoch()},
 		Node:  c.Node, Incarnation: c.Incarnation,
 	}
 	return Result{Epoch: b.Leader.Epoch.Epoch}, nil
 }
 
-// renewGrant gives the same owner a new epoch. A grant of an earlier leadership
-// is not renewed: it would look like one of the current leadership and keep the
-// role from the new leader, which is about to assign it anew.
+// renewGrant gives a role's owner a new epoch. A grant from an earlier leadership is not renewed. It would then look
+// like a grant of the current leadership, and prevent the new leader from reassigning the role.
 func (c BumpEpoch) renewGrant(b *body) (Result, *Rejection) {
 	g, rej := b.owned(c.Role, c.ExpectedEpoch, c.Node, c.Incarnation)
 	if rej != nil {
@@ -81,7 +79,7 @@ func (c BumpEpoch) renewGrant(b *body) (Result, *Rejection) {
 		r.Current = b.Leader.Epoch.Epoch
 		return Result{}, r
 	}
-	g.Epoch = b.take()
+	g.Epoch = b.nextEpoch()
 	b.setGrant(g)
 	return Result{Epoch: g.Epoch}, nil
 }
@@ -100,7 +98,7 @@ func (c ReleaseRole) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{Epoch: g.Epoch}, nil
 }
 
-// owned returns the grant when it has exactly this epoch and owner.
+// owned returns the role's grant if it has exactly this epoch and owner, and a rejection otherwise.
 func (b *body) owned(r Role, epoch Epoch, n NodeID, inc IncarnationID) (RoleGrant, *Rejection) {
 	g := b.grant(r)
 	if g.Epoch != epoch {
@@ -114,7 +112,8 @@ func (b *body) owned(r Role, epoch Epoch, n NodeID, inc IncarnationID) (RoleGran
 	return g, nil
 }
 
-// vacate ends a grant. Its epoch stays, so that the next expectation is exact.
+// vacate removes the owner from a grant and records why. The grant keeps its epoch, which the next AssignRole must name
+// as its ExpectedEpoch.
 func (b *body) vacate(g RoleGrant, code, reason string) {
 	x := Release{Role: g.Role, Epoch: g.Epoch, Node: g.Owner, Incarnation: g.Incarnation, Code: code, Reason: reason}
 	if i, ok := b.release(g.Role); ok {

@@ -1,4 +1,4 @@
-// Tests of Apply, one table per command: what is accepted, what is refused and with which code.
+// This file tests, for each command, when Apply accepts it and with which code it rejects it otherwise.
 
 package fsm
 
@@ -62,7 +62,7 @@ func testAddLearner(t *testing.T) {
 
 	voter := member(3)
 	voter.Role = Voter
-	l.refuse(RejectInvalid, AddLearner{ExpectedConfig: 2, Member: voter}) // learner first
+	l.refuse(RejectInvalid, AddLearner{ExpectedConfig: 2, Member: voter}) // A new member must be a learner first.
 
 	observer := member(3)
 	observer.Role = Observer
@@ -81,13 +81,13 @@ func testPromoteVoter(t *testing.T) {
 	l := newLab(t).found()
 	l.refuse(RejectMember, PromoteVoter{ExpectedConfig: 1, Node: node(2)})
 	l.must(AddLearner{ExpectedConfig: 1, Member: learner(2)})
-	l.refuse(RejectMember, PromoteVoter{ExpectedConfig: 2, Node: node(2)}) // Joining
+	l.refuse(RejectMember, PromoteVoter{ExpectedConfig: 2, Node: node(2)}) // The member is still Joining.
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), State: Active})
 	l.refuse(RejectConfig, PromoteVoter{ExpectedConfig: 2, Node: node(2)})
 	require.Equal(t, Result{Config: 4}, l.must(PromoteVoter{ExpectedConfig: 3, Node: node(2)}))
 	m, _ := l.s.View().Member(node(2))
 	require.Equal(t, Voter, m.Role)
-	l.refuse(RejectMember, PromoteVoter{ExpectedConfig: 4, Node: node(2)}) // a voter already
+	l.refuse(RejectMember, PromoteVoter{ExpectedConfig: 4, Node: node(2)}) // The member is already a voter.
 
 	observer := member(3)
 	observer.Role = Observer
@@ -100,7 +100,8 @@ func testRemoveMember(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	x := l.must(StartExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2)})
-	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(2)}) // Active, not forced
+	// The member is Active, and the removal is not forced.
+	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(2)})
 	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(8), Force: true})
 	l.refuse(RejectConfig, RemoveMember{ExpectedConfig: l.config() - 1, Node: node(2), Force: true})
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), State: Draining})
@@ -120,7 +121,8 @@ func testRemoveMember(t *testing.T) {
 	l.refuse(RejectNotOwner, CompleteExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2), Epoch: x.Epoch})
 
 	l.must(RemoveMember{ExpectedConfig: l.config(), Node: node(3), Force: true})
-	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(1), Force: true}) // the only voter
+	// The member is the only voter.
+	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(1), Force: true})
 }
 
 func testUpdateMember(t *testing.T) {
@@ -145,7 +147,7 @@ func testUpdateMember(t *testing.T) {
 	require.Equal(t, Active, m.State, "zero fields stay")
 	require.True(t, l.s.View().Role(SchedulerLeader).HeldBy(node(2), inc(2)), "the same process keeps its roles")
 
-	// A restart: the new process inherits nothing.
+	// After a restart, the new process has none of the old one's roles.
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), Incarnation: inc(22)})
 	v := l.s.View()
 	require.True(t, v.Role(SchedulerLeader).Vacant())
@@ -161,7 +163,7 @@ func testUpdateMember(t *testing.T) {
 func testAssignRole(t *testing.T) {
 	l := newLab(t).found().voter(2)
 	cmd := AssignRole{Role: SchedulerLeader, Owner: node(1), Incarnation: inc(1)}
-	l.refuse(RejectStaleLeader, cmd) // no leadership yet
+	l.refuse(RejectStaleLeader, cmd) // No leadership has begun yet.
 	l.elect(1)
 	old := l.lead()
 	cmd.Leader = LeaderEpoch{Term: old.Term, Epoch: old.Epoch + 1}
@@ -182,7 +184,8 @@ func testAssignRole(t *testing.T) {
 
 	l.must(AddLearner{ExpectedConfig: l.config(), Member: learner(3)})
 	l.must(UpdateMember{Node: node(3), ExpectedIncarnation: inc(3), State: Active})
-	l.refuse(RejectMember, AssignRole{Leader: old, Role: ReleaseCoordinator, Owner: node(3), Incarnation: inc(3)}) // learner
+	// The member is a learner.
+	l.refuse(RejectMember, AssignRole{Leader: old, Role: ReleaseCoordinator, Owner: node(3), Incarnation: inc(3)})
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), State: Draining})
 	l.refuse(RejectMember, AssignRole{Leader: old, Role: ReleaseCoordinator, Owner: node(2), Incarnation: inc(2)})
 
@@ -208,11 +211,12 @@ func testBumpEpoch(t *testing.T) {
 		require.Equal(t, first.Epoch, again.Epoch)
 		l.refuse(RejectStaleLeader, BumpEpoch{Term: 5, ExpectedEpoch: first.Epoch, Node: node(2), Incarnation: inc(2)})
 
-		l.term = 4 // a log whose terms fall is not believed
+		l.term = 4 // An entry from an earlier term must be rejected.
 		l.refuse(RejectStaleLeader, BumpEpoch{Term: 4, ExpectedEpoch: first.Epoch, Node: node(2), Incarnation: inc(2)})
 
 		l.term = 6
-		l.refuse(RejectStaleLeader, BumpEpoch{Term: 5, ExpectedEpoch: first.Epoch, Node: node(1), Incarnation: inc(1)}) // appended by the next leader
+		// The entry was appended by a later leader.
+		l.refuse(RejectStaleLeader, BumpEpoch{Term: 5, ExpectedEpoch: first.Epoch, Node: node(1), Incarnation: inc(1)})
 		second := l.must(BumpEpoch{Term: 6, ExpectedEpoch: first.Epoch, Node: node(2), Incarnation: inc(2)})
 		require.Greater(t, second.Epoch, first.Epoch)
 		v := l.s.View()
@@ -233,7 +237,7 @@ func testBumpEpoch(t *testing.T) {
 		require.True(t, l.s.View().Role(SchedulerLeader).HeldBy(node(2), inc(2)))
 		l.refuse(RejectStaleEpoch, bump)
 
-		// After a change of leader the old grant waits to be assigned anew.
+		// After a change of leader, an old grant cannot be renewed and must be reassigned.
 		l.elect(3)
 		bump.ExpectedEpoch = second.Epoch
 		require.Equal(t, l.lead().Epoch, l.refuse(RejectStaleLeader, bump).Current)
@@ -266,7 +270,7 @@ func testReleaseRole(t *testing.T) {
 	require.Equal(t, Release{Role: SchedulerLeader, Epoch: g.Epoch, Node: node(2), Incarnation: inc(2), Code: "FY-ROLE-099", Reason: "poison row"}, got)
 	l.refuse(RejectNotOwner, rel)
 
-	// By the leader, and only the last release is kept.
+	// The leader releases the role. Only the latest release is kept.
 	g = l.assign(SchedulerLeader, 3)
 	l.must(ReleaseRole{Leader: l.lead(), Role: SchedulerLeader, ExpectedEpoch: g.Epoch, Node: node(3), Incarnation: inc(3), Code: "FY-ROLE-022", Reason: "silent"})
 	require.Len(t, l.s.View().Releases, 1)
@@ -295,7 +299,8 @@ func testStartExclusive(t *testing.T) {
 	require.Equal(t, []ExclusiveLease{{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(2), Epoch: res.Epoch}}, l.s.View().Exclusive)
 	rej := l.refuse(RejectHeld, StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})
 	require.Equal(t, res.Epoch, rej.Current, "the holder's epoch")
-	l.must(StartExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2)}) // another scope
+	// Another scope is independent.
+	l.must(StartExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2)})
 	l.must(UpdateMember{Node: node(3), ExpectedIncarnation: inc(3), State: Draining})
 	l.must(CompleteExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(2), Epoch: res.Epoch})
 	l.refuse(RejectMember, StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(3), Incarnation: inc(3)})
@@ -319,7 +324,7 @@ func testCompleteExclusive(t *testing.T) {
 	require.Empty(t, l.s.View().Exclusive)
 	l.refuse(RejectStaleEpoch, done)
 
-	// The scope is free again, and the earlier holder's epoch no longer ends it.
+	// The scope is free again, and the previous holder's epoch cannot complete the next operation.
 	l.must(StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})
 	l.refuse(RejectStaleEpoch, done)
 }
@@ -333,7 +338,7 @@ func testActivateFeature(t *testing.T) {
 	}
 	l.refuse(RejectUnsupported, ActivateFeature{Expected: 3, Feature: 4})
 	l.must(UpdateMember{Node: node(1), ExpectedIncarnation: inc(1), Protocol: VersionRange{Min: 1, Max: 4}})
-	l.refuse(RejectUnsupported, ActivateFeature{Expected: 3, Feature: 4}) // node 2 does not
+	l.refuse(RejectUnsupported, ActivateFeature{Expected: 3, Feature: 4}) // Node 2 does not support that version.
 	l.refuse(RejectUnsupported, UpdateMember{Node: node(1), ExpectedIncarnation: inc(1), Protocol: VersionRange{Min: 1, Max: 2}})
 	old := learner(5)
 	old.Protocol.Max = 2

@@ -1,4 +1,4 @@
-// CertificateID: how the coordination state names a certificate or an authority.
+// This file defines how the coordination state identifies a certificate or a certificate authority.
 
 package fsm
 
@@ -10,7 +10,7 @@ import (
 // CertificateID is a certificate's serial number, or a digest of an authority's public key.
 type CertificateID [16]byte
 
-// ParseCertificateID reads 32 hexadecimal digits.
+// ParseCertificateID parses an id of 32 hexadecimal digits.
 func ParseCertificateID(s string) (CertificateID, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != len(CertificateID{}) {
@@ -21,13 +21,13 @@ func ParseCertificateID(s string) (CertificateID, error) {
 
 func (id CertificateID) String() string { return hex.EncodeToString(id[:]) }
 
-// IsZero reports whether the id names nothing.
+// IsZero reports whether the id is unset.
 func (id CertificateID) IsZero() bool { return id == CertificateID{} }
 
-// MarshalText writes the hexadecimal form (JSON, logs).
+// MarshalText returns the id in hexadecimal.
 func (id CertificateID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads the hexadecimal form.
+// UnmarshalText parses an id in hexadecimal.
 func (id *CertificateID) UnmarshalText(b []byte) (err error) {
 	*id, err = ParseCertificateID(string(b))
 	return err

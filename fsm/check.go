@@ -1,4 +1,4 @@
-// Static checks: what no state may accept, whoever proposes it.
+// This file validates commands. Its checks depend neither on the state nor on the proposer.
 
 package fsm
 
@@ -35,7 +35,7 @@ func (c InitCluster) check() error {
 	if m.Role > Voter || m.State != 0 && m.State != Active {
 		return errors.New("the founder becomes an Active Voter and nothing else")
 	}
-	if m.Endpoint != "" { // a standalone founder listens nowhere
+	if m.Endpoint != "" { // The founder of a standalone cluster has no endpoint.
 		if err := m.Endpoint.Check(); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (c AddLearner) check() error {
 	return errors.Join(m.Endpoint.Check(), m.check())
 }
 
-// check covers what holds for a member whatever its role and state.
+// check validates the fields of a member that do not depend on its role and state.
 func (m Member) check() error {
 	if m.Node.IsZero() || m.Incarnation.IsZero() {
 		return errZeroID
@@ -163,7 +163,7 @@ func checkIDs(set ...bool) error {
 	return nil
 }
 
-// checkLabel keeps text short and printable: it ends up in terminals and logs.
+// checkLabel checks that text is short and printable, because it is shown in terminals and logs.
 func checkLabel(what, s string, limit int) error {
 	if len(s) > limit {
 		return fmt.Errorf("%s of %d bytes: the limit is %d", what, len(s), limit)
@@ -179,8 +179,8 @@ func checkLabel(what, s string, limit int) error {
 	return nil
 }
 
-// Clip shortens text to at most limit bytes and replaces what checkLabel would
-// refuse, so that a reason taken from an error can be proposed.
+// Clip truncates s to at most limit bytes and replaces unprintable characters by spaces. Use it to make the text of an
+// error acceptable as the reason in a command.
 func Clip(s string, limit int) string {
 	out := make([]byte, 0, min(len(s), limit))
 	for _, r := range s {

@@ -1,4 +1,5 @@
-// The wire form of proposals: a version byte and canonical CBOR, refused unless exact.
+// This file encodes proposals as a version byte followed by canonical CBOR. The decoder accepts only the canonical
+// form.
 
 package fsm
 
@@ -14,15 +15,15 @@ const CommandVersion byte = 1
 
 var (
 	encMode = mustEncMode()
-	// No command nests deeper than a member's version range or has more than 16 fields.
+	// The limits suffice because no command nests deeper than a member's version range or has more than 16 fields.
 	commandMode = mustDecMode(4, 16, 16)
-	// The longest list of a snapshot is the tombstones.
+	// The longest list in a snapshot is that of the removed ids.
 	snapshotMode = mustDecMode(6, MaxRemoved, 32)
 )
 
 func mustEncMode() cbor.EncMode {
 	opts := cbor.CoreDetEncOptions()
-	opts.NilContainers = cbor.NilContainerAsEmpty // equal states must have equal bytes
+	opts.NilContainers = cbor.NilContainerAsEmpty // Equal states must have equal encodings.
 	m, err := opts.EncMode()
 	if err != nil {
 		panic(err)
@@ -47,7 +48,7 @@ func mustDecMode(depth, elements, pairs int) cbor.DecMode {
 	return m
 }
 
-// envelope is what follows the version byte.
+// envelope is the CBOR array that follows the version byte.
 type envelope struct {
 	_       struct{} `cbor:",toarray"`
 	Kind    CommandKind
@@ -55,9 +56,9 @@ type envelope struct {
 	Body    cbor.RawMessage
 }
 
-// EncodeProposal writes a proposal: CommandVersion, then [kind, request, body]
-// in core-deterministic CBOR. It refuses what Apply would refuse in any state,
-// and more than MaxCommand bytes (ErrTooLarge).
+// EncodeProposal encodes a proposal as CommandVersion followed by [kind, request, body] in core-deterministic CBOR. It
+// returns an error for a proposal that Apply would reject in any state, and ErrTooLarge if the result exceeds
+// MaxCommand bytes.
 func EncodeProposal(p Proposal) ([]byte, error) {
 	if err := p.check(); err != nil {
 		return nil, err
@@ -76,9 +77,9 @@ func EncodeProposal(p Proposal) ([]byte, error) {
 	return append([]byte{CommandVersion}, env...), nil
 }
 
-// DecodeProposal reads what EncodeProposal wrote. An unknown version or kind is
-// ErrIncompatible; anything that this build would not have written byte for
-// byte is ErrMalformed; more than MaxCommand bytes is ErrTooLarge.
+// DecodeProposal is the inverse of EncodeProposal. It returns ErrIncompatible for an unknown version or kind,
+// ErrTooLarge for more than MaxCommand bytes, and ErrMalformed for any input that this build would not have produced
+// byte for byte.
 func DecodeProposal(data []byte) (Proposal, error) {
 	if len(data) > MaxCommand {
 		return Proposal{}, fmt.Errorf("command of %d bytes, the limit is %d: %w", len(data), MaxCommand, ErrTooLarge)
@@ -98,8 +99,8 @@ func DecodeProposal(data []byte) (Proposal, error) {
 		return Proposal{}, err
 	}
 	p := Proposal{Request: env.Request, Command: cmd}
-	// One meaning has one encoding. This also refuses what a lenient decoder
-	// lets pass: missing fields, long integers, ids of another length.
+	// Require the canonical encoding, so that each proposal has only one. This also rejects what a lenient decoder
+	// would accept: missing fields, overlong integers and ids of the wrong length.
 	again, err := EncodeProposal(p)
 	if err != nil {
 		return Proposal{}, fmt.Errorf("%w: %w", ErrMalformed, err)

@@ -1,4 +1,4 @@
-// Tests of the proposal codec: golden bytes, closed sets, limits, refusals.
+// This file tests the encoding of proposals: golden bytes, enumerations, limits and invalid input.
 
 package fsm
 
@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// golden compares with testdata/name; FORGEYARD_UPDATE_GOLDEN=1 rewrites it.
+// golden compares got with the file testdata/name. With FORGEYARD_UPDATE_GOLDEN=1 it rewrites the file instead.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -28,7 +28,7 @@ func golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got)
 }
 
-func TestCommandSetClosed(t *testing.T) {
+func TestSetOfCommandsIsFixed(t *testing.T) {
 	var set, wire strings.Builder
 	kinds := map[CommandKind]bool{}
 	for _, c := range slices.Concat(everyCommand(), feature2Commands(), feature3Commands()) {
@@ -58,7 +58,7 @@ func TestProposalRoundTrip(t *testing.T) {
 	}
 }
 
-func TestEnvelopeVersion(t *testing.T) {
+func TestUnknownEnvelopeVersionIsIncompatible(t *testing.T) {
 	for _, c := range everyCommand() {
 		data, err := EncodeProposal(propose(c))
 		require.NoError(t, err)
@@ -66,7 +66,7 @@ func TestEnvelopeVersion(t *testing.T) {
 	}
 }
 
-// envelopeOf writes an envelope that EncodeProposal would refuse to write.
+// envelopeOf encodes an envelope without the validation that EncodeProposal performs.
 func envelopeOf(t *testing.T, kind CommandKind, body any) []byte {
 	t.Helper()
 	raw, err := encMode.Marshal(body)
@@ -76,7 +76,7 @@ func envelopeOf(t *testing.T, kind CommandKind, body any) []byte {
 	return append([]byte{CommandVersion}, env...)
 }
 
-func TestUnknownCommandRefused(t *testing.T) {
+func TestUnknownCommandKindIsRejected(t *testing.T) {
 	data, err := EncodeProposal(propose(SetMaintenance{State: ReadOnly}))
 	require.NoError(t, err)
 	for v := range 256 {
@@ -96,7 +96,7 @@ func TestUnknownCommandRefused(t *testing.T) {
 	}
 }
 
-func TestEnumClosed(t *testing.T) {
+func TestUndefinedEnumValuesAreRejected(t *testing.T) {
 	enums := map[string]struct {
 		max    int
 		encode func(v uint8) (CommandKind, any)
@@ -138,7 +138,7 @@ func TestEnumClosed(t *testing.T) {
 					continue
 				}
 				require.NoError(t, textErr)
-				// A known value may be illegal in this command, and only for a reason it states.
+				// A defined value may still be invalid in this command, but then the error must give a specific reason.
 				if err != nil {
 					require.NotErrorIs(t, err, errNoValue, "value %d has no place at all", v)
 				}
@@ -153,7 +153,7 @@ func TestCommandSizeLimit(t *testing.T) {
 	_, err := DecodeProposal(make([]byte, MaxCommand+1))
 	require.ErrorIs(t, err, ErrTooLarge)
 
-	// The largest command that the bounds of its fields allow still fits.
+	// The largest command that the limits of its fields allow must fit.
 	m := learner(2)
 	m.Name, m.Build = strings.Repeat("n", MaxName), strings.Repeat("b", MaxBuild)
 	m.Endpoint = longestEndpoint()
@@ -162,7 +162,7 @@ func TestCommandSizeLimit(t *testing.T) {
 	require.NoError(t, err)
 	require.Less(t, len(data), MaxCommand)
 
-	// An oversized field is refused by encoding, decoding and Apply alike.
+	// Encoding, decoding and Apply must all reject an oversized field.
 	m.Name = strings.Repeat("n", MaxCommand)
 	_, err = EncodeProposal(propose(AddLearner{Member: m}))
 	require.ErrorContains(t, err, "the limit is 64")
@@ -191,7 +191,7 @@ func TestCanonicalEncoding(t *testing.T) {
 		head := good[:3+1+16] // version, array, kind, request
 		return append(append([]byte{}, head...), b...)
 	}
-	require.Equal(t, good, body("a201010202"), "the canonical body")
+	require.Equal(t, good, body("a201010202"), "the body is not canonical")
 	for name, data := range map[string][]byte{
 		"empty":                 {},
 		"version only":          {CommandVersion},

@@ -1,11 +1,11 @@
-// The closed command set and what every command must state before it may change anything.
+// This file defines the commands. Each names the state that it expects, so that a stale command is rejected.
 
 package fsm
 
-// CommandKind numbers the commands on the wire; never reuse a number.
+// CommandKind identifies a command in the encoding. A number must never be reused.
 type CommandKind uint8
 
-// The closed command set.
+// These are the kinds of command that every feature version has.
 const (
 	KindInitCluster       CommandKind = 1
 	KindAddLearner        CommandKind = 2
@@ -33,27 +33,28 @@ var kindNames = map[CommandKind]string{
 
 func (k CommandKind) String() string { return enumName("CommandKind", kindNames, k) }
 
-// Command is one of the closed set; only this package defines any.
+// Command is a request to change the state. Only this package can define commands.
 type Command interface {
 	Kind() CommandKind
-	// check refuses what no state could accept: unknown enum values, zero ids, oversized text.
+	// check rejects what no state could accept, such as unknown enum values, zero ids and oversized text.
 	check() error
-	// apply changes b, which is a private copy; on a rejection the copy is dropped.
+	// apply changes b, which is a private copy of the state. After a rejection the copy is discarded.
 	apply(b *body, e entry) (Result, *Rejection)
 }
 
-// InitCluster creates the cluster: its id, its name and its first voter. Refused on an initialised state.
+// InitCluster creates the cluster with its id, its name and its first voter. It is rejected if the cluster already
+// exists.
 type InitCluster struct {
 	ClusterID ClusterID `cbor:"1,keyasint"`
 	Name      string    `cbor:"2,keyasint"`
-	Founder   Member    `cbor:"3,keyasint"` // becomes Voter, Active
+	Founder   Member    `cbor:"3,keyasint"` // becomes an Active Voter
 }
 
-// AddLearner admits an unknown node as Learner (or Observer) in state Joining.
-// A member is refused, a removed id is refused for ever.
+// AddLearner admits a new node as a Learner or an Observer, in the state Joining. It is rejected if the node is a
+// member or was ever removed.
 type AddLearner struct {
 	ExpectedConfig ConfigVersion `cbor:"1,keyasint"`
-	Member         Member        `cbor:"2,keyasint"` // Role Learner or Observer
+	Member         Member        `cbor:"2,keyasint"` // its Role must be Learner or Observer
 }
 
 // PromoteVoter makes an Active Learner a Voter.
@@ -62,17 +63,16 @@ type PromoteVoter struct {
 	Node           NodeID        `cbor:"2,keyasint"`
 }
 
-// RemoveMember removes a Leaving member (Force: in any state), strips its roles,
-// abandons its exclusive operations and leaves an id-only tombstone.
+// RemoveMember removes a member that is Leaving or, with Force, a member in any state. It vacates the member's roles,
+// abandons its exclusive operations, and keeps its id as a tombstone.
 type RemoveMember struct {
 	ExpectedConfig ConfigVersion `cbor:"1,keyasint"`
 	Node           NodeID        `cbor:"2,keyasint"`
 	Force          bool          `cbor:"3,keyasint"`
 }
 
-// UpdateMember changes what a member says of itself. ExpectedIncarnation is the
-// committed one; a new Incarnation vacates the roles of the old one.
-// Zero fields leave what they name as it is.
+// UpdateMember changes a member's entry. ExpectedIncarnation must be the committed incarnation. Setting a new
+// Incarnation vacates the roles of the old one. A zero field leaves the corresponding value unchanged.
 type UpdateMember struct {
 	Node                NodeID        `cbor:"1,keyasint"`
 	ExpectedIncarnation IncarnationID `cbor:"2,keyasint"`
@@ -85,8 +85,8 @@ type UpdateMember struct {
 	Build               string        `cbor:"9,keyasint"`
 }
 
-// AssignRole gives a role to an Active Voter and takes a new epoch. Leader must
-// be the current LeaderEpoch and ExpectedEpoch the role's current epoch.
+// AssignRole assigns a role to an Active Voter under a new epoch. Leader must be the current LeaderEpoch, and
+// ExpectedEpoch must be the role's current epoch.
 type AssignRole struct {
 	Leader        LeaderEpoch   `cbor:"1,keyasint"`
 	Role          Role          `cbor:"2,keyasint"`
@@ -95,20 +95,22 @@ type AssignRole struct {
 	Incarnation   IncarnationID `cbor:"5,keyasint"`
 }
 
-// BumpEpoch takes a new epoch. With Role 0 it begins a coordination leadership:
-// Term, Node and Incarnation are the new leader's, ExpectedEpoch the previous
-// LeaderEpoch.Epoch. With a Role it renews the grant of the same owner after
-// its epoch was spent.
+// BumpEpoch allocates a new epoch, for one of two purposes.
+//
+// If Role is 0, it begins a coordination leadership. Term, Node and Incarnation then describe the new leader, and
+// ExpectedEpoch is the epoch of the previous leadership.
+//
+// Otherwise it renews that role's grant for the same owner, which can no longer use its current epoch.
 type BumpEpoch struct {
 	Role          Role          `cbor:"1,keyasint"`
-	Term          uint64        `cbor:"2,keyasint"` // leadership only
+	Term          uint64        `cbor:"2,keyasint"` // set only when beginning a leadership
 	ExpectedEpoch Epoch         `cbor:"3,keyasint"`
 	Node          NodeID        `cbor:"4,keyasint"`
 	Incarnation   IncarnationID `cbor:"5,keyasint"`
 }
 
-// ReleaseRole vacates a role: the owner gives it up (Leader zero) or the
-// coordination leader vacates it (Leader current). Takes no epoch.
+// ReleaseRole vacates a role without allocating an epoch. If the owner gives up the role, Leader is zero. If the
+// coordination leader takes it away, Leader must be the current LeaderEpoch.
 type ReleaseRole struct {
 	Leader        LeaderEpoch   `cbor:"1,keyasint"`
 	Role          Role          `cbor:"2,keyasint"`
@@ -119,16 +121,17 @@ type ReleaseRole struct {
 	Reason        string        `cbor:"7,keyasint"`
 }
 
-// SetMaintenance changes the maintenance state and takes a new epoch for it.
+// SetMaintenance changes the maintenance state, and allocates a new epoch for it.
 type SetMaintenance struct {
-	ExpectedEpoch Epoch       `cbor:"1,keyasint"` // current MaintenanceEpoch
+	ExpectedEpoch Epoch       `cbor:"1,keyasint"` // the current MaintenanceEpoch
 	State         Maintenance `cbor:"2,keyasint"`
 }
 
-// StartExclusiveOperation takes a free scope under a new epoch. A scope with a
-// Coordinator is started by the owner of that role only. With Abandoned it takes
-// over the abandoned operation of that epoch instead, whose effects are unknown
-// until its new owner has inspected them.
+// StartExclusiveOperation acquires a free scope under a new epoch. If the scope has a Coordinator, only the owner of
+// that role may acquire it.
+//
+// If Abandoned is set, the command instead takes over the abandoned operation with that epoch. The effects of that
+// operation are unknown until its new owner has inspected them.
 type StartExclusiveOperation struct {
 	Scope       Scope         `cbor:"1,keyasint"`
 	Owner       NodeID        `cbor:"2,keyasint"`
@@ -136,7 +139,7 @@ type StartExclusiveOperation struct {
 	Abandoned   Epoch         `cbor:"4,keyasint,omitempty"`
 }
 
-// CompleteExclusiveOperation releases a scope; owner and epoch must match exactly.
+// CompleteExclusiveOperation releases a scope. The owner and the epoch must match those of the holder.
 type CompleteExclusiveOperation struct {
 	Scope       Scope         `cbor:"1,keyasint"`
 	Owner       NodeID        `cbor:"2,keyasint"`
@@ -144,13 +147,13 @@ type CompleteExclusiveOperation struct {
 	Epoch       Epoch         `cbor:"4,keyasint"`
 }
 
-// ActivateFeature raises the feature version by one once every voter supports it.
+// ActivateFeature raises the feature version by one. It is rejected unless every voter supports the new version.
 type ActivateFeature struct {
 	Expected FeatureVersion `cbor:"1,keyasint"`
 	Feature  FeatureVersion `cbor:"2,keyasint"`
 }
 
-// Kind is the number of the command in the codec; each of these implements Command.
+// Kind implements [Command], as do the following methods.
 func (InitCluster) Kind() CommandKind                { return KindInitCluster }
 func (AddLearner) Kind() CommandKind                 { return KindAddLearner }
 func (PromoteVoter) Kind() CommandKind               { return KindPromoteVoter }
@@ -164,16 +167,16 @@ func (StartExclusiveOperation) Kind() CommandKind    { return KindStartExclusive
 func (CompleteExclusiveOperation) Kind() CommandKind { return KindCompleteExclusive }
 func (ActivateFeature) Kind() CommandKind            { return KindActivateFeature }
 
-// Proposal is a command with the request id that makes its retry harmless. It is what the log holds.
+// Proposal is the content of a log entry: a command, and a request id that makes it safe to retry.
 type Proposal struct {
 	Request RequestID
 	Command Command
 }
 
-// Result is what an accepted command produced. Fields that do not apply are 0.
+// Result is the outcome of an accepted command. Fields that do not apply to the command are zero.
 type Result struct {
-	Epoch  Epoch         `cbor:"1,keyasint"` // epoch taken or, for a release, ended
-	Config ConfigVersion `cbor:"2,keyasint"` // configuration version afterwards
-	NoOp   bool          `cbor:"3,keyasint"` // the command was accepted and changed nothing
-	Replay bool          `cbor:"-"`          // the request was applied before; this is its first result
+	Epoch  Epoch         `cbor:"1,keyasint"` // the epoch that was allocated or, for a release, released
+	Config ConfigVersion `cbor:"2,keyasint"` // the configuration version after the command
+	NoOp   bool          `cbor:"3,keyasint"` // the command was accepted but changed nothing
+	Replay bool          `cbor:"-"`          // the request was applied earlier, and this is its original result
 }

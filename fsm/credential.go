@@ -1,4 +1,5 @@
-// Service tokens and cutoffs: what every daemon must know of credentials while PostgreSQL is away. Feature version 3.
+// This file defines service tokens and cutoffs, which feature version 3 added. They are replicated by Raft so that
+// every daemon can check credentials while PostgreSQL is unavailable.
 
 package fsm
 
@@ -7,18 +8,18 @@ import (
 	"slices"
 )
 
-// The commands of feature version 3.
+// These are the kinds of command that feature version 3 added.
 const (
 	KindAddServiceToken    CommandKind = 17
 	KindRemoveServiceToken CommandKind = 18
 	KindSetCutoff          CommandKind = 19
 )
 
-// Limits of the facts of feature version 3.
+// These are the limits of the state that feature version 3 added.
 const (
-	MaxServiceTokens = 256  // that have not expired
+	MaxServiceTokens = 256  // unexpired service tokens
 	MaxPermissions   = 768  // bytes of a service token's permissions
-	MaxCutoffs       = 1024 // that have not expired
+	MaxCutoffs       = 1024 // unexpired cutoffs
 )
 
 // CredentialID is the first half of a SHA-256, so it identifies a secret without revealing it.
@@ -26,30 +27,31 @@ type CredentialID [16]byte
 
 func (id CredentialID) String() string { return CertificateID(id).String() }
 
-// MarshalText writes the hexadecimal form (JSON, logs).
+// MarshalText returns the id in hexadecimal.
 func (id CredentialID) MarshalText() ([]byte, error) { return CertificateID(id).MarshalText() }
 
-// UnmarshalText reads the hexadecimal form.
+// UnmarshalText parses an id in hexadecimal.
 func (id *CredentialID) UnmarshalText(b []byte) error { return (*CertificateID)(id).UnmarshalText(b) }
 
-// ServiceToken verifies one long-lived bearer token.
+// ServiceToken holds what is needed to verify one long-lived bearer token.
 type ServiceToken struct {
-	ID          CredentialID `json:"id" cbor:"1,keyasint"`          // of the token's text
+	ID          CredentialID `json:"id" cbor:"1,keyasint"`          // derived from the token's text
 	Name        string       `json:"name" cbor:"2,keyasint"`        // at most MaxName bytes; several tokens may share it
 	Permissions string       `json:"permissions" cbor:"3,keyasint"` // separated by spaces
-	By          string       `json:"by" cbor:"4,keyasint"`          // at most MaxBy bytes
+	By          string       `json:"by" cbor:"4,keyasint"`          // who created it; at most MaxBy bytes
 	Since       UnixMilli    `json:"since_ms" cbor:"5,keyasint"`
 	Expires     UnixMilli    `json:"expires_ms" cbor:"6,keyasint"`
 }
 
-// Cutoff revokes the signed credentials that carry ID and were issued up to Through. They are stored nowhere.
+// Cutoff revokes all signed credentials that carry ID and were issued no later than Through. Such credentials are not
+// stored, so they cannot be revoked by deleting them.
 type Cutoff struct {
 	ID      CredentialID `json:"id" cbor:"1,keyasint"`
 	Through UnixMilli    `json:"through_ms" cbor:"2,keyasint"`
-	Expires UnixMilli    `json:"expires_ms" cbor:"3,keyasint"` // when they have all expired anyway
+	Expires UnixMilli    `json:"expires_ms" cbor:"3,keyasint"` // when all of those credentials will have expired
 }
 
-// AddServiceToken makes a token valid. When the list is full, tokens that expired before Token.Since make room.
+// AddServiceToken makes a token valid. If the list is full, tokens that expired before Token.Since are removed first.
 type AddServiceToken struct {
 	Token ServiceToken `cbor:"1,keyasint"`
 }
@@ -59,18 +61,19 @@ type RemoveServiceToken struct {
 	ID CredentialID `cbor:"1,keyasint"`
 }
 
-// SetCutoff adds a cutoff or moves it forward. When the list is full, those that expired before Now make room.
+// SetCutoff adds a cutoff, or moves an existing one to a later time. If the list is full, cutoffs that expired before
+// Now are removed first.
 type SetCutoff struct {
 	Cutoff Cutoff    `cbor:"1,keyasint"`
 	Now    UnixMilli `cbor:"2,keyasint"`
 }
 
-// Kind is the number of the command in the codec; each of these implements Command.
+// Kind implements [Command], as do the following methods.
 func (AddServiceToken) Kind() CommandKind    { return KindAddServiceToken }
 func (RemoveServiceToken) Kind() CommandKind { return KindRemoveServiceToken }
 func (SetCutoff) Kind() CommandKind          { return KindSetCutoff }
 
-// ServiceToken finds a token, which may have expired.
+// ServiceToken returns the token with the given id. The caller must check whether it has expired.
 func (v View) ServiceToken(id CredentialID) (ServiceToken, bool) {
 	if i, ok := slices.BinarySearchFunc(v.ServiceTokens, ServiceToken{ID: id}, compareServiceTokens); ok {
 		return v.ServiceTokens[i], true
@@ -108,7 +111,8 @@ func (c RemoveServiceToken) check() error { return checkIDs(c.ID != CredentialID
 func (c SetCutoff) check() error          { return c.Cutoff.check() }
 
 func (c AddServiceToken) apply(b *body, _ entry) (Result, *Rejection) {
-	// Prune only when full: a proposer with a wrong clock then rarely drops a live entry.
+	// Remove expired entries only when the list is full, so that a proposer with a wrong clock rarely drops a valid
+	// entry.
 	if len(b.ServiceTokens) >= MaxServiceTokens {
 		b.ServiceTokens = slices.DeleteFunc(b.ServiceTokens, func(old ServiceToken) bool { return old.Expires < c.Token.Since })
 	}
@@ -148,13 +152,13 @@ func (c SetCutoff) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{}, nil
 }
 
-// checkFeature3 holds the invariants of the facts of feature version 3.
+// checkFeature3 checks the invariants of the fields that feature version 3 added.
 func (b *body) checkFeature3() (err error) {
 	switch {
 	case b.Feature < Feature3 && len(b.ServiceTokens)+len(b.Cutoffs) > 0:
 		return errors.New("facts of a feature version that is not active")
-	case len(b.ServiceTokens) > MaxServiceTokens || !strictly(b.ServiceTokens, compareServiceTokens),
-		len(b.Cutoffs) > MaxCutoffs || !strictly(b.Cutoffs, compareCutoffs):
+	case len(b.ServiceTokens) > MaxServiceTokens || !strictlySorted(b.ServiceTokens, compareServiceTokens),
+		len(b.Cutoffs) > MaxCutoffs || !strictlySorted(b.Cutoffs, compareCutoffs):
 		return errors.New("service tokens or cutoffs out of bounds")
 	}
 	for _, t := range b.ServiceTokens {

@@ -1,4 +1,4 @@
-// Service tokens and cutoffs: the feature gate, their bounds, and snapshots that hold them.
+// This file tests service tokens and cutoffs: their feature version, their limits and their snapshots.
 
 package fsm
 

@@ -1,5 +1,5 @@
-// Package fsm is the replicated state machine: members, role grants, epochs, exclusive
-// operations and maintenance. It is pure, with no clock, randomness or I/O.
+// Package fsm implements the replicated state machine, which records members, role grants, epochs, exclusive operations
+// and the maintenance state. It is deterministic: it uses no clock, randomness or I/O.
 //
-// Start at [State.Apply]; command.go lists the commands, and [View] is what readers get.
+// Start reading at [State.Apply]. The commands are listed in command.go, and readers see the state as a [View].
 package fsm

@@ -1,4 +1,4 @@
-// Endpoint validation: host:port that can be dialled, of bounded length.
+// This file validates endpoints, which are host:port addresses of limited length.
 
 package fsm
 
@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// ParseEndpoint reads host:port: an IPv4 address, an IPv6 address in brackets
-// or a DNS name, and a port from 1 to 65535, at most MaxEndpoint bytes.
-// It resolves nothing.
+// ParseEndpoint parses host:port. The host is an IPv4 address, an IPv6 address in brackets or a DNS name, and the port
+// is a number from 1 to 65535. The text may have at most MaxEndpoint bytes. Names are not resolved.
 func ParseEndpoint(s string) (Endpoint, error) {
 	if err := Endpoint(s).Check(); err != nil {
 		return "", err
@@ -19,8 +18,7 @@ func ParseEndpoint(s string) (Endpoint, error) {
 	return Endpoint(s), nil
 }
 
-// Check reports why the endpoint is malformed; nil when it is well formed. The
-// empty endpoint is malformed.
+// Check returns an error if the endpoint is empty or malformed.
 func (e Endpoint) Check() error {
 	s := string(e)
 	if len(s) > MaxEndpoint {
@@ -54,8 +52,8 @@ func checkHost(s string) error {
 		if !ok || err != nil || !a.Is6() {
 			return fmt.Errorf("host %q is not an IPv6 address in brackets", s)
 		}
-		// A zone means something on one machine only. It may be of any bytes, and an
-		// entry with text that is not UTF-8 would be committed and then read by nobody.
+		// A zone is meaningful on only one machine. It may also contain arbitrary bytes, and an entry with invalid
+		// UTF-8 would be committed although no replica could decode it.
 		if a.Zone() != "" {
 			return fmt.Errorf("host %q has a zone, which other machines do not know", s)
 		}
@@ -69,8 +67,8 @@ func checkHost(s string) error {
 	return nil
 }
 
-// isHostLabel also accepts the parts of an IPv4 address; whether such an
-// address exists is for the dialler to find out, as for any name.
+// isHostLabel reports whether s is a valid DNS label. That includes the numbers of an IPv4 address; as with any name,
+// only dialling shows whether the address exists.
 func isHostLabel(s string) bool {
 	if len(s) == 0 || len(s) > 63 || s[0] == '-' || s[len(s)-1] == '-' {
 		return false

@@ -1,4 +1,4 @@
-// Errors of this package: why a command was rejected, why bytes were not decoded.
+// This file defines the errors for rejected commands and for input that cannot be decoded.
 
 package fsm
 
@@ -7,38 +7,38 @@ import (
 	"fmt"
 )
 
-// Decoding and size errors; match them with errors.Is.
+// These errors are returned by the encoders and decoders. Match them with [errors.Is].
 var (
-	// ErrIncompatible: a version or command this build does not know. A replica
-	// that meets it stops applying; it never skips.
+	// ErrIncompatible means that this build does not know the version or the command. A replica that encounters it
+	// stops applying entries; it never skips one.
 	ErrIncompatible = errors.New("incompatible version")
-	// ErrMalformed: bytes that no build of this version writes.
+	// ErrMalformed means that no build of this version would have written the input.
 	ErrMalformed = errors.New("malformed")
-	// ErrTooLarge: more bytes than MaxCommand or MaxSnapshot.
+	// ErrTooLarge means that the encoding exceeds MaxCommand or MaxSnapshot.
 	ErrTooLarge = errors.New("too large")
-	// ErrIntegrity: a snapshot whose checksum does not match.
+	// ErrIntegrity means that a snapshot's checksum does not match.
 	ErrIntegrity = errors.New("checksum mismatch")
 )
 
 // RejectCode says which precondition of a command did not hold.
 type RejectCode uint8
 
-// The reasons to reject a command.
+// These are the reasons for which a command can be rejected.
 const (
 	RejectInvalid       RejectCode = 1  // no state accepts this command
 	RejectUninitialised RejectCode = 2  // InitCluster has not been applied yet
-	RejectInitialised   RejectCode = 3  // InitCluster was applied before
+	RejectInitialised   RejectCode = 3  // InitCluster has already been applied
 	RejectStaleEpoch    RejectCode = 4  // the expected epoch is not the current one
 	RejectStaleLeader   RejectCode = 5  // the proposer does not hold the current LeaderEpoch
-	RejectIncarnation   RejectCode = 6  // not the committed incarnation of that node
-	RejectNotOwner      RejectCode = 7  // the role or scope belongs to someone else
+	RejectIncarnation   RejectCode = 6  // the process is not the committed incarnation of its node
+	RejectNotOwner      RejectCode = 7  // the role or scope has another owner
 	RejectHeld          RejectCode = 8  // the exclusive scope is held; Current is the holder's epoch
 	RejectConfig        RejectCode = 9  // the expected configuration version is not the current one
-	RejectMember        RejectCode = 10 // the node's membership does not allow this
-	RejectRemoved       RejectCode = 11 // the id was removed and may never return
-	RejectBound         RejectCode = 12 // a bound of limits.go would be exceeded
+	RejectMember        RejectCode = 10 // the node's role or state as a member does not allow the command
+	RejectRemoved       RejectCode = 11 // the id was removed and may never rejoin
+	RejectBound         RejectCode = 12 // a limit on the size of the state would be exceeded
 	RejectUnsupported   RejectCode = 13 // a member does not support the feature version
-	RejectAbandoned     RejectCode = 14 // the exclusive scope's operation is abandoned; Current is its epoch
+	RejectAbandoned     RejectCode = 14 // the scope's operation is abandoned; Current is its epoch
 )
 
 var rejectNames = map[RejectCode]string{
@@ -50,12 +50,12 @@ var rejectNames = map[RejectCode]string{
 
 func (c RejectCode) String() string { return enumName("RejectCode", rejectNames, c) }
 
-// Rejection is the error of a command that was refused and changed nothing.
-// Every replica rejects the same entry with the same value.
+// Rejection is the error for a command that was refused and changed nothing. Every replica computes the same rejection
+// for the same entry.
 type Rejection struct {
 	Code    RejectCode
-	Message string        // one sentence with the facts that decided
-	Current Epoch         // the current epoch of what was expected; 0 when no epoch was compared
+	Message string        // one sentence that states the reason
+	Current Epoch         // the actual epoch, if the command expected another; otherwise 0
 	Config  ConfigVersion // the current configuration version
 }
 

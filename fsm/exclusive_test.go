@@ -1,4 +1,4 @@
-// Exclusive operations over the end of their owner: abandoned, never silently finished.
+// This file tests that an exclusive operation is abandoned, and never silently completed, when its owner goes away.
 
 package fsm
 
@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireAbandoned: the operation stays held, and without authority.
+// requireAbandoned checks that the operation is still held and is abandoned.
 func requireAbandoned(t *testing.T, l *lab, s Scope, epoch Epoch) {
 	t.Helper()
 	x, held := l.s.View().Held(s)
@@ -27,7 +27,7 @@ func TestAbandonedOperationIsTakenOver(t *testing.T) {
 	l.must(UpdateMember{Node: node(2), ExpectedIncarnation: inc(2), Incarnation: inc(22)})
 	requireAbandoned(t, l, GlobalGcCoordination, old.Epoch)
 
-	// Neither the process that ended nor the one that replaced it completes it.
+	// Neither the old process nor its replacement may complete the operation.
 	for _, i := range []uint64{2, 22} {
 		l.refuse(RejectNotOwner, CompleteExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(i), Epoch: old.Epoch})
 	}
@@ -38,9 +38,8 @@ func TestAbandonedOperationIsTakenOver(t *testing.T) {
 	require.Empty(t, l.s.View().Exclusive)
 }
 
-// TestCoordinatedScopes: a scope with a coordinator is held by the owner of
-// that role, and no longer than under the epoch in which it began.
-func TestCoordinatedScopes(t *testing.T) {
+// A scope with a coordinator can be held only by the owner of that role, and only until the role's epoch changes.
+func TestCoordinatedScopeRequiresItsRole(t *testing.T) {
 	for scope, role := range map[Scope]Role{
 		ReleaseChannelPromotion: ReleaseCoordinator, ClusterMigration: MigrationCoordinator, DeploymentGlobalSwitch: DeploymentCoordinator,
 	} {

@@ -1,4 +1,5 @@
-// Feature versions: their commands and facts, and the rule that keeps them out of the log until they are active.
+// This file defines the feature versions and the commands of version 2. A command must not enter the log until its
+// feature version is active.
 
 package fsm
 
@@ -7,38 +8,38 @@ package fsm
 // up to its Protocol.Max.
 const Feature2 FeatureVersion = 2
 
-// Feature3 adds the SourceCoordinator, service tokens, cutoffs, and what older daemons would ignore in the database,
-// such as pools of agents.
+// Feature3 adds the SourceCoordinator, service tokens and cutoffs. It also enables data in the database that older
+// daemons would ignore, such as pools of agents.
 const Feature3 FeatureVersion = 3
 
-// Feature4 adds no command and no state to Raft. It guards what older daemons would ignore or delete in the database
-// and the artifact store, such as stored secrets and the newer fields of services.
+// Feature4 adds no command and no state to Raft. It enables data in the database and the artifact store that older
+// daemons would ignore or delete, such as stored secrets and the newer fields of services.
 const Feature4 FeatureVersion = 4
 
-// Feature5 also adds nothing to Raft. It guards what daemons of feature version 4 would ignore or delete, such as
+// Feature5 adds nothing to Raft. It enables data that daemons of feature version 4 would ignore or delete, such as
 // protected jobs, pushed images and the volumes of services.
 const Feature5 FeatureVersion = 5
 
-// Feature6 adds nothing to Raft either. It guards what daemons of feature version 5 would ignore or delete, such as the
+// Feature6 adds nothing to Raft. It enables data that daemons of feature version 5 would ignore or delete, such as the
 // newer settings of containers and volumes.
 const Feature6 FeatureVersion = 6
 
-// Feature7 adds nothing to Raft either. It guards what daemons of feature version 6 would ignore or misread, such as
-// the sequence of snapshots and the fleet's own notifications.
+// Feature7 adds nothing to Raft. It enables data that daemons of feature version 6 would ignore or misread, such as the
+// sequence of snapshots and the fleet's own notifications.
 const Feature7 FeatureVersion = 7
 
-// Feature8 adds nothing to Raft either. It guards what daemons of feature version 7 would reject or misread, such as
-// the measurements in health reports and the histories of backups.
+// Feature8 adds nothing to Raft. It enables data that daemons of feature version 7 would reject or misread, such as the
+// measurements in health reports and the histories of backups.
 const Feature8 FeatureVersion = 8
 
-// Feature9 adds nothing to Raft either. It guards the messages and stored formats that daemons of feature version 8 would
-// reject or misread.
+// Feature9 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 8 would reject
+// or misread.
 const Feature9 FeatureVersion = 9
 
 // LatestFeature returns the highest feature version that this build supports.
 func LatestFeature() FeatureVersion { return Feature9 }
 
-// The commands of feature version 2.
+// These are the kinds of command that feature version 2 added.
 const (
 	KindDeclareMaintenance CommandKind = 13
 	KindRevokeCertificate  CommandKind = 14
@@ -46,18 +47,18 @@ const (
 	KindRaiseGeneration    CommandKind = 16
 )
 
-// Limits of the facts of feature version 2.
+// These are the limits of the state that feature version 2 added.
 const (
 	MaxRevoked = 1024 // revoked certificates and retired authorities that have not expired
-	MaxBy      = 96   // bytes of the name of who set a maintenance state
+	MaxBy      = 96   // bytes of an operator's name
 )
 
 // CodeGenerationRaised is the release code of the roles that RaiseGeneration vacates.
 const CodeGenerationRaised = "FY-ROLE-027"
 
-// RequiredFeature returns the feature version that must be active before c is
-// proposed. An older replica stops at a command that it cannot decode, so a
-// rejection by Apply would come too late: every engine checks this first.
+// RequiredFeature returns the feature version that must be active before c is proposed. Every backend checks this
+// before it appends an entry. A rejection by Apply would come too late, because an older replica stops at a command
+// that it cannot decode.
 func RequiredFeature(c Command) FeatureVersion {
 	var role Role
 	switch c := c.(type) {
@@ -75,7 +76,7 @@ func RequiredFeature(c Command) FeatureVersion {
 	return role.Feature()
 }
 
-// Admits returns nil when the active feature version allows c, else a *Rejection.
+// Admits returns nil if the active feature version allows c, and a *Rejection otherwise.
 func (v View) Admits(c Command) error {
 	if r := admits(v.Feature, c); r != nil {
 		return r
@@ -101,13 +102,14 @@ func (v View) Unsupporting(f FeatureVersion) []Member {
 	return out
 }
 
-// FoundedGeneration is the generation at which this Raft history began. Only
-// the recovery of a lost quorum raises it. It is 0 before InitCluster.
+// FoundedGeneration returns the generation at which this Raft history began. Only the recovery of a lost quorum raises
+// it. It is 0 before InitCluster.
 func (v View) FoundedGeneration() Generation {
 	return max(v.Founded, min(v.Generation, FirstGeneration))
 }
 
-// UnixMilli is a wall-clock time that a proposer supplied; 0 is none. Apply only compares it.
+// UnixMilli is a wall-clock time, in milliseconds, that was supplied by a proposer. 0 means that it is unset. Apply
+// only compares such times, and never reads a clock.
 type UnixMilli uint64
 
 // MaintenanceNote explains the current maintenance state.
@@ -115,37 +117,38 @@ type MaintenanceNote struct {
 	Reason string    `json:"reason" cbor:"1,keyasint"` // at most MaxReason bytes
 	By     string    `json:"by" cbor:"2,keyasint"`     // at most MaxBy bytes
 	Since  UnixMilli `json:"since_ms" cbor:"3,keyasint"`
-	Until  UnixMilli `json:"until_ms,omitempty" cbor:"4,keyasint"` // the leader commits Normal after it; 0: never
+	Until  UnixMilli `json:"until_ms,omitempty" cbor:"4,keyasint"` // when the leader returns to Normal; 0 means never
 }
 
-// Revocation is a certificate, or a whole authority, that no member accepts.
+// Revocation identifies a certificate, or a whole authority, that members must refuse.
 type Revocation struct {
 	ID      CertificateID `json:"id" cbor:"1,keyasint"`
-	Expires UnixMilli     `json:"expires_ms" cbor:"2,keyasint"` // when the certificate expires anyway
+	Expires UnixMilli     `json:"expires_ms" cbor:"2,keyasint"` // when the certificate itself expires
 }
 
-// Rotation is a change of the certificate authority that has begun; zero when none has.
+// Rotation describes a change of the certificate authority that is in progress. It is zero if there is none.
 type Rotation struct {
 	From CertificateID `json:"from" cbor:"1,keyasint"`
 	To   CertificateID `json:"to" cbor:"2,keyasint"`
 }
 
-// DeclareMaintenance is SetMaintenance with a note. It also replaces the note of an unchanged state.
+// DeclareMaintenance is like SetMaintenance, but also stores a note. It replaces the note even if the state is
+// unchanged.
 type DeclareMaintenance struct {
-	ExpectedEpoch Epoch           `cbor:"1,keyasint"` // current MaintenanceEpoch
+	ExpectedEpoch Epoch           `cbor:"1,keyasint"` // the current MaintenanceEpoch
 	State         Maintenance     `cbor:"2,keyasint"`
 	Note          MaintenanceNote `cbor:"3,keyasint"`
 }
 
-// RevokeCertificate adds a revocation. When the list is full, entries that expired before Now make room.
+// RevokeCertificate adds a revocation. If the list is full, entries that expired before Now are removed first.
 type RevokeCertificate struct {
 	Revocation Revocation `cbor:"1,keyasint"`
 	Now        UnixMilli  `cbor:"2,keyasint"`
 }
 
-// RotateAuthority records that every member trusts Rotation.To. With Retire it
-// ends that rotation and revokes Rotation.From until Retire, the old authority's
-// expiry. Epoch is that of the TrustRootRotation scope, which must be held.
+// RotateAuthority records that every member trusts the authority Rotation.To. If Retire is set, it instead completes
+// that rotation and revokes Rotation.From until Retire, which is when the old authority expires. The TrustRootRotation
+// scope must be held under Epoch.
 type RotateAuthority struct {
 	Epoch    Epoch     `cbor:"1,keyasint"`
 	Rotation Rotation  `cbor:"2,keyasint"`
@@ -159,10 +162,10 @@ type RaiseGeneration struct {
 	Expected Generation `cbor:"1,keyasint"`
 	To       Generation `cbor:"2,keyasint"`
 	MinEpoch Epoch      `cbor:"3,keyasint"`
-	Refound  bool       `cbor:"4,keyasint"` // a lost quorum was recovered: To becomes the founded generation
+	Refound  bool       `cbor:"4,keyasint"` // set after a lost quorum; To becomes the founded generation
 }
 
-// Kind is the number of the command in the codec; each of these implements Command.
+// Kind implements [Command], as do the following methods.
 func (DeclareMaintenance) Kind() CommandKind { return KindDeclareMaintenance }
 func (RevokeCertificate) Kind() CommandKind  { return KindRevokeCertificate }
 func (RotateAuthority) Kind() CommandKind    { return KindRotateAuthority }

@@ -1,4 +1,4 @@
-// Tests of feature version 2: its gate, its commands and its snapshots.
+// This file tests feature version 2: its activation, its commands and its snapshots.
 
 package fsm
 

@@ -1,4 +1,4 @@
-// Fixtures: fixed ids, a cluster in the making, one valid proposal of every kind.
+// This file contains test fixtures: fixed ids, helpers that build a cluster, and one valid proposal of every kind.
 
 package fsm
 
@@ -35,7 +35,7 @@ func learner(n uint64) Member {
 	return m
 }
 
-// lab is a state with the plumbing of a log around it.
+// lab is a state with a simulated log, which supplies indexes, terms and request ids.
 type lab struct {
 	t     require.TestingT
 	s     *State
@@ -58,7 +58,7 @@ func (l *lab) must(c Command) Result {
 	return res
 }
 
-// refuse requires a rejection with the code, and that the state did not change.
+// refuse checks that c is rejected with the given code, and that the state is unchanged.
 func (l *lab) refuse(code RejectCode, c Command) *Rejection {
 	before := encodeBody(l.s.body)
 	res, err := l.try(c)
@@ -100,14 +100,14 @@ func (l *lab) assign(r Role, n uint64) Result {
 	return l.must(AssignRole{Leader: l.lead(), Role: r, ExpectedEpoch: l.s.View().Role(r).Epoch, Owner: m.Node, Incarnation: m.Incarnation})
 }
 
-// fleet is three voters, led by node 1.
+// fleet returns a cluster of three voters that node 1 leads.
 func fleet(t *testing.T) *lab {
 	l := newLab(t).found().voter(2).voter(3)
 	l.elect(1)
 	return l
 }
 
-// everyCommand is one statically valid command of each kind, with every field set.
+// everyCommand returns one well-formed command of each kind, with every field set.
 func everyCommand() []Command {
 	lead := LeaderEpoch{Term: 2, Epoch: 3}
 	return []Command{

@@ -1,4 +1,5 @@
-// Fuzzing of what reads outside bytes and text: commands, snapshots, endpoints, ids; and of what must be readable once written.
+// This file fuzzes the parsers of commands, snapshots, endpoints and ids, and checks that every encoded proposal can be
+// decoded.
 
 package fsm
 
@@ -53,8 +54,8 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	corpus.Add(f, "next schema", append([]byte("FYSN\x01\x00\x00\x00\xff"), snap[snapshotVersions:]...), true)
 	corpus.Add(f, "flipped", append(bytes.Clone(snap[:len(snap)-1]), snap[len(snap)-1]^1), false)
 	f.Fuzz(func(t *testing.T, data []byte, reseal bool) {
-		// The checksum stops nearly every mutation, so half of the inputs get a
-		// valid one and reach the decoder behind it.
+		// The checksum rejects nearly every mutation, so half of the inputs are given a valid one in order to reach the
+		// decoder.
 		if reseal && len(data) >= snapshotHeader {
 			data = bytes.Clone(data)
 			sum := checksum(data[:snapshotVersions], data[snapshotHeader:])
@@ -72,7 +73,7 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	})
 }
 
-// What a node proposes, every node reads: an entry that encodes and does not decode would stop them all.
+// Every proposal that can be encoded must be decodable, because an undecodable entry would stop all replicas.
 func FuzzEncodeProposal(f *testing.F) {
 	corpus.Add(f, "plain", "node-a", "10.0.0.1:7443", "10.0.0.1:7444", "v1", "FY-ROLE-001", "no database")
 	corpus.Add(f, "nothing", "", "", "", "", "", "")

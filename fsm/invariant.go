@@ -1,4 +1,4 @@
-// Invariants of the state: what every sequence of accepted commands preserves and every snapshot must show.
+// This file checks the invariants that every accepted command preserves and that every snapshot must satisfy.
 
 package fsm
 
@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// checkInvariants returns the first invariant that does not hold. It is the
-// gate of DecodeSnapshot, since a valid checksum proves only who wrote a state.
+// checkInvariants returns an error if an invariant does not hold. DecodeSnapshot calls it, because a valid checksum
+// proves only that the bytes are unchanged, and not that they are a valid state.
 func (b *body) checkInvariants() error {
 	if b.Schema != schemaOf(b.Feature) {
 		return fmt.Errorf("state schema %d does not fit feature version %d", b.Schema, b.Feature)
@@ -32,7 +32,7 @@ func (b *body) checkInvariants() error {
 	return errors.Join(b.checkMembers(), b.checkRoles(), b.checkExclusive(), b.checkRecent(), b.checkFeature2(), b.checkFeature3())
 }
 
-// checkBlank: before InitCluster nothing can have been accepted.
+// checkBlank checks that a state without a cluster id is empty, since no command is accepted before InitCluster.
 func (b *body) checkBlank() error {
 	blank := NewState().body
 	if !slices.Equal(encodeBody(*b), encodeBody(blank)) {
@@ -46,7 +46,7 @@ func (b *body) checkMembers() error {
 	if len(ms) == 0 || len(ms) > MaxMembers || len(b.Removed) > MaxRemoved || b.Config.Version == 0 {
 		return errors.New("membership out of bounds")
 	}
-	if !strictly(ms, func(x, y Member) int { return x.Node.Compare(y.Node) }) || !strictly(b.Removed, NodeID.Compare) {
+	if !strictlySorted(ms, func(x, y Member) int { return x.Node.Compare(y.Node) }) || !strictlySorted(b.Removed, NodeID.Compare) {
 		return errors.New("members or removed ids out of order")
 	}
 	voters := 0
@@ -76,8 +76,8 @@ func (b *body) checkMembers() error {
 }
 
 func (b *body) checkRoles() error {
-	if !strictly(b.Roles, func(x, y RoleGrant) int { return int(x.Role) - int(y.Role) }) ||
-		!strictly(b.Releases, func(x, y Release) int { return int(x.Role) - int(y.Role) }) {
+	if !strictlySorted(b.Roles, func(x, y RoleGrant) int { return int(x.Role) - int(y.Role) }) ||
+		!strictlySorted(b.Releases, func(x, y Release) int { return int(x.Role) - int(y.Role) }) {
 		return errors.New("roles out of order")
 	}
 	for _, g := range b.Roles {
@@ -100,7 +100,7 @@ func (b *body) checkRoles() error {
 }
 
 func (b *body) checkExclusive() error {
-	if !strictly(b.Exclusive, func(x, y ExclusiveLease) int { return int(x.Scope) - int(y.Scope) }) {
+	if !strictlySorted(b.Exclusive, func(x, y ExclusiveLease) int { return int(x.Scope) - int(y.Scope) }) {
 		return errors.New("exclusive operations out of order")
 	}
 	for _, x := range b.Exclusive {
@@ -137,8 +137,8 @@ func (b *body) checkOwner(n NodeID, inc IncarnationID) error {
 	return nil
 }
 
-// strictly reports whether the list rises strictly: sorted, no key twice.
-func strictly[T any](list []T, compare func(x, y T) int) bool {
+// strictlySorted reports whether the list is sorted and has no duplicate keys.
+func strictlySorted[T any](list []T, compare func(x, y T) int) bool {
 	for i := 1; i < len(list); i++ {
 		if compare(list[i-1], list[i]) >= 0 {
 			return false

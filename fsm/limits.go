@@ -1,17 +1,17 @@
-// The bounds of coordination state: every one of them, in one place.
+// This file defines the size limits of the coordination state.
 
 package fsm
 
-// Bounds of commands, state and snapshots. Together they keep the state below
-// MaxState at its maximum, so a state that Apply produced always encodes.
+// These limits apply to commands, the state and snapshots. Together they keep the largest possible state below
+// MaxState, so every state that Apply produces can be encoded.
 const (
 	MaxCommand  = 8 << 10   // bytes of one encoded proposal
-	MaxState    = 256 << 10 // bytes of the encoded state, without service tokens and cutoffs; these add less than as much again
+	MaxState    = 256 << 10 // bytes of the encoded state; service tokens and cutoffs can add almost as much again
 	MaxSnapshot = 1 << 20   // bytes of a snapshot, header included
 
-	MaxMembers = 64   // members at one time
-	MaxRemoved = 4096 // tombstones: ids that may never return
-	MaxRecent  = 512  // requests whose result a retry still finds
+	MaxMembers = 64   // current members
+	MaxRemoved = 4096 // tombstones, which are the ids of removed members
+	MaxRecent  = 512  // accepted requests whose results are kept for retries
 
 	MaxName     = 64  // bytes of a cluster or member name
 	MaxBuild    = 64  // bytes of a build label

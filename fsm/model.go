@@ -1,25 +1,23 @@
-// The coordination model: epochs, members, role grants and the committed view.
+// This file defines the coordination model: epochs, members, role grants and the committed view.
 
 package fsm
 
 import "slices"
 
-// Epoch is the coordination epoch: one counter in the state machine from
-// which every role grant, exclusive operation and leader change takes the next
-// value. 0 means "none". A role's epochs rise strictly but have gaps.
+// Epoch is a value of the state machine's single counter. Every role grant, exclusive operation and change of leader
+// takes the next value, so the epochs of one role rise strictly but have gaps. 0 means none.
 type Epoch uint64
 
-// Generation rises only in disaster recovery and is compared before the epoch.
+// Generation counts disaster recoveries. When two grants are compared, the generation takes precedence over the epoch.
 type Generation uint64
 
-// SchedulerEpoch is the epoch of a SchedulerLeader grant; only
-// RoleGrant.SchedulerEpoch makes one.
+// SchedulerEpoch is the epoch of a SchedulerLeader grant. Obtain one from [RoleGrant.SchedulerEpoch].
 type SchedulerEpoch uint64
 
 // ConfigVersion rises by one on every accepted membership change.
 type ConfigVersion uint64
 
-// FeatureVersion is the activated cluster feature level; it only rises.
+// FeatureVersion is the level of features that the cluster has activated. It never decreases.
 type FeatureVersion uint32
 
 // LeaderEpoch identifies one coordination leadership.
@@ -31,8 +29,8 @@ type LeaderEpoch struct {
 // Endpoint is a validated host:port of at most MaxEndpoint bytes.
 type Endpoint string
 
-// VersionRange is the span of protocol versions a build speaks. Max is also the
-// highest feature version that it supports.
+// VersionRange is the range of protocol versions that a build supports. Max is also its highest supported feature
+// version.
 type VersionRange struct {
 	Min uint32 `json:"min" cbor:"1,keyasint"`
 	Max uint32 `json:"max" cbor:"2,keyasint"`
@@ -42,16 +40,16 @@ type VersionRange struct {
 type Member struct {
 	Node        NodeID        `json:"node" cbor:"1,keyasint"`
 	Incarnation IncarnationID `json:"incarnation" cbor:"2,keyasint"`
-	Name        string        `json:"name" cbor:"3,keyasint"` // a label only; at most MaxName bytes
+	Name        string        `json:"name" cbor:"3,keyasint"` // for display only; at most MaxName bytes
 	Role        MemberRole    `json:"role" cbor:"4,keyasint"`
 	State       MemberState   `json:"state" cbor:"5,keyasint"`
-	Endpoint    Endpoint      `json:"endpoint" cbor:"6,keyasint"`       // cluster UDP address
-	Agents      Endpoint      `json:"agent_endpoint" cbor:"7,keyasint"` // agents' UDP address, may be empty
+	Endpoint    Endpoint      `json:"endpoint" cbor:"6,keyasint"`       // the UDP address for other daemons
+	Agents      Endpoint      `json:"agent_endpoint" cbor:"7,keyasint"` // the UDP address for agents; may be empty
 	Protocol    VersionRange  `json:"protocol" cbor:"8,keyasint"`
 	Build       string        `json:"build" cbor:"9,keyasint"` // at most MaxBuild bytes
 }
 
-// Label is the member's name, or its id when it has none.
+// Label returns the member's name, or its id if it has no name.
 func (m Member) Label() string {
 	if m.Name == "" {
 		return m.Node.String()
@@ -59,8 +57,8 @@ func (m Member) Label() string {
 	return m.Name
 }
 
-// RoleGrant is the current assignment of one role. A vacant role has a
-// zero Owner and keeps the Epoch of its last grant, so expectations stay exact.
+// RoleGrant is the current assignment of one role. A vacant role has a zero Owner, but keeps the Epoch of its last
+// grant, which the next assignment must name.
 type RoleGrant struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
 	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"`
@@ -76,22 +74,22 @@ func (g RoleGrant) HeldBy(n NodeID, inc IncarnationID) bool {
 	return !n.IsZero() && g.Owner == n && g.Incarnation == inc
 }
 
-// SchedulerEpoch returns the scheduler epoch; false unless this is a grant of SchedulerLeader.
+// SchedulerEpoch returns the grant's epoch, and reports whether this is a grant of SchedulerLeader that has an owner.
 func (g RoleGrant) SchedulerEpoch() (SchedulerEpoch, bool) {
 	return SchedulerEpoch(g.Epoch), g.Role == SchedulerLeader && !g.Vacant()
 }
 
-// Release tells why a role was last given up or vacated. At most one is kept per role.
+// Release records why a role was last given up or vacated. Only the latest one is kept for each role.
 type Release struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
-	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"` // the epoch that ended
+	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"` // the epoch that was released
 	Node        NodeID        `json:"node" cbor:"3,keyasint"`
 	Incarnation IncarnationID `json:"incarnation" cbor:"4,keyasint"`
-	Code        string        `json:"code" cbor:"5,keyasint"`   // FY-…, at most MaxCode bytes
+	Code        string        `json:"code" cbor:"5,keyasint"`   // an FY- error code of at most MaxCode bytes
 	Reason      string        `json:"reason" cbor:"6,keyasint"` // one sentence, at most MaxReason bytes
 }
 
-// ExclusiveLease is a held exclusive operation; it has no time-to-live.
+// ExclusiveLease records who holds the scope of an exclusive operation. Despite its name, it never expires.
 type ExclusiveLease struct {
 	Scope       Scope         `json:"scope" cbor:"1,keyasint"`
 	Owner       NodeID        `json:"owner" cbor:"2,keyasint"`
@@ -99,35 +97,35 @@ type ExclusiveLease struct {
 	Epoch       Epoch         `json:"epoch" cbor:"4,keyasint"`
 }
 
-// View is an immutable copy of the committed state at one index. Slices
-// are sorted (members by node, roles and scopes by number) and must not be changed.
+// View is an immutable copy of the committed state at one log index. Its slices must not be modified. Members are
+// sorted by node id, and roles and scopes by number.
 type View struct {
 	ClusterID        ClusterID        `json:"cluster_id"`
 	ClusterName      string           `json:"cluster_name"`
 	Generation       Generation       `json:"generation"`
-	Term             uint64           `json:"term"`  // Raft term of the entry at Index
-	Index            uint64           `json:"index"` // applied index of this view
+	Term             uint64           `json:"term"`  // the Raft term of the entry at Index
+	Index            uint64           `json:"index"` // the index of the last applied entry
 	LeaderEpoch      LeaderEpoch      `json:"leader_epoch"`
 	Leader           NodeID           `json:"leader"` // the node that committed LeaderEpoch
 	LeaderInc        IncarnationID    `json:"leader_incarnation"`
-	Epoch            Epoch            `json:"epoch"` // the counter: highest epoch ever handed out
+	Epoch            Epoch            `json:"epoch"` // the highest epoch that has been allocated
 	Config           ConfigVersion    `json:"config_version"`
 	Members          []Member         `json:"members"`
 	Roles            []RoleGrant      `json:"roles"`    // one entry for every role ever granted
-	Releases         []Release        `json:"releases"` // last release of each role
+	Releases         []Release        `json:"releases"` // the last release of each role
 	Exclusive        []ExclusiveLease `json:"exclusive"`
 	Maintenance      Maintenance      `json:"maintenance"`
 	MaintenanceEpoch Epoch            `json:"maintenance_epoch"`
 	Feature          FeatureVersion   `json:"feature_version"`
 	RemovedIDs       []NodeID         `json:"removed_ids"`
 
-	// Facts of feature version 2; empty until it is active.
+	// The following fields are empty until feature version 2 is active.
 	MaintenanceNote MaintenanceNote `json:"maintenance_note,omitzero"`
 	Revoked         []Revocation    `json:"revoked,omitempty"` // sorted by id
 	Rotation        Rotation        `json:"rotation,omitzero"`
-	Founded         Generation      `json:"founded,omitempty"` // read it with FoundedGeneration
+	Founded         Generation      `json:"founded,omitempty"` // use FoundedGeneration to read it
 
-	// Facts of feature version 3, sorted by id; empty until it is active.
+	// The following fields are sorted by id, and empty until feature version 3 is active.
 	ServiceTokens []ServiceToken `json:"service_tokens,omitempty"`
 	Cutoffs       []Cutoff       `json:"cutoffs,omitempty"`
 }
@@ -135,7 +133,7 @@ type View struct {
 // Initialised reports whether InitCluster has been applied.
 func (v View) Initialised() bool { return !v.ClusterID.IsZero() }
 
-// Role returns the grant of a role; the zero grant (vacant, epoch 0) when it was never granted.
+// Role returns the grant of a role. A role that was never granted is vacant and has epoch 0.
 func (v View) Role(r Role) RoleGrant {
 	for _, g := range v.Roles {
 		if g.Role == r {
@@ -186,10 +184,9 @@ func (v View) Held(s Scope) (ExclusiveLease, bool) {
 	return ExclusiveLease{}, false
 }
 
-// Abandoned reports whether nobody has the authority to complete a held
-// operation any more: its owner is no member, was replaced by another process,
-// or lost the coordinator role under which it began. What it did is unknown
-// until a successor has inspected it; no clock abandons one.
+// Abandoned reports whether nobody may complete a held operation any more. That is the case if its owner is no longer a
+// member, has restarted, or has lost the coordinator role under which it began the operation. The operation's effects
+// are then unknown until a successor has inspected them. An operation is never abandoned because of a timeout.
 func (v View) Abandoned(x ExclusiveLease) bool {
 	m, _ := v.Member(x.Owner)
 	role, _ := x.Scope.Coordinator()
@@ -204,5 +201,5 @@ func (x ExclusiveLease) abandoned(owner Member, coordinator RoleGrant) bool {
 	return coordinated && (!coordinator.HeldBy(x.Owner, x.Incarnation) || coordinator.Epoch > x.Epoch)
 }
 
-// Tombstoned reports whether the id was removed and may never return.
+// Tombstoned reports whether the node was removed and may therefore never rejoin.
 func (v View) Tombstoned(n NodeID) bool { return slices.Contains(v.RemovedIDs, n) }

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// How many sequences the state machine is compared over where time is given, kept over runs.
+// This file sets the size of TestReference for chaos runs, and records it in their statistics.
 
 package fsm
 
@@ -10,11 +10,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// sequences is how many TestReference draws.
+// sequences is the number of command sequences that TestReference generates.
 const sequences = 10_000
 
-// counted begins a suite of the record of chaos runs, t being the test of all of it, and
-// returns what adds the count.
+// counted starts a suite in the record of chaos runs, and returns a function that adds the number of sequences to it.
 func counted(t *testing.T) func(resumed int) {
 	t.Helper()
 	counts := record.Begin(t, "models")

@@ -1,13 +1,13 @@
 //go:build !chaos
 
-// How many sequences the state machine is compared over in the ordinary test.
+// This file sets the size of TestReference for ordinary test runs.
 
 package fsm
 
 import "testing"
 
-// sequences is how many TestReference draws where time is short.
+// sequences is the number of command sequences that TestReference generates.
 const sequences = 500
 
-// counted returns what keeps nothing: only chaos runs are counted over runs.
+// counted returns a function that does nothing, because only chaos runs are recorded.
 func counted(*testing.T) func(int) { return func(int) {} }

@@ -1,4 +1,5 @@
-// The reference model: every rule of the command set written as one condition over maps, held against Apply.
+// This file compares Apply with a reference model, which states the rule of each command as a single condition over
+// maps.
 
 package fsm
 
@@ -12,25 +13,25 @@ import (
 	"pgregory.net/rapid"
 )
 
-// actor is a process of a node.
+// actor identifies a process by its node and incarnation.
 type actor struct {
 	node NodeID
 	inc  IncarnationID
 }
 
-// reference is coordination state without any order of checks, log or encoding.
+// reference is a simple model of the coordination state. It has no log, no encoding and no order of checks.
 type reference struct {
-	view    View // scalars only
+	view    View // only the scalar fields are used
 	members map[NodeID]Member
 	gone    map[NodeID]bool
-	epochs  map[Role]Epoch // of the last grant, also of a vacant role
+	epochs  map[Role]Epoch // the epoch of each role's last grant, even if the role is vacant
 	owners  map[Role]actor
 	last    map[Role]Release
 	held    map[Scope]ExclusiveLease
 	answers map[RequestID]Result
 }
 
-// newReference begins where a state stands that has granted nothing yet.
+// newReference returns a model of v, in which no role may have been granted yet.
 func newReference(t require.TestingT, v View) *reference {
 	r := &reference{
 		view: v, members: map[NodeID]Member{}, gone: map[NodeID]bool{}, epochs: map[Role]Epoch{}, owners: map[Role]actor{},
@@ -43,7 +44,7 @@ func newReference(t require.TestingT, v View) *reference {
 	return r
 }
 
-// judge says whether a command must be accepted, and does it then.
+// judge reports whether a proposal must be accepted, and applies it if so.
 func (r *reference) judge(p Proposal, term uint64) (Result, bool) {
 	if res, again := r.answers[p.Request]; again {
 		res.Replay = true
@@ -129,7 +130,7 @@ func (r *reference) accept(c Command, term uint64) (Result, bool) {
 	panic("a command without a rule")
 }
 
-// membership covers what changes the configuration.
+// membership models the commands that change the configuration.
 func (r *reference) membership(c Command) (Result, bool) {
 	ok := true
 	switch c := c.(type) {
@@ -213,7 +214,7 @@ func (r *reference) next() Epoch {
 	return r.view.Epoch
 }
 
-// is reports whether this process is the committed one of a member.
+// is reports whether inc is the committed incarnation of the member n.
 func (r *reference) is(n NodeID, inc IncarnationID) bool {
 	m, in := r.members[n]
 	return in && m.Incarnation == inc
@@ -240,14 +241,14 @@ func (r *reference) strip(n NodeID, code string) {
 	}
 }
 
-// orphaned: nobody may complete the operation any more.
+// orphaned reports whether nobody may complete the operation any more.
 func (r *reference) orphaned(x ExclusiveLease) bool {
 	role, coordinated := x.Scope.Coordinator()
 	still := !coordinated || r.owns(role, x.Owner, x.Incarnation) && r.epochs[role] < x.Epoch
 	return !r.is(x.Owner, x.Incarnation) || !still
 }
 
-// requireEqual compares everything that a view shows.
+// requireEqual checks that every field of the view matches the model.
 func (r *reference) requireEqual(t require.TestingT, got View) {
 	want := r.view
 	want.Index, want.Term = got.Index, got.Term
@@ -264,7 +265,7 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 	}
 	require.Len(t, got.Releases, len(r.last))
 	for _, x := range got.Releases {
-		if r.last[x.Role].Reason == "" { // Apply's own words
+		if r.last[x.Role].Reason == "" { // Apply chose the reason, so the model does not know it.
 			require.NotEmpty(t, x.Reason)
 			x.Reason = ""
 		}
@@ -280,15 +281,14 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 	}
 }
 
-// TestReference feeds each sequence to Apply and to the reference, which agree on
-// every verdict, every result and what is visible; and, from a random place before
-// its end on, to a replica restored from a snapshot, which has the same hash before
-// and after each of the commands that are left.
+// TestReference applies random command sequences to the state machine and to the reference model, and checks that they
+// agree on every decision, result and view. At a random point it also restores a replica from a snapshot, and checks
+// that its hash matches before and after each remaining command.
 func TestReference(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}
-	resumed, replayed := 0, 0                // restores with a command after them, and those commands
-	for resumed < sequences && !t.Failed() { // rapid draws 100 at a time, or 20 with -short
+	resumed, replayed := 0, 0                // the restores that were followed by commands, and the number of those commands
+	for resumed < sequences && !t.Failed() { // rapid generates 100 sequences per call, or 20 with -short.
 		rapid.Check(t, func(t *rapid.T) {
 			s := founded(t)
 			ref := newReference(t, s.View())
@@ -347,9 +347,8 @@ func TestReference(t *testing.T) {
 	keep(resumed)
 }
 
-// TestReferenceIsHeldAgainst plants one fault at a time in what the reference is
-// compared with: it must notice.
-func TestReferenceIsHeldAgainst(t *testing.T) {
+// This test corrupts one part of a view at a time, and checks that the comparison with the reference model notices.
+func TestReferenceModelDetectsInjectedFaults(t *testing.T) {
 	l := fleet(t)
 	ref := newReference(t, l.s.View())
 	ref.requireEqual(t, l.s.View())
@@ -369,7 +368,7 @@ func TestReferenceIsHeldAgainst(t *testing.T) {
 	}
 }
 
-// noticed is a test that goes on after a failure.
+// noticed is a fake test that records a failure instead of stopping.
 type noticed bool
 
 func (n *noticed) Errorf(string, ...any) { *n = true }

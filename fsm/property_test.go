@@ -1,4 +1,5 @@
-// Property tests: random command sequences against determinism, monotonic counters, invariants and a reference model.
+// This file checks properties of random command sequences: determinism, monotonic counters, invariants and agreement
+// with a model.
 
 package fsm
 
@@ -11,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// aim draws the current value mostly, else one that is wrong.
+// aim usually draws the current value, and sometimes a wrong one.
 func aim[T ~uint64](t *rapid.T, current T) T {
 	if rapid.IntRange(0, 5).Draw(t, "aim") > 0 {
 		return current
@@ -19,8 +20,8 @@ func aim[T ~uint64](t *rapid.T, current T) T {
 	return T(rapid.Uint64Range(0, uint64(current)+2).Draw(t, "miss"))
 }
 
-// drawCommand draws a command that is plausible in the state of v: most are
-// accepted, and every precondition is missed now and then.
+// drawCommand draws a command that is plausible in the state v. Most such commands are accepted, but each precondition
+// is sometimes violated.
 func drawCommand(t *rapid.T, v View, term uint64) Command {
 	n := rapid.Uint64Range(1, 6).Draw(t, "node")
 	m, known := v.Member(node(n))
@@ -89,10 +90,10 @@ func drawCommand(t *rapid.T, v View, term uint64) Command {
 	return ActivateFeature{Expected: v.Feature, Feature: v.Feature + 1}
 }
 
-// drawLength is how many commands a sequence has.
+// drawLength draws the number of commands in a sequence.
 func drawLength(t *rapid.T) int { return rapid.IntRange(1, 60).Draw(t, "commands") }
 
-// run applies random commands to s, calling step around each.
+// run applies random commands to s, and calls step after each.
 func run(t *rapid.T, s *State, step func(e entry, p Proposal, before View, res Result, err error)) {
 	runFor(t, s, drawLength(t), step)
 }
@@ -116,14 +117,15 @@ func runFor(t *rapid.T, s *State, commands int, step func(e entry, p Proposal, b
 	}
 }
 
-// founded starts most sequences where the interesting part begins.
+// founded returns the initial state for a sequence. Most of the time the cluster already exists, so that most commands
+// can be accepted.
 func founded(t *rapid.T) *State {
 	l := newLab(t)
 	if rapid.IntRange(0, 9).Draw(t, "blank") > 0 {
 		l.found().voter(2).voter(3)
 		l.elect(1)
 	}
-	l.s.body.Recent = l.s.body.Recent[:0] // request ids start anew in run
+	l.s.body.Recent = l.s.body.Recent[:0] // run numbers its request ids from the start again.
 	return l.s
 }
 
@@ -132,7 +134,7 @@ func TestApplyDeterministic(t *testing.T) {
 		s := founded(t)
 		twin := s.Clone()
 		run(t, s, func(e entry, p Proposal, _ View, res Result, err error) {
-			// The twin applies what went over the wire.
+			// The second replica applies the proposal after it has been encoded and decoded.
 			data, encErr := EncodeProposal(p)
 			require.NoError(t, encErr)
 			decoded, decErr := DecodeProposal(data)
@@ -146,7 +148,7 @@ func TestApplyDeterministic(t *testing.T) {
 	})
 }
 
-func TestRejectLeavesState(t *testing.T) {
+func TestRejectionLeavesTheStateUnchanged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		last := encodeBody(s.body)
@@ -226,9 +228,9 @@ func TestInvariantsHold(t *testing.T) {
 	})
 }
 
-// TestSnapshotAtAnyCut: a replica restored from a snapshot at a random point
-// and fed the rest ends in the same state, with the same answers.
-func TestSnapshotAtAnyCut(t *testing.T) {
+// A replica that is restored from a snapshot at a random point, and then given the remaining commands, must return the
+// same results and reach the same state.
+func TestReplicaRestoredAtAnyPointReachesTheSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		var restored *State
@@ -251,7 +253,7 @@ func TestSnapshotAtAnyCut(t *testing.T) {
 	})
 }
 
-// model is membership and epochs written as naively as possible.
+// model is the simplest possible implementation of membership and epochs.
 type model struct {
 	members map[NodeID]Member
 	gone    map[NodeID]bool
@@ -259,7 +261,7 @@ type model struct {
 	epoch   Epoch
 }
 
-// expect says whether a membership command must be accepted, and applies it.
+// expect reports whether a membership command must be accepted, and applies it if so.
 func (m *model) expect(c Command) (accepted, membership bool) {
 	switch c := c.(type) {
 	case AddLearner:
@@ -321,7 +323,7 @@ func (m *model) expect(c Command) (accepted, membership bool) {
 	return true, true
 }
 
-func TestModelMembershipEpoch(t *testing.T) {
+func TestMembershipAndEpochsMatchASimpleModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := newLab(t).found().voter(2).voter(3)
 		l.s.body.Recent = l.s.body.Recent[:0]
@@ -362,7 +364,7 @@ func TestModelMembershipEpoch(t *testing.T) {
 				require.True(t, g.Vacant() || in && owner.Incarnation == g.Incarnation, "%s is owned by a process that is no member", g.Role)
 			}
 			for _, x := range before.Exclusive {
-				// Held until its owner completed it, or abandoned first and then taken over.
+				// An operation stays held until its owner completes it, or until it is abandoned and then taken over.
 				now, held := after.Held(x.Scope)
 				if held && now == x {
 					continue

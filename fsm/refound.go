@@ -1,4 +1,4 @@
-// Refounding: the state with which a cluster that lost its quorum begins a new Raft history.
+// This file builds the state with which a cluster that has lost its quorum begins a new Raft history.
 
 package fsm
 
@@ -11,17 +11,17 @@ import (
 // Refounding describes a new Raft history of an existing cluster.
 type Refounding struct {
 	Cluster    ClusterID
-	Name       string // of the cluster; used only when the old state is empty
-	Founder    Member // the only member; Role and State are not used
+	Name       string // the cluster's name; used only if the old state is empty
+	Founder    Member // the only member; its Role and State are ignored
 	Generation Generation
 	MinEpoch   Epoch
 	// Index and Term are the position of the new state in the new log.
 	Index, Term uint64
 }
 
-// Refound returns the first state of a new history; s, which may be empty, is unchanged. Every other member is removed
-// and every role is vacant. Maintenance, revocations and service tokens stay, and exclusive operations stay as
-// abandoned ones.
+// Refound returns the first state of a new history. It does not change s, which may be empty. In the new state every
+// member except the founder is removed, and every role is vacant. The maintenance state, revocations and service tokens
+// are kept, and exclusive operations are kept as abandoned ones.
 func (s *State) Refound(r Refounding) (*State, error) {
 	b := s.body.clone()
 	if b.ClusterID.IsZero() {
@@ -45,7 +45,7 @@ func (s *State) Refound(r Refounding) (*State, error) {
 	r.Founder.Role, r.Founder.State = Voter, Active
 	b.Config = configuration{Version: b.Config.Version + 1, Members: []Member{r.Founder}}
 	b.Leader, b.Recent = leader{}, []request{}
-	b.Feature = max(b.Feature, Feature2) // which has the founded generation
+	b.Feature = max(b.Feature, Feature2) // The founded generation needs feature version 2.
 	b.Schema = schemaOf(b.Feature)
 	next := &State{at: entry{Index: r.Index, Term: r.Term}}
 	if _, rej := (RaiseGeneration{Expected: b.Generation, To: r.Generation, MinEpoch: r.MinEpoch, Refound: true}).apply(&b, next.at); rej != nil {

@@ -1,4 +1,4 @@
-// Closed sets: coordinated roles, exclusive scopes, member roles and states, maintenance.
+// This file defines the enumerations: roles, exclusive scopes, the roles and states of members, and maintenance states.
 
 package fsm
 
@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// Role is a coordinated responsibility. The zero value is no role.
+// Role is a responsibility that at most one process in the fleet has at a time. The zero value means no role.
 type Role uint8
 
-// The built-in roles. The numbers are wire and lock numbers: never reuse one.
+// These are the built-in roles. Their numbers appear in the log and in database locks, so they must never be reused.
 const (
 	SchedulerLeader       Role = 1
 	ReleaseCoordinator    Role = 2
@@ -24,10 +24,11 @@ const (
 // reserved for embedders. They can be granted once Feature2 is active.
 const FirstCustomRole Role = 128
 
-// Custom reports whether the role is an embedder's own. Its name is "Role(N)".
+// Custom reports whether the role was defined by an embedder. The name of such a role is "Role(N)".
 func (r Role) Custom() bool { return r >= FirstCustomRole }
 
-// Feature returns the feature version that must be active before the role is granted, or named to another member.
+// Feature returns the feature version that must be active before the role is granted, or mentioned in a message to
+// another member.
 func (r Role) Feature() FeatureVersion {
 	switch {
 	case r.Custom():
@@ -52,10 +53,10 @@ var roleNames = map[Role]string{
 	SourceCoordinator: "SourceCoordinator",
 }
 
-// Scope is a cluster-wide exclusive operation; it takes no parameter.
+// Scope is a kind of operation of which at most one may run in the cluster at a time. It has no parameters.
 type Scope uint8
 
-// The five exclusive scopes.
+// These are the exclusive scopes.
 const (
 	ReleaseChannelPromotion Scope = 1
 	ClusterMigration        Scope = 2
@@ -70,8 +71,8 @@ var scopeNames = map[Scope]string{
 	DeploymentGlobalSwitch: "DeploymentGlobalSwitch",
 }
 
-// Coordinator returns the role whose owner alone may hold the scope; false when
-// any Active member may.
+// Coordinator returns the role that a process must own in order to hold the scope. It returns false if any Active
+// member may hold it.
 func (s Scope) Coordinator() (Role, bool) {
 	switch s {
 	case ReleaseChannelPromotion:
@@ -89,10 +90,10 @@ func Scopes() []Scope {
 	return []Scope{ReleaseChannelPromotion, ClusterMigration, TrustRootRotation, GlobalGcCoordination, DeploymentGlobalSwitch}
 }
 
-// MemberRole is a member's part in consensus.
+// MemberRole says how a member takes part in consensus.
 type MemberRole uint8
 
-// Voter counts in the quorum, Learner receives the log, Observer reads views only.
+// A Voter counts towards the quorum, a Learner receives the log without voting, and an Observer only reads views.
 const (
 	Voter    MemberRole = 1
 	Learner  MemberRole = 2
@@ -101,11 +102,11 @@ const (
 
 var memberRoleNames = map[MemberRole]string{Voter: "Voter", Learner: "Learner", Observer: "Observer"}
 
-// MemberState is a member's place in its life.
+// MemberState is the stage of a member's lifecycle.
 type MemberState uint8
 
-// The states of a member. Legal moves: Joining→Active→Draining→Leaving→Removed,
-// Draining→Active, and a forced move from any state to Removed.
+// These are the states of a member, in their usual order. A Draining member can also become Active again, and a forced
+// removal is possible in any state.
 const (
 	Joining  MemberState = 1
 	Active   MemberState = 2
@@ -118,10 +119,10 @@ var memberStateNames = map[MemberState]string{
 	Joining: "Joining", Active: "Active", Draining: "Draining", Leaving: "Leaving", Removed: "Removed",
 }
 
-// Maintenance is the cluster-wide maintenance state; exactly one holds.
+// Maintenance is the cluster-wide maintenance state. The cluster is in exactly one at a time.
 type Maintenance uint8
 
-// The maintenance states.
+// These are the maintenance states.
 const (
 	Normal             Maintenance = 1
 	ReadOnly           Maintenance = 2
@@ -144,19 +145,19 @@ func (m Maintenance) String() string { return enumName("Maintenance", maintenanc
 // Valid reports whether the role is a built-in or a custom one.
 func (r Role) Valid() bool { return roleNames[r] != "" || r.Custom() }
 
-// Valid reports whether the value is one of the closed set.
+// Valid reports whether the value is one of the defined constants.
 func (s Scope) Valid() bool { return scopeNames[s] != "" }
 
-// Valid reports whether the value is one of the closed set.
+// Valid reports whether the value is one of the defined constants.
 func (r MemberRole) Valid() bool { return memberRoleNames[r] != "" }
 
-// Valid reports whether the value is one of the closed set.
+// Valid reports whether the value is one of the defined constants.
 func (s MemberState) Valid() bool { return memberStateNames[s] != "" }
 
-// Valid reports whether the value is one of the closed set.
+// Valid reports whether the value is one of the defined constants.
 func (m Maintenance) Valid() bool { return maintenanceNames[m] != "" }
 
-// ParseRole reads a role's name.
+// ParseRole parses the name of a role.
 func ParseRole(s string) (Role, error) {
 	n, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(s, "Role("), ")"), 10, 8)
 	if r := Role(n); err == nil && r.Custom() && r.String() == s {
@@ -165,53 +166,53 @@ func ParseRole(s string) (Role, error) {
 	return parseEnum("role", roleNames, s)
 }
 
-// ParseScope reads a scope's name.
+// ParseScope parses the name of a scope.
 func ParseScope(s string) (Scope, error) { return parseEnum("exclusive scope", scopeNames, s) }
 
-// ParseMemberRole reads a member role's name.
+// ParseMemberRole parses the name of a member role.
 func ParseMemberRole(s string) (MemberRole, error) {
 	return parseEnum("member role", memberRoleNames, s)
 }
 
-// ParseMaintenance reads a maintenance state's name.
+// ParseMaintenance parses the name of a maintenance state.
 func ParseMaintenance(s string) (Maintenance, error) {
 	return parseEnum("maintenance state", maintenanceNames, s)
 }
 
-// MarshalText writes the name (JSON, logs).
+// MarshalText returns the value's name.
 func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// MarshalText writes the name (JSON, logs).
+// MarshalText returns the value's name.
 func (s Scope) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// MarshalText writes the name (JSON, logs).
+// MarshalText returns the value's name.
 func (r MemberRole) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// MarshalText writes the name (JSON, logs).
+// MarshalText returns the value's name.
 func (s MemberState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// MarshalText writes the name (JSON, logs).
+// MarshalText returns the value's name.
 func (m Maintenance) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses a name.
 func (r *Role) UnmarshalText(b []byte) (err error) { *r, err = ParseRole(string(b)); return }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses a name.
 func (s *Scope) UnmarshalText(b []byte) (err error) { *s, err = ParseScope(string(b)); return }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses a name.
 func (r *MemberRole) UnmarshalText(b []byte) (err error) {
 	*r, err = ParseMemberRole(string(b))
 	return
 }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses a name.
 func (s *MemberState) UnmarshalText(b []byte) (err error) {
 	*s, err = parseEnum("member state", memberStateNames, string(b))
 	return
 }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses a name.
 func (m *Maintenance) UnmarshalText(b []byte) (err error) {
 	*m, err = ParseMaintenance(string(b))
 	return

@@ -1,4 +1,4 @@
-// Tests of rules that hold across commands: replay, staleness, monotonic counters, member life.
+// This file tests the rules that span commands: replays, stale commands, monotonic counters and the states of members.
 
 package fsm
 
@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReplayWindow(t *testing.T) {
+func TestRetryReturnsTheOriginalResultWithinTheWindow(t *testing.T) {
 	l := fleet(t)
 	p := Proposal{Request: number[RequestID](5000), Command: AssignRole{Leader: l.lead(), Role: SchedulerLeader, Owner: node(1), Incarnation: inc(1)}}
 	first, err := l.s.Apply(100, l.term, p)
@@ -24,7 +24,7 @@ func TestReplayWindow(t *testing.T) {
 	require.Equal(t, before, l.s.Hash())
 	require.Equal(t, uint64(101), l.s.View().Index)
 
-	// It outlives later commits and a snapshot, until MaxRecent newer requests were accepted.
+	// The result is kept across later commands and a snapshot, until MaxRecent newer requests have been accepted.
 	for i := range MaxRecent - 1 {
 		l.must(SetMaintenance{ExpectedEpoch: l.s.body.MaintenanceEpoch, State: Maintenance(1 + (i+1)%2)})
 	}
@@ -45,7 +45,7 @@ func TestReplayWindow(t *testing.T) {
 	require.Equal(t, RejectStaleEpoch, rej.Code, "forgotten, and still harmless")
 }
 
-func TestRejectedRequestIsJudgedAnew(t *testing.T) {
+func TestRejectedRequestIsEvaluatedAgain(t *testing.T) {
 	l := newLab(t).found()
 	p := Proposal{Request: number[RequestID](5000), Command: AddLearner{ExpectedConfig: 2, Member: learner(3)}}
 	_, err := l.s.Apply(10, 1, p)
@@ -64,8 +64,7 @@ func TestPositionAdvancesOnRejection(t *testing.T) {
 	require.Equal(t, uint64(7), l.s.View().Term)
 }
 
-// TestStaleCommandRefused: every command that depends on earlier state is
-// refused once that state has moved on, also under a new request id.
+// Every command that depends on earlier state must be rejected once that state has changed, even with a new request id.
 func TestStaleCommandRefused(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
@@ -141,14 +140,13 @@ func TestMemberStateTransitions(t *testing.T) {
 func TestClusterIDImmutable(t *testing.T) {
 	l := fleet(t)
 	for _, c := range everyCommand() {
-		_, _ = l.try(c) // most are refused; none may touch the id
+		_, _ = l.try(c) // Most of these are rejected, and none may change the id.
 		require.Equal(t, clusterID(1), l.s.View().ClusterID, "%s", c.Kind())
 		require.Equal(t, FirstGeneration, l.s.View().Generation, "%s", c.Kind())
 	}
 }
 
-// TestClusterNameIsLabelOnly: two clusters that differ in name alone accept and
-// refuse exactly the same commands with the same results.
+// Two clusters that differ only in their names must give the same results for the same commands.
 func TestClusterNameIsLabelOnly(t *testing.T) {
 	a, b := newLab(t), newLab(t)
 	a.must(InitCluster{ClusterID: clusterID(1), Name: "yard", Founder: member(1)})
@@ -164,9 +162,8 @@ func TestClusterNameIsLabelOnly(t *testing.T) {
 	require.Equal(t, a.s.Hash(), b.s.Hash())
 }
 
-// TestIncarnationFreshPerStart: a process that starts again under a new
-// incarnation owns nothing, and the old process can do nothing any more.
-func TestIncarnationFreshPerStart(t *testing.T) {
+// A restarted process owns nothing under its new incarnation, and the old incarnation can no longer change anything.
+func TestNewIncarnationInheritsNothing(t *testing.T) {
 	l := fleet(t)
 	g := l.assign(SchedulerLeader, 2)
 	for start := uint64(200); start < 203; start++ {
@@ -186,7 +183,7 @@ func TestIncarnationFreshPerStart(t *testing.T) {
 	}
 }
 
-func TestSchedulerEpochFromRole(t *testing.T) {
+func TestSchedulerEpochComesOnlyFromASchedulerGrant(t *testing.T) {
 	l := fleet(t)
 	for _, r := range Roles() {
 		res := l.assign(r, 1)

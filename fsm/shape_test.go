@@ -1,4 +1,4 @@
-// Tests of what coordination state may and may not hold, by reflection over its whole type graph.
+// This file uses reflection to check which types and fields the coordination state may contain.
 
 package fsm
 
@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// walk visits every field of every struct that t can reach.
+// walk visits every field of every struct that is reachable from t.
 func walk(t reflect.Type, path string, visit func(path string, f reflect.StructField)) {
 	switch t.Kind() {
 	case reflect.Slice:
@@ -40,7 +40,7 @@ func walkAll(visit func(path string, f reflect.StructField)) {
 }
 
 func TestNoArbitraryPayloadFields(t *testing.T) {
-	// The only text there is, each with the bound that check enforces.
+	// These are the only text fields, each with the limit that check enforces.
 	bounded := map[string]int{
 		"Name": MaxName, "ClusterName": MaxName, "Build": MaxBuild, "Code": MaxCode, "Reason": MaxReason,
 		"Endpoint": MaxEndpoint, "Agents": MaxEndpoint, "By": MaxBy, "Permissions": MaxPermissions,
@@ -80,7 +80,7 @@ func TestNoArbitraryPayloadFields(t *testing.T) {
 	}
 }
 
-// words splits a Go name: "LeaderEpoch" gives leader, epoch.
+// words splits a Go name into lower-case words. For example, "LeaderEpoch" gives "leader" and "epoch".
 func words(name string) []string {
 	var out []string
 	start := 0
@@ -110,7 +110,7 @@ func vocabulary() map[string]string {
 	return seen
 }
 
-func TestForbiddenInRaft(t *testing.T) {
+func TestStateHoldsNoBusinessData(t *testing.T) {
 	seen := vocabulary()
 	require.Contains(t, seen, "epoch", "the scan sees field names")
 	for name, forbidden := range map[string][]string{
@@ -125,7 +125,7 @@ func TestForbiddenInRaft(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, w := range forbidden {
 				if at, ok := seen[w]; ok {
-					// The snapshot's State field has type body: the state itself, no payload.
+					// The word "body" is allowed here, because it names the type of the state itself and not a payload.
 					require.Equal(t, "snapshot.State", at, "%q", w)
 				}
 			}
@@ -219,7 +219,7 @@ func TestClusterConfigurationShape(t *testing.T) {
 	require.Equal(t, ConfigVersion(5), l.s.View().Config)
 }
 
-func TestGoodCandidatesCovered(t *testing.T) {
+func TestStateHoldsEveryKindOfCoordinationData(t *testing.T) {
 	bt := reflect.TypeFor[body]()
 	for candidate, field := range map[string]string{
 		"cluster membership": "Config", "current coordination leader": "Leader", "scheduler leader epoch": "Roles",
@@ -234,7 +234,7 @@ func TestGoodCandidatesCovered(t *testing.T) {
 	}
 }
 
-func TestEveryCommandJustified(t *testing.T) {
+func TestDesignDocumentJustifiesEveryCommand(t *testing.T) {
 	design, err := os.ReadFile("DESIGN.md")
 	require.NoError(t, err)
 	for _, name := range kindNames {
@@ -246,7 +246,7 @@ func TestEveryCommandJustified(t *testing.T) {
 }
 
 func TestNoImpureImports(t *testing.T) {
-	// cbor and ulid encode; everything else is pure computation.
+	// cbor and ulid only encode values, and the other packages are pure computation.
 	allowed := []string{
 		"bytes", "crypto/sha256", "encoding/binary", "encoding/hex", "errors", "fmt", "net/netip", "slices", "strconv", "strings",
 		"unicode", "unicode/utf8", "github.com/fxamacker/cbor/v2", "github.com/oklog/ulid/v2",

@@ -1,4 +1,4 @@
-// Snapshots: the whole state with its position, versioned and checksummed.
+// This file encodes snapshots, which hold the whole state and its log position with a version and a checksum.
 
 package fsm
 
@@ -9,13 +9,12 @@ import (
 	"fmt"
 )
 
-// A snapshot is
+// A snapshot has this layout:
 //
 //	magic "FYSN" | format u8 | schema u32 | SHA-256 of all the rest | payload
 //
-// with integers in big endian and the payload {1: position, 2: state} in
-// core-deterministic CBOR. The versions stand before the checksum's field, so a
-// build that cannot read the payload can still say which version it met.
+// Integers are big-endian, and the payload is {1: position, 2: state} in core-deterministic CBOR. The versions are in
+// the header, so a build that cannot decode the payload can still report which version it found.
 const (
 	snapshotMagic       = "FYSN"
 	snapshotFormat byte = 1
@@ -29,7 +28,7 @@ type snapshot struct {
 	State body  `cbor:"2,keyasint"`
 }
 
-// EncodeSnapshot writes the state and its position; ErrTooLarge above MaxSnapshot.
+// EncodeSnapshot encodes the state and its log position. It returns ErrTooLarge if the result exceeds MaxSnapshot.
 func (s *State) EncodeSnapshot() ([]byte, error) {
 	payload, err := encMode.Marshal(snapshot{At: s.at, State: s.body})
 	if err != nil {
@@ -38,9 +37,9 @@ func (s *State) EncodeSnapshot() ([]byte, error) {
 	return seal(s.body.Schema, payload)
 }
 
-// DecodeSnapshot reads what EncodeSnapshot wrote: ErrTooLarge above
-// MaxSnapshot, ErrIncompatible for another format or schema, ErrIntegrity when
-// any byte changed, ErrMalformed when the content breaks an invariant of State.
+// DecodeSnapshot is the inverse of EncodeSnapshot. It returns ErrTooLarge for more than MaxSnapshot bytes,
+// ErrIncompatible for an unknown format or schema, ErrIntegrity if the checksum does not match, and ErrMalformed if the
+// content violates an invariant of State.
 func DecodeSnapshot(data []byte) (*State, error) {
 	payload, err := unseal(data)
 	if err != nil {
@@ -104,8 +103,8 @@ func checksum(versions, payload []byte) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// encodeBody cannot fail: a body holds integers, byte arrays and text that
-// check has validated, none of which has an encoding error.
+// encodeBody encodes the state without its log position. It cannot fail, because a body holds only integers, byte
+// arrays and validated text.
 func encodeBody(b body) []byte {
 	out, err := encMode.Marshal(b)
 	if err != nil {

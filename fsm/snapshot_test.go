@@ -1,4 +1,4 @@
-// Tests of snapshots: round trip, versions, bit flips, bounds at the maximum.
+// This file tests snapshots: round trips, versions, flipped bits and the largest possible state.
 
 package fsm
 
@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fullest is a state at every bound at once.
+// fullest returns a state that has reached every limit at once.
 func fullest(t *testing.T) *State {
 	t.Helper()
 	wide := func(n uint64) Member {
@@ -29,7 +29,7 @@ func fullest(t *testing.T) *State {
 	founder.Role = Voter
 	l := &lab{t: t, s: s, term: 1 << 62}
 	l.must(InitCluster{ClusterID: clusterID(1), Name: strings.Repeat("c", MaxName), Founder: founder})
-	// Counters near their end have the longest encoding.
+	// The largest counters have the longest encoding.
 	s.body.Epoch, s.body.Config.Version, s.body.Generation = 1<<62, 1<<62, 1<<62
 	l.elect(1)
 	for n := uint64(2); n <= MaxMembers; n++ {
@@ -56,7 +56,7 @@ func fullest(t *testing.T) *State {
 	return s
 }
 
-func TestStateBoundAtMaximum(t *testing.T) {
+func TestLargestStateFitsItsSizeLimit(t *testing.T) {
 	s := fullest(t)
 	require.NoError(t, s.body.checkInvariants())
 	require.Len(t, s.body.Config.Members, MaxMembers)
@@ -75,7 +75,7 @@ func TestStateBoundAtMaximum(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, s.Hash(), again.Hash())
 
-	// Nothing that would grow it further is accepted.
+	// Every command that would make the state larger must be rejected.
 	l := &lab{t: t, s: s, term: 1 << 62, index: 1 << 40, req: 1 << 40}
 	l.refuse(RejectBound, AddLearner{ExpectedConfig: l.config(), Member: learner(999)})
 	l.refuse(RejectBound, RemoveMember{ExpectedConfig: l.config(), Node: node(2), Force: true})
@@ -113,7 +113,7 @@ func TestSchemaVersionStored(t *testing.T) {
 	require.ErrorIs(t, err, ErrIncompatible)
 }
 
-func TestSnapshotBitFlip(t *testing.T) {
+func TestSnapshotWithAFlippedBitIsRejected(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	snap, err := l.s.EncodeSnapshot()
@@ -146,8 +146,7 @@ func TestSnapshotSizeLimit(t *testing.T) {
 	require.ErrorIs(t, err, ErrTooLarge)
 }
 
-// TestSnapshotChecksInvariants: a checksum is not enough, the content must be a
-// state that commands can produce.
+// A snapshot with a valid checksum must still be rejected if no sequence of commands could produce its state.
 func TestSnapshotChecksInvariants(t *testing.T) {
 	for name, spoil := range map[string]func(b *body){
 		"no cluster id":             func(b *body) { b.ClusterID = ClusterID{} },
@@ -206,7 +205,7 @@ func dropVoters(b *body) {
 	}
 }
 
-func TestBlankSnapshot(t *testing.T) {
+func TestSnapshotOfAnUninitialisedState(t *testing.T) {
 	snap, err := NewState().EncodeSnapshot()
 	require.NoError(t, err)
 	s, err := DecodeSnapshot(snap)
@@ -215,8 +214,7 @@ func TestBlankSnapshot(t *testing.T) {
 	require.False(t, s.View().Initialised())
 }
 
-// TestReadsPreviousSchema: the file that an earlier build of this schema wrote
-// stays readable and means the same state.
+// A snapshot that an earlier build wrote with this schema must still decode to the same state.
 func TestReadsPreviousSchema(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)

@@ -1,4 +1,4 @@
-// State: the replicated coordination state, its copies and its hash.
+// This file defines the replicated state, and how it is copied and hashed.
 
 package fsm
 
@@ -10,7 +10,8 @@ import (
 // SchemaVersion is the version of the state's encoding until Feature2 is active.
 const SchemaVersion uint32 = 1
 
-// The schemas of later feature versions make an older build report a snapshot as incompatible instead of damaged.
+// Later feature versions have their own schema versions, so that an older build reports their snapshots as incompatible
+// and not as damaged.
 const (
 	schemaFeature2 uint32 = 2
 	schemaFeature3 uint32 = 3
@@ -26,12 +27,12 @@ func schemaOf(f FeatureVersion) uint32 {
 	return SchemaVersion
 }
 
-// State is the coordination state machine of one replica. It is not safe for
-// concurrent use: whoever applies entries owns it and hands out Views.
+// State is the coordination state machine of one replica. It is not safe for concurrent use. The goroutine that applies
+// entries owns it, and publishes Views for the others.
 type State struct {
 	body body
-	// at is the last entry handed to Apply. It is not part of the state that
-	// commands read or Hash covers: a rejected entry moves it and nothing else.
+	// at is the position of the last entry that was passed to Apply. It is kept outside body, and so outside the hash,
+	// because a rejected entry advances it without changing the state.
 	at entry
 }
 
@@ -41,14 +42,14 @@ type entry struct {
 	Term  uint64 `cbor:"2,keyasint"`
 }
 
-// body is everything that is replicated, and nothing else. Lists are
-// sorted and hold at most one entry per key; Recent is in order of application.
+// body is the replicated content of the state. Its lists are sorted and hold at most one entry per key, except that
+// Recent is in the order of application.
 type body struct {
 	Schema           uint32           `cbor:"1,keyasint"`
 	ClusterID        ClusterID        `cbor:"2,keyasint"`
 	ClusterName      string           `cbor:"3,keyasint"`
 	Generation       Generation       `cbor:"4,keyasint"`
-	Epoch            Epoch            `cbor:"5,keyasint"` // the counter: the last epoch handed out
+	Epoch            Epoch            `cbor:"5,keyasint"` // the last epoch that was allocated
 	Leader           leader           `cbor:"6,keyasint"`
 	Config           configuration    `cbor:"7,keyasint"`
 	Roles            []RoleGrant      `cbor:"8,keyasint"`
@@ -60,37 +61,37 @@ type body struct {
 	Recent           []request        `cbor:"14,keyasint"`
 	Removed          []NodeID         `cbor:"15,keyasint"`
 
-	// Facts of feature version 2. They are omitted while empty, so schema 1 keeps its bytes.
+	// Feature version 2 added these fields. They are omitted while empty, so the encoding of schema 1 is unchanged.
 	MaintenanceNote MaintenanceNote `cbor:"16,keyasint,omitzero"`
 	Revoked         []Revocation    `cbor:"17,keyasint,omitempty"`
 	Rotation        Rotation        `cbor:"18,keyasint,omitzero"`
 	Founded         Generation      `cbor:"19,keyasint,omitempty"`
 
-	// Facts of feature version 3, omitted in the same way.
+	// Feature version 3 added these fields, which are also omitted while empty.
 	ServiceTokens []ServiceToken `cbor:"20,keyasint,omitempty"`
 	Cutoffs       []Cutoff       `cbor:"21,keyasint,omitempty"`
 }
 
-// leader is the current coordination leadership and who committed it.
+// leader is the current coordination leadership, and the process that committed it.
 type leader struct {
 	Epoch       LeaderEpoch   `cbor:"1,keyasint"`
 	Node        NodeID        `cbor:"2,keyasint"`
 	Incarnation IncarnationID `cbor:"3,keyasint"`
 }
 
-// configuration is the cluster configuration, members in node order.
+// configuration is the list of members, sorted by node id, and its version.
 type configuration struct {
 	Version ConfigVersion `cbor:"1,keyasint"`
 	Members []Member      `cbor:"2,keyasint"`
 }
 
-// request is an accepted request and what its first application returned.
+// request is an accepted request and its original result.
 type request struct {
 	ID     RequestID `cbor:"1,keyasint"`
 	Result Result    `cbor:"2,keyasint"`
 }
 
-// NewState returns the state before InitCluster: no cluster, no member, every counter 0.
+// NewState returns the state before InitCluster, which has no cluster id and no members, and whose counters are 0.
 func NewState() *State {
 	// Empty lists are not nil, so that views print them as [] in JSON.
 	return &State{body: body{
@@ -120,14 +121,14 @@ func (b body) clone() body {
 // Clone returns an independent copy.
 func (s *State) Clone() *State { return &State{body: s.body.clone(), at: s.at} }
 
-// Hash is the SHA-256 of the encoded state: equal on every replica that applied
-// the same entries. The position in the log is not part of it.
+// Hash returns the SHA-256 of the encoded state, without its log position. It is equal on all replicas that have
+// applied the same entries.
 func (s *State) Hash() [sha256.Size]byte {
 	return sha256.Sum256(encodeBody(s.body))
 }
 
-// View returns an immutable copy of the committed state. Index and Term
-// are those of the last entry handed to Apply, rejected or not.
+// View returns an immutable copy of the committed state. Its Index and Term are those of the last entry that was passed
+// to Apply, even if that entry was rejected.
 func (s *State) View() View {
 	b := s.body.clone()
 	return View{
@@ -143,8 +144,8 @@ func (s *State) View() View {
 	}
 }
 
-// take hands out the next epoch.
-func (b *body) take() Epoch {
+// nextEpoch allocates the next epoch.
+func (b *body) nextEpoch() Epoch {
 	b.Epoch++
 	return b.Epoch
 }
@@ -169,7 +170,7 @@ func (b *body) removed(n NodeID) (int, bool) {
 	return slices.BinarySearchFunc(b.Removed, n, NodeID.Compare)
 }
 
-// grant returns the role's current grant; the zero grant when it was never granted.
+// grant returns the role's current grant, which is vacant and has epoch 0 if the role was never granted.
 func (b *body) grant(r Role) RoleGrant {
 	if i, ok := b.role(r); ok {
 		return b.Roles[i]
