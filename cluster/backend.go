@@ -1,4 +1,5 @@
-// The contract between the coordination service and its two engines: a backend publishes views and proposes, no more.
+// This file defines the contract between the coordination service and its two backends. A backend only publishes views
+// and commits proposals.
 
 package cluster
 
@@ -9,35 +10,35 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Identity says which process of which node of which cluster this is.
+// Identity identifies a process by its cluster, its node and its incarnation.
 type Identity struct {
 	Cluster     fsm.ClusterID
 	Node        fsm.NodeID
 	Incarnation fsm.IncarnationID
-	Name        string // label only
+	Name        string // for display only
 }
 
-// View is the committed view with a freshness marker. It is an immutable copy.
+// View is an immutable copy of the committed state, together with what this node knows about how current it is.
 type View struct {
 	fsm.View
-	// Confirmed is the send time of the newest exchange that proves this view
-	// was current then (monotonic); zero when never.
+	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic send time of
+	// the exchange that proved it, or zero if there has been none.
 	Confirmed time.Time
-	// KnownLeader is the Raft leader this node follows or is; zero when none is known.
+	// KnownLeader is the current Raft leader, which may be this node. It is zero if no leader is known.
 	KnownLeader fsm.NodeID
-	// RaftTerm is the current Raft term, beside and never in place of the epoch.
+	// RaftTerm is the current Raft term. It is informational, and must never be used in place of an epoch.
 	RaftTerm uint64
 	// Condition is what this node has measured, and what its leader has concluded from all measurements.
 	Condition Condition
 }
 
-// Age is how long ago the view was last proved current; the longest duration when it never was.
+// Age returns how long ago the view was last confirmed. If it never was, Age returns the maximum duration.
 func (v View) Age(now time.Time) time.Duration { return now.Sub(v.Confirmed) }
 
 // Stale reports whether the view may be out of date.
 func (v View) Stale(now time.Time) bool { return v.Age(now) > v.Condition.ConfirmationBound() }
 
-// Freshness says when the view was last proved current, for messages.
+// Freshness describes when the view was last confirmed, for use in messages.
 func (v View) Freshness(now time.Time) string { return freshness(v.Confirmed, now) }
 
 func freshness(confirmed, now time.Time) string {
@@ -47,109 +48,109 @@ func freshness(confirmed, now time.Time) string {
 	return "the view was last confirmed " + now.Sub(confirmed).Round(time.Millisecond).String() + " ago"
 }
 
-// Commit tells what a proposal produced.
+// Commit is the result of a committed proposal, and its position in the log.
 type Commit struct {
 	fsm.Result
 	Index uint64
 	Term  uint64
 }
 
-// Leadership says that this node leads term Term and has applied everything
-// committed before it (a barrier of the term has passed).
+// Leadership states that this node is the leader of Term, and has applied every entry that was committed before that
+// term.
 type Leadership struct {
 	Term uint64
 }
 
-// RoleStatus is one line of a health report: where the role's tree on this node stands.
+// RoleStatus is the state of one role on one node. It is part of a HealthReport.
 type RoleStatus struct {
 	Role  fsm.Role   `json:"role"`
 	Epoch fsm.Epoch  `json:"epoch"`
 	State GuardState `json:"state"`
-	// Failure says which work of an active role fails or is stalled. Only a health report has it.
+	// Failure describes which work of an active role is failing or stalled. It is set only in health reports.
 	Failure string `json:"failure,omitempty"`
 }
 
-// HealthReport is what a node tells the leader with every control ping.
+// HealthReport describes a node's health. A follower sends it to the leader with every ping.
 type HealthReport struct {
 	Node        fsm.NodeID        `json:"node"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
-	// PGWritable says whether this node could write to PostgreSQL at its last probe,
-	// and PGWritableFor for how long that has held without a break.
+	// PGWritable reports whether this node could write to PostgreSQL at its last probe. PGWritableFor is how long that
+	// has been true without interruption.
 	PGWritable    bool          `json:"pg_writable"`
 	PGWritableFor time.Duration `json:"pg_writable_for"`
 	RunnableRoles []fsm.Role    `json:"runnable_roles"`
 	AppliedIndex  uint64        `json:"applied_index"`
 	Roles         []RoleStatus  `json:"roles"`
-	// Unfit says why this node may neither lead nor own a role; empty when it may.
+	// Unfit is the reason why this node may neither lead nor own a role, or empty if it may.
 	Unfit string `json:"unfit,omitempty"`
-	// DiskFault says why this node could not store a vote now; empty if it could. The engine sets it.
+	// DiskFault is the reason why this node's disk could not store a Raft vote now, or empty if it could. The backend
+	// sets it.
 	DiskFault string `json:"disk_fault,omitempty"`
-	// PGLatency is how long the last probe of PostgreSQL took, and PeerLatency the last round trip to the nearest
-	// other voter; 0 if unknown. The engine samples them, and sends the leader a summary.
+	// PGLatency is the duration of the last probe of PostgreSQL, and PeerLatency is the last round-trip time to the
+	// nearest other voter. Each is 0 if unknown. The backend samples them and sends the leader a summary.
 	PGLatency   time.Duration `json:"-"`
 	PeerLatency time.Duration `json:"-"`
 }
 
-// NodeReport is a health report and when the leader received it (monotonic).
+// NodeReport is a health report with the monotonic time at which the leader received it.
 type NodeReport struct {
 	HealthReport
 	Received time.Time
 }
 
-// Peer is what the leader knows of another member's replication.
+// Peer is the replication progress of another member, as seen by the leader.
 type Peer struct {
 	Node        fsm.NodeID
 	MatchIndex  uint64
-	LastContact time.Time // monotonic; zero when never
+	LastContact time.Time // monotonic; zero if the member has never replied
 }
 
-// Backend is a coordination engine: cluster/local or cluster/raftnode.
-// All methods are safe for concurrent use. None but Propose and
-// LinearizableView blocks on I/O; those two are bounded by ctx and, without a
-// deadline, by DefaultRequestTimeout.
+// Backend replicates the coordination state. Packages cluster/local and cluster/raftnode implement it.
+//
+// All methods are safe for concurrent use. Of the methods that read or change the state, only Propose and
+// LinearizableView block on I/O. They return when ctx is done, or after DefaultRequestTimeout if ctx has no deadline.
 type Backend interface {
 	Self() Identity
-	// View returns the cached committed view; it never waits for consensus.
+	// View returns the cached committed view. It never waits for consensus.
 	View() View
-	// Changes returns a channel that receives a value after views changed; it
-	// coalesces and may be lost, so callers also reload on a timer.
-	// stop releases it.
+	// Changes returns a channel that receives a value after the view has changed, and a function that unsubscribes.
+	// Notifications are coalesced and may be lost, so callers should also reload the view on a timer.
 	Changes() (hint <-chan struct{}, stop func())
-	// LinearizableView proves leadership first; NotLeader or NoQuorum when unprovable.
+	// LinearizableView returns a view that includes every entry committed before the call. It first proves that this
+	// node leads, and returns a NotLeader or NoQuorum error if it cannot.
 	LinearizableView(ctx context.Context) (View, error)
-	// Propose commits a proposal, through the leader when this node follows.
-	// Retrying with the same request id is harmless.
+	// Propose commits a proposal. A follower forwards it to the leader. It is safe to retry with the same request id.
 	Propose(ctx context.Context, p fsm.Proposal) (Commit, error)
-	// Confirmed is the send time of the newest exchange that proves this node's
-	// view current (monotonic); zero when never or when storage failed.
+	// Confirmed returns the latest time at which this node's view is known to have been current; see View.Confirmed. It
+	// returns zero if the view was never confirmed or if storage has failed.
 	Confirmed() time.Time
-	// Leadership reports whether this node leads, after its barrier; false also
-	// when it stopped applying.
+	// Leadership reports whether this node leads and has applied all earlier entries. It reports false if the node has
+	// stopped applying entries.
 	Leadership() (Leadership, bool)
-	// Reports returns the newest health report of each node, this one included (leader only).
+	// Reports returns the newest health report of each node, including this one. Only the leader has reports.
 	Reports() []NodeReport
-	// Peers returns replication progress by member (leader only).
+	// Peers returns the replication progress of the other members. Only the leader knows it.
 	Peers() []Peer
-	// SetReporter sets the source of this node's health reports; call it once, before use.
+	// SetReporter sets the function that produces this node's health reports. Call it once, before the backend is used.
 	SetReporter(func() HealthReport)
-	// StepDown hands leadership to another voter where there is one.
+	// StepDown transfers leadership to another voter, if there is one.
 	StepDown(ctx context.Context, reason string) error
-	// Close stops the engine and returns after its goroutines ended.
+	// Close stops the backend and waits for its goroutines to exit.
 	Close() error
 }
 
-// Bounds of the coordination service.
+// These are the timeouts and intervals of the coordination service.
 const (
-	// DefaultRequestTimeout bounds Propose and LinearizableView.
+	// DefaultRequestTimeout is the timeout of Propose and LinearizableView if their context has no deadline.
 	DefaultRequestTimeout = 5 * time.Second
-	// ConfirmationBound is how old the last confirmation of the view may be
-	// before every guard of this node refuses. Condition.Grace can extend it.
+	// ConfirmationBound is the maximum age of the view's last confirmation. After it, every guard on this node refuses
+	// writes. Condition.Grace can extend it.
 	ConfirmationBound = 500 * time.Millisecond
-	// PingInterval is how often a follower that owns a role confirms its view with
-	// the leader; one that owns nothing does at half the ConfirmationBound.
+	// PingInterval is how often a follower that owns a role confirms its view with the leader. A follower without a
+	// role does so twice per ConfirmationBound.
 	PingInterval = 100 * time.Millisecond
-	// OwnerSilence is how long the leader waits for a role owner's ping before it vacates its roles.
+	// OwnerSilence is how long the leader waits for a ping from a role's owner before it vacates that owner's roles.
 	OwnerSilence = time.Second
-	// InactiveBound is how long a granted role may stay short of Active before the leader vacates it.
+	// InactiveBound is how long a granted role may take to become active before the leader vacates it.
 	InactiveBound = 15 * time.Second
 )

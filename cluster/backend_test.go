@@ -1,4 +1,4 @@
-// What a view and a guard make of the age of a confirmation.
+// This file tests how views and guards treat the age of a confirmation.
 
 package cluster
 
@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFreshnessOfAViewThatWasNeverConfirmedHasNoAge(t *testing.T) {
+func TestFreshnessOmitsTheAgeOfAnUnconfirmedView(t *testing.T) {
 	now := time.Now()
 	require.Equal(t, "no quorum has confirmed the view", View{}.Freshness(now))
 	require.Equal(t, "the view was last confirmed 1.5s ago", View{Confirmed: now.Add(-1500 * time.Millisecond)}.Freshness(now))
 }
 
-func TestGuardWithinItsGraceIsNoNewConfirmation(t *testing.T) {
+func TestAwaitConfirmationStillWaitsDuringTheGracePeriod(t *testing.T) {
 	cell := activeCell()
 	guard := RoleGuard{cell}
 	ended, cancel := context.WithCancel(t.Context())

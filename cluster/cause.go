@@ -1,4 +1,4 @@
-// The causes of a revocation, as trace words and as the errors of the guard's context.
+// This file converts the cause of a revocation into a word for the trace and into an error for the guard's context.
 
 package cluster
 
@@ -20,7 +20,8 @@ func (c cause) String() string {
 	return fmt.Sprintf("cause(%d)", uint8(c))
 }
 
-// err is the context error of a revocation that was not reported through a guard.
+// err returns the error with which a guard's context is cancelled, if the revocation was not reported through the
+// guard.
 func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:

@@ -1,4 +1,4 @@
-// The cell that all copies of a guard share, from inside.
+// This file tests the state that all copies of a guard share, using the package's internals.
 
 package cluster
 
@@ -23,8 +23,8 @@ func activeCell() *guardCell {
 	return c
 }
 
-// TestInactiveAndInvalidRefuseAlone: between the steps of a revocation a guard is already refused.
-func TestInactiveAndInvalidRefuseAlone(t *testing.T) {
+// A guard must already fail its checks after only one of the steps of a revocation.
+func TestPartlyRevokedGuardFailsItsCheck(t *testing.T) {
 	c := activeCell()
 	require.NoError(t, RoleGuard{c}.CheckActive())
 	c.valid.Store(false)
@@ -34,8 +34,7 @@ func TestInactiveAndInvalidRefuseAlone(t *testing.T) {
 	require.ErrorIs(t, RoleGuard{c}.CheckGranted(), ErrFenced)
 }
 
-// TestRevokeTakesEveryStep: a revocation follows the stop order.
-func TestRevokeTakesEveryStep(t *testing.T) {
+func TestRevokeMarksCancelsAndInvalidatesInOrder(t *testing.T) {
 	rec := &trace.Recorder{}
 	service := &Service{tracer: rec, log: slog.New(slog.DiscardHandler), now: time.Now}
 	s := &roleState{service: service, role: fsm.SchedulerLeader, cell: activeCell()}

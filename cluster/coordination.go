@@ -1,4 +1,4 @@
-// The coordination API: what roles and the actor system see of the Service.
+// This file defines the interfaces through which roles and the actor system use the Service.
 
 package cluster
 
@@ -8,42 +8,47 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Tree names the actor tree that should exist for a role on this node: under
-// Epoch, or none when Epoch is 0.
+// Tree identifies the role instance that should run on this node. A role instance is the tree of actors and loops that
+// runs a role under one epoch. If Epoch is 0, no instance should run.
 type Tree struct {
 	Role  fsm.Role
 	Epoch fsm.Epoch
 }
 
-// TreeEvent is what a role's actor tree tells the Service.
+// TreeEvent is a lifecycle event that a role instance reports to the Service.
 type TreeEvent uint8
 
-// The events of a tree.
+// These are the lifecycle events of a role instance.
 const (
-	TreeFenced TreeEvent = 1 // the fence is raised: reconciliation may write
-	TreeActive TreeEvent = 2 // reconciliation passed: loops may run
-	TreeFailed TreeEvent = 3 // cannot become active, or the restart budget is spent: give the role up
-	TreeEnded  TreeEvent = 4 // Terminated was received and every loop goroutine has ended
+	// TreeFenced means that the fence has been raised to the instance's epoch, so reconciliation may write.
+	TreeFenced TreeEvent = 1
+	// TreeActive means that reconciliation has succeeded, so the role's loops may run.
+	TreeActive TreeEvent = 2
+	// TreeFailed means that the instance cannot become active or has restarted too often, so the role must be released.
+	TreeFailed TreeEvent = 3
+	// TreeEnded means that the instance's actors have terminated and all of its loops have returned.
+	TreeEnded TreeEvent = 4
 )
 
-// Coordination is what roles and services see of the Service.
+// Coordination is the part of the Service that roles and other services use.
 type Coordination interface {
-	// AcquireRole returns the guard of an already committed assignment to this
-	// process; it never proposes. NotLeader (FY-ROLE-001) otherwise.
+	// AcquireRole returns the guard for a role that the committed view already assigns to this process. It never
+	// proposes an assignment. If the role is not assigned here, it returns ErrNotOwner, of kind NotLeader.
 	AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, error)
 	// CurrentView returns the cached committed view.
 	CurrentView(ctx context.Context) (View, error)
 }
 
-// Trees is what the actor system sees of the Service.
+// Trees is the part of the Service that the actor system uses to start and stop role instances.
 type Trees interface {
 	Coordination
-	// Desired returns the tree that should exist now. A caller that has received an epoch must later
-	// Report TreeEnded for it, even if it started no tree. Epochs that were never returned need no report.
+	// Desired returns the role instance that should run now. A caller that has received an epoch must later report
+	// TreeEnded for it, even if it did not start the instance. Epochs that were never returned need no report.
 	Desired(role fsm.Role) Tree
-	// Changes hints that some Desired changed; coalescing, may be lost.
+	// Changes returns a channel that receives a value when the result of Desired has changed for some role, and a
+	// function that unsubscribes. Notifications are coalesced and may be lost.
 	Changes() (hint <-chan struct{}, stop func())
-	// Report tells what happened to the tree of an epoch; code and reason
-	// matter for TreeFailed only. Reports of other epochs are ignored.
+	// Report records a lifecycle event of that epoch's role instance. The code and reason are used only for TreeFailed.
+	// An event for an epoch other than the current instance's is ignored.
 	Report(role fsm.Role, epoch fsm.Epoch, ev TreeEvent, code, reason string)
 }

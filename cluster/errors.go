@@ -1,4 +1,5 @@
-// The error model of coordination: nine kinds, a stable code each, one retry rule per kind.
+// This file defines coordination errors. Each has a stable code and one of nine kinds, and the kind decides whether to
+// retry.
 
 package cluster
 
@@ -7,20 +8,20 @@ import (
 	"fmt"
 )
 
-// Kind is one of the nine kinds of coordination error.
+// Kind classifies a coordination error by how the caller should react to it.
 type Kind uint8
 
-// The nine kinds.
+// These are the kinds of error. The comment on each says what the caller should do.
 const (
-	NotLeader           Kind = 1 // refresh the view and retry with bounded back-off
-	NoQuorum            Kind = 2 // wait and alert
-	Fenced              Kind = 3 // the write was refused: stop the role, and never retry with the same guard
-	MembershipConflict  Kind = 4 // re-read the configuration, then decide
-	JoinRejected        Kind = 5 // final for that token
-	IncompatibleVersion Kind = 6 // do not retry; upgrade
-	StorageFailure      Kind = 7 // fail safe, give up roles
-	TransportFailure    Kind = 8 // retry with back-off; a sent proposal's outcome is unknown
-	Internal            Kind = 9 // never retried blindly
+	NotLeader           Kind = 1 // Refresh the view, and retry with a limited backoff.
+	NoQuorum            Kind = 2 // Wait, and raise an alert.
+	Fenced              Kind = 3 // Stop the role. The write was refused, so never retry with the same guard.
+	MembershipConflict  Kind = 4 // Read the membership again, and then decide.
+	JoinRejected        Kind = 5 // Do not retry with the same join token.
+	IncompatibleVersion Kind = 6 // Upgrade instead of retrying.
+	StorageFailure      Kind = 7 // Give up this node's roles.
+	TransportFailure    Kind = 8 // Retry with backoff. A proposal that was sent may have been committed.
+	Internal            Kind = 9 // Do not retry automatically.
 )
 
 var kindNames = map[Kind]string{
@@ -36,18 +37,18 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Retryable reports whether the same call may simply be made again later.
+// Retryable reports whether the same call may be repeated later without any other action.
 func (k Kind) Retryable() bool { return k == NotLeader || k == NoQuorum || k == TransportFailure }
 
-// Error is what every coordination call returns. It survives every hop: it is
-// encoded with these fields and no other (Err stays on the node where it arose).
+// Error is the type of error that every coordination call returns. When it is sent to another node or to a client, all
+// fields except Err are preserved.
 type Error struct {
 	Kind           Kind   `json:"kind"`
-	Code           string `json:"code"`            // stable, FY-AREA-NNN; see `forgeyard explain`
+	Code           string `json:"code"`            // stable identifier of the form FY-AREA-NNN; see `forgeyard explain`
 	Message        string `json:"message"`         // what happened and why
-	Hint           string `json:"hint,omitempty"`  // what to do now
-	OutcomeUnknown bool   `json:"outcome_unknown"` // the change may have been made: read the truth before retrying
-	Err            error  `json:"-" cbor:"-"`      // local cause
+	Hint           string `json:"hint,omitempty"`  // what the operator should do
+	OutcomeUnknown bool   `json:"outcome_unknown"` // the change may have been made, so check the state before retrying
+	Err            error  `json:"-" cbor:"-"`      // the underlying error, which is not sent to other nodes
 }
 
 func (e *Error) Error() string {
@@ -58,16 +59,17 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the local cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches by code, so that errors.Is works against the sentinel values below across hops.
+// Is compares errors by code, so that errors.Is matches the sentinel errors of this package even for an error that came
+// from another node.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
 }
 
-// KindOf returns the kind of a coordination error anywhere in the chain; Internal for any other error.
+// KindOf returns the kind of the first *Error in err's chain, or Internal if there is none.
 func KindOf(err error) Kind {
 	var e *Error
 	if errors.As(err, &e) {
@@ -85,14 +87,14 @@ func OutcomeUnknown(err error) bool {
 // Because returns a copy of e with a specific message.
 func (e *Error) Because(format string, args ...any) *Error { return e.Wrap(nil, format, args...) }
 
-// Hinted returns a copy of e that says what to do now.
+// Hinted returns a copy of e with a specific hint, which tells the operator what to do.
 func (e *Error) Hinted(format string, args ...any) *Error {
 	c := *e
 	c.Hint = fmt.Sprintf(format, args...)
 	return &c
 }
 
-// Wrap is Because with a cause.
+// Wrap is like Because, but also records an underlying error. An empty format keeps the message of e.
 func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	c := *e
 	c.Err = err
@@ -102,41 +104,41 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	return &c
 }
 
-// CodeDatabaseAhead is the release code of a role whose database fence stands
-// above the committed epoch at the same generation: Raft state was lost, or a
-// second fleet uses the database. The role stays unassigned until an operator
-// raises the generation; further grants would climb over the fence and hide it.
+// CodeDatabaseAhead is the code with which a role is released when its fence in PostgreSQL is above the committed epoch
+// in the same generation. Either Raft state was lost, or a second fleet uses the database. The role stays unassigned
+// until an operator raises the generation, because further grants would eventually pass the fence and hide the problem.
 const CodeDatabaseAhead = "FY-DB-006"
 
-// CodeDatabaseHistory is the release code of a role whose database fence was
-// raised on another history of PostgreSQL; it too needs the operator.
+// CodeDatabaseHistory is the code with which a role is released when its fence was raised on a different history of
+// PostgreSQL. Like CodeDatabaseAhead, it needs an operator.
 const CodeDatabaseHistory = "FY-DB-007"
 
-// The errors of guards and of the service. Packages add their own beside the code that returns them.
+// These errors are returned by guards and by the Service. Other packages declare their own errors next to the code that
+// returns them.
 var (
-	// ErrFenced (FENCED): the epoch is no longer, or not yet, the current one.
-	// Here "fenced" means "was refused". In GuardFenced it means "may write".
+	// ErrFenced means that a write was refused because its epoch is no longer, or not yet, the current one. Note that
+	// in GuardFenced the same word means that the epoch may write.
 	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner goes on; nothing to do"}
-	// ErrNotOwner: the committed view gives the role to someone else.
+	// ErrNotOwner means that the committed view does not assign the role to this process.
 	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}
-	// ErrUnconfirmed: this node cannot confirm that its view is current, so its guards refuse.
+	// ErrUnconfirmed means that this node cannot confirm that its view is current, so its guards refuse writes.
 	ErrUnconfirmed = &Error{
 		Kind: Fenced, Code: "FY-ROLE-002", Message: "the committed view could not be confirmed in time",
 		Hint: "check that this node reaches a majority of the voters",
 	}
-	// ErrNotRenewed: the state machine refuses to renew this process's grant, so the role is released.
+	// ErrNotRenewed means that the state machine refused to renew this process's grant, so the role is released.
 	ErrNotRenewed = &Error{Kind: Fenced, Code: "FY-ROLE-003", Message: "the cluster refused to renew the grant of this process"}
-	// ErrNotRunnable: this process was given a role that it does not run.
+	// ErrNotRunnable means that this process was assigned a role that it is not configured to run.
 	ErrNotRunnable = &Error{Kind: Fenced, Code: "FY-ROLE-004", Message: "this process does not run the role"}
-	// ErrClosing: this process gives its roles up because it ends.
+	// ErrClosing means that this process is releasing its roles because it is shutting down.
 	ErrClosing = &Error{Kind: Fenced, Code: "FY-ROLE-005", Message: "this process is shutting down"}
-	// ErrTreeDied: the role's actors ended although nobody had told them to.
+	// ErrTreeDied means that a role's actors stopped without being told to.
 	ErrTreeDied = &Error{Kind: Internal, Code: "FY-ROLE-006", Message: "the role's actors ended by themselves"}
-	// ErrTreeHung: the role's actors or loops did not end, so the process ends instead.
+	// ErrTreeHung means that a role's actors or loops did not stop in time, so the process exits.
 	ErrTreeHung = &Error{Kind: Internal, Code: "FY-ROLE-007", Message: "the role's work did not end in time"}
-	// ErrNotLeader: the call needs the leader and none is known or it moved.
+	// ErrNotLeader means that the call needs the leader, and that no leader is known or leadership has moved.
 	ErrNotLeader = &Error{Kind: NotLeader, Code: "FY-RAFT-001", Message: "this node does not lead", Hint: "retry; the fleet elects a leader by itself"}
-	// ErrNoQuorum: a majority of the voters cannot be reached.
+	// ErrNoQuorum means that a majority of the voters cannot be reached.
 	ErrNoQuorum = &Error{
 		Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs go on meanwhile",
 	}

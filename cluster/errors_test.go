@@ -1,4 +1,4 @@
-// The error model: nine kinds, one retry rule each, unchanged over hops.
+// This file tests the kinds of error, their retry rules, and their transfer between nodes.
 
 package cluster_test
 
@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// TestErrorMapping: what a caller may do after each kind of error.
-func TestErrorMapping(t *testing.T) {
+func TestEachErrorKindHasItsRetryRule(t *testing.T) {
 	kinds := []struct {
 		kind  cluster.Kind
 		name  string
@@ -43,8 +42,7 @@ func TestErrorMapping(t *testing.T) {
 	require.Equal(t, "Kind(77)", cluster.Kind(77).String())
 }
 
-// TestFencedError: FENCED is one typed error with one wire code, unlike every other.
-func TestFencedError(t *testing.T) {
+func TestErrFencedMatchesOnlyItsOwnCode(t *testing.T) {
 	require.Equal(t, "FENCED", cluster.ErrFenced.Code)
 	wrapped := fmt.Errorf("lease: %w", cluster.ErrFenced.Wrap(errLost, "SchedulerLeader epoch %d may not write", 7))
 	require.ErrorIs(t, wrapped, cluster.ErrFenced)
@@ -56,8 +54,7 @@ func TestFencedError(t *testing.T) {
 	require.Equal(t, "this epoch may not write", cluster.ErrFenced.Message, "wrapping changes a copy")
 }
 
-// TestFromRejection: every rejection of the state machine has a kind, and its outcome is known.
-func TestFromRejection(t *testing.T) {
+func TestEveryRejectionMapsToAnErrorWithAKnownOutcome(t *testing.T) {
 	want := map[fsm.RejectCode]cluster.Kind{
 		fsm.RejectInvalid:       cluster.Internal,
 		fsm.RejectUninitialised: cluster.MembershipConflict,
@@ -91,8 +88,8 @@ func TestFromRejection(t *testing.T) {
 	require.Equal(t, cluster.Internal, cluster.FromRejection(&fsm.Rejection{Code: 99}).Kind)
 }
 
-// TestErrorSurvivesAHop: all fields arrive but the local cause, whose text stays in the message.
-func TestErrorSurvivesAHop(t *testing.T) {
+// The underlying error is not transferred, but its text becomes part of the message.
+func TestErrorKeepsItsFieldsAcrossTheNetwork(t *testing.T) {
 	sent := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-001", Message: "no answer", Hint: "retry", OutcomeUnknown: true}
 	require.Equal(t, sent, cluster.FromWireFields(sent.WireFields()))
 
@@ -106,8 +103,8 @@ func TestErrorSurvivesAHop(t *testing.T) {
 	require.Equal(t, cluster.Internal, cluster.FromWireFields(200, "FY-NEW-001", "from a newer build", "", false).Kind)
 }
 
-// TestGuardStateText: reports carry the states by name, and unknown names are refused.
-func TestGuardStateText(t *testing.T) {
+// Health reports carry the states by name.
+func TestGuardStateRoundTripsAsText(t *testing.T) {
 	for s := cluster.GuardNone; s <= cluster.GuardRevoked; s++ {
 		text, err := s.MarshalText()
 		require.NoError(t, err)
@@ -120,7 +117,7 @@ func TestGuardStateText(t *testing.T) {
 	require.Equal(t, "GuardState(9)", cluster.GuardState(9).String())
 }
 
-func TestMintedIDsAreFresh(t *testing.T) {
+func TestNewIDsAreUnique(t *testing.T) {
 	seen := map[any]bool{}
 	for range 100 {
 		for _, id := range []any{cluster.NewClusterID(), cluster.NewNodeID(), cluster.NewIncarnationID(), cluster.NewRequestID()} {

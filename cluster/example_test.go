@@ -1,4 +1,5 @@
-// Runnable examples of the guard and the fence. They take by hand the steps that the leader and package actors take in a daemon.
+// This file contains runnable examples of the guard and the fence. They perform by hand the steps that the leader and
+// package actors perform in a daemon.
 
 package cluster_test
 
@@ -38,7 +39,8 @@ func Example_fencedWrite() {
 	// committed: true
 }
 
-// An owner that has not heard of its successor still has a valid guard. PostgreSQL refuses its write, which revokes the guard.
+// An owner that has not yet learned of its successor still has a valid guard. PostgreSQL refuses its write, which
+// revokes the guard.
 func Example_oldEpochIsRefused() {
 	ctx := context.Background()
 	backend, db, closeAll := openNode(ctx)
@@ -58,13 +60,13 @@ func Example_oldEpochIsRefused() {
 	var rows int
 	check(db.QueryRow(ctx, "SELECT count(*) FROM notes").Scan(&rows))
 	fmt.Println("refused:", errors.Is(err, cluster.ErrFenced), "rows:", rows, "guard:", old.State())
-	_ = oldService.Close(old.Context()) // with an ended context, because a frozen view never shows the release
+	_ = oldService.Close(old.Context()) // Use a cancelled context, because the frozen view never shows the release.
 	// Output:
 	// the old guard passes its own check: true
 	// refused: true rows: 0 guard: revoked
 }
 
-// frozenView is the backend as a paused process sees it.
+// frozenView is a backend whose view never changes, as for a paused process.
 type frozenView struct {
 	cluster.Backend
 	view cluster.View
@@ -88,12 +90,13 @@ func acquire(ctx context.Context, backend cluster.Backend) (*cluster.Service, cl
 	service.Start()
 	<-changed
 	guard := must(service.AcquireRole(ctx, fsm.SchedulerLeader))
-	// After a revocation the service waits for the role's work to end. Here there is none.
+	// After a revocation the service waits for the role instance to stop. This example has none, so report that at
+	// once.
 	context.AfterFunc(guard.Context(), func() { service.Report(guard.Role(), guard.Epoch(), cluster.TreeEnded, "", "") })
 	return service, guard
 }
 
-// openNode opens a standalone backend that leads, and a temporary PostgreSQL with the table notes.
+// openNode opens a standalone backend that leads, and a temporary PostgreSQL database with a table named notes.
 func openNode(ctx context.Context) (backend *local.Backend, db *store.Store, closeAll func()) {
 	backend = must(local.Open(local.Config{}))
 	self := backend.Self()

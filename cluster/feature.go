@@ -1,4 +1,4 @@
-// The error of a command that needs a feature version which is not active yet.
+// This file checks that the feature version which a command needs is active.
 
 package cluster
 
@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ErrFeature is the error of a command that needs a higher feature version.
+// ErrFeature means that a command needs a higher feature version than the active one.
 var ErrFeature = &Error{Kind: MembershipConflict, Code: "FY-FEATURE-001", Message: "the feature version is not active",
 	Hint: "upgrade or remove these members, then run: forgeyard cluster activate"}
 
-// RequireFeature returns nil when version f is active. Otherwise it returns
-// ErrFeature, which names the members that hold the version back.
+// RequireFeature returns nil if version f is active. Otherwise it returns ErrFeature with a message that names what,
+// and the members whose builds do not support f.
 func RequireFeature(v fsm.View, f fsm.FeatureVersion, what string) error {
 	if v.Feature >= f {
 		return nil

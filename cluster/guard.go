@@ -1,4 +1,4 @@
-// RoleGuard: the capability that every leader-owned mutation needs.
+// This file defines RoleGuard, the capability that a role needs for every write.
 
 package cluster
 
@@ -12,15 +12,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// GuardState is how far a grant has come: Granted → Fenced → Active → Revoked.
+// GuardState is the stage that a grant has reached. The order is Granted, Fenced, Active, Revoked.
 type GuardState int32
 
-// The states of a guard. Only raising the fence is allowed in Granted,
-// reconciliation may write from Fenced on, loops run in Active.
+// These are the states of a guard. In GuardGranted the role may only raise its fence. From GuardFenced on its
+// reconciliation may write, and in GuardActive its loops may run.
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2 // may write: its own fence is raised. ErrFenced means the opposite
+	GuardFenced  GuardState = 2 // the epoch's own fence is raised, so it may write; ErrFenced means the opposite
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )
@@ -41,10 +41,10 @@ func (s GuardState) String() string {
 	return fmt.Sprintf("GuardState(%d)", int32(s))
 }
 
-// MarshalText writes the name.
+// MarshalText returns the name of the state.
 func (s GuardState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads the name.
+// UnmarshalText parses the name of a state.
 func (s *GuardState) UnmarshalText(b []byte) error {
 	for v := GuardNone; v <= GuardRevoked; v++ {
 		if v.String() == string(b) {
@@ -55,14 +55,14 @@ func (s *GuardState) UnmarshalText(b []byte) error {
 	return fmt.Errorf("unknown guard state %q", b)
 }
 
-// RoleGuard proves that the committed view gave a role to this process under an
-// epoch. Only Service mints one; the zero guard is refused everywhere. Copies
-// share one cell, so a revocation reaches all of them at once.
+// RoleGuard proves that the committed view assigned a role to this process under an epoch. Only a Service can create
+// one, and the zero guard fails every check. Copies of a guard share their state, so a revocation affects all of them
+// at once.
 type RoleGuard struct {
 	cell *guardCell
 }
 
-// guardCell is the shared state of one grant. The Service owns it.
+// guardCell is the state that all copies of a guard share. The Service owns it.
 type guardCell struct {
 	role        fsm.Role
 	epoch       fsm.Epoch
@@ -70,19 +70,19 @@ type guardCell struct {
 	node        fsm.NodeID
 	incarnation fsm.IncarnationID
 
-	state     atomic.Int32 // GuardState
+	state     atomic.Int32 // a GuardState
 	valid     atomic.Bool  // false once the epoch is invalidated
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	confirmed func() time.Time
-	bound     func() time.Duration // how old the confirmation may be; never below ConfirmationBound
+	bound     func() time.Duration // returns the maximum age of the confirmation, at least ConfirmationBound
 	now       func() time.Time
-	lost      func(c *guardCell, cause error) // tells the Service, which revokes before it returns
-	traced    atomic.Bool                     // the first refusal was traced
-	refused   func(c *guardCell, err error)   // traces it
+	lost      func(c *guardCell, cause error) // reports a failed check or write; the guard is revoked before it returns
+	traced    atomic.Bool                     // whether a failed check has been traced; only the first one is
+	refused   func(c *guardCell, err error)   // traces a failed check
 }
 
-// Role is the guarded role; 0 for the zero guard.
+// Role returns the guarded role, or 0 for the zero guard.
 func (g RoleGuard) Role() fsm.Role {
 	if g.cell == nil {
 		return 0
@@ -90,7 +90,7 @@ func (g RoleGuard) Role() fsm.Role {
 	return g.cell.role
 }
 
-// Epoch is the grant's epoch; 0 for the zero guard.
+// Epoch returns the epoch of the grant, or 0 for the zero guard.
 func (g RoleGuard) Epoch() fsm.Epoch {
 	if g.cell == nil {
 		return 0
@@ -98,7 +98,7 @@ func (g RoleGuard) Epoch() fsm.Epoch {
 	return g.cell.epoch
 }
 
-// Generation is the cluster's recovery generation at the grant.
+// Generation returns the cluster's recovery generation at the time of the grant.
 func (g RoleGuard) Generation() fsm.Generation {
 	if g.cell == nil {
 		return 0
@@ -106,7 +106,7 @@ func (g RoleGuard) Generation() fsm.Generation {
 	return g.cell.generation
 }
 
-// Owner is the node that holds the grant.
+// Owner returns the node that holds the grant.
 func (g RoleGuard) Owner() fsm.NodeID {
 	if g.cell == nil {
 		return fsm.NodeID{}
@@ -114,7 +114,7 @@ func (g RoleGuard) Owner() fsm.NodeID {
 	return g.cell.node
 }
 
-// Incarnation is the process that holds the grant.
+// Incarnation returns the process that holds the grant.
 func (g RoleGuard) Incarnation() fsm.IncarnationID {
 	if g.cell == nil {
 		return fsm.IncarnationID{}
@@ -122,7 +122,7 @@ func (g RoleGuard) Incarnation() fsm.IncarnationID {
 	return g.cell.incarnation
 }
 
-// State is the grant's state now; GuardNone for the zero guard.
+// State returns the current state of the grant, or GuardNone for the zero guard.
 func (g RoleGuard) State() GuardState {
 	if g.cell == nil {
 		return GuardNone
@@ -130,7 +130,7 @@ func (g RoleGuard) State() GuardState {
 	return GuardState(g.cell.state.Load())
 }
 
-// Context ends when the guard is revoked; context.Cause tells why.
+// Context returns a context that is cancelled when the guard is revoked. [context.Cause] returns the reason.
 func (g RoleGuard) Context() context.Context {
 	if g.cell == nil {
 		ctx, cancel := context.WithCancelCause(context.Background())
@@ -140,16 +140,16 @@ func (g RoleGuard) Context() context.Context {
 	return g.cell.ctx
 }
 
-// CheckGranted returns nil when the guard may raise its fence.
+// CheckGranted returns nil if the guard may raise its fence.
 func (g RoleGuard) CheckGranted() error { return g.check(GuardGranted) }
 
-// Check returns nil when the guard may write: reconciliation and loops call it
-// before every mutation. It reads atomics only and compares the monotonic clock
-// with the last confirmation, so a process that wakes from a pause refuses
-// before any timer fires.
+// Check returns nil if the guard may write. Reconciliation and loops call it before every write.
+//
+// Check does not block. It compares the monotonic clock with the last confirmation itself, so a process that resumes
+// after a pause is refused even before any timer has fired.
 func (g RoleGuard) Check() error { return g.check(GuardFenced) }
 
-// CheckActive returns nil when loops may work.
+// CheckActive returns nil if the role's loops may run.
 func (g RoleGuard) CheckActive() error { return g.check(GuardActive) }
 
 func (g RoleGuard) check(least GuardState) error {
@@ -182,8 +182,8 @@ func (c *guardCell) check(least GuardState) *Error {
 	return nil
 }
 
-// AwaitConfirmation waits until a quorum has confirmed this node's view at the time of the call or later. It returns
-// an error if the guard is revoked or ctx ends first.
+// AwaitConfirmation waits until a quorum has confirmed this node's view at the time of the call or later. It returns an
+// error if the guard is revoked or ctx is done first.
 func (g RoleGuard) AwaitConfirmation(ctx context.Context) error {
 	if err := g.CheckGranted(); err != nil {
 		return err
@@ -199,8 +199,8 @@ func (g RoleGuard) AwaitConfirmation(ctx context.Context) error {
 	return nil
 }
 
-// Lost tells the Service that a call under this guard saw FENCED or an unknown
-// outcome: the guard is revoked before Lost returns, and its epoch is spent.
+// Lost tells the Service that a write under this guard returned ErrFenced or has an unknown outcome. The guard is
+// revoked before Lost returns, and its epoch is never used again.
 func (g RoleGuard) Lost(cause error) {
 	if g.cell != nil {
 		g.cell.lost(g.cell, cause)

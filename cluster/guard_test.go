@@ -1,4 +1,5 @@
-// Guards: what a state permits, how they are acquired, and that nobody else can make one.
+// This file tests what each state of a guard permits, how guards are acquired, and that other packages cannot create
+// one.
 
 package cluster_test
 
@@ -20,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestZeroGuardRefused(t *testing.T) {
+func TestZeroGuardFailsEveryCheck(t *testing.T) {
 	var g cluster.RoleGuard
 	require.Zero(t, g.Role())
 	require.Zero(t, g.Epoch())
@@ -32,11 +33,10 @@ func TestZeroGuardRefused(t *testing.T) {
 		require.ErrorIs(t, check(), cluster.ErrFenced)
 	}
 	require.ErrorIs(t, context.Cause(g.Context()), cluster.ErrFenced)
-	g.Lost(cluster.ErrFenced) // has nobody to tell
+	g.Lost(cluster.ErrFenced) // This must not panic, although there is no Service to tell.
 }
 
-// TestGuardValidation: each state permits exactly its own work.
-func TestGuardValidation(t *testing.T) {
+func TestEachGuardStatePermitsOnlyItsOwnWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.stop()
@@ -78,8 +78,7 @@ func TestGuardValidation(t *testing.T) {
 	})
 }
 
-// TestInvalidateReachesCopies: one revocation ends every copy at once.
-func TestInvalidateReachesCopies(t *testing.T) {
+func TestRevocationAffectsEveryCopyOfAGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -98,8 +97,8 @@ func TestInvalidateReachesCopies(t *testing.T) {
 		require.Error(t, derived.Err())
 		require.NoError(t, other.CheckActive(), "another role goes on")
 
-		// A late cry of the old guard does not touch its successor.
-		r.eventually(func() bool { return r.stands(scheduler).State == cluster.GuardActive })
+		// A late failure report from the old guard must not affect the new one.
+		r.eventually(func() bool { return r.status(scheduler).State == cluster.GuardActive })
 		next, err := r.service.AcquireRole(t.Context(), scheduler)
 		require.NoError(t, err)
 		require.Greater(t, next.Epoch(), g.Epoch())
@@ -111,8 +110,7 @@ func TestInvalidateReachesCopies(t *testing.T) {
 	})
 }
 
-// TestAcquireRole: only a committed assignment to this very process gives a guard.
-func TestAcquireRole(t *testing.T) {
+func TestAcquireRoleNeedsACommittedAssignmentToThisProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		denied := func(role fsm.Role) {
@@ -141,7 +139,7 @@ func TestAcquireRole(t *testing.T) {
 		require.Equal(t, cluster.GuardRevoked, g.State())
 		denied(scheduler)
 		r.engine.cut.Store(false)
-		r.eventually(func() bool { return r.stands(scheduler).State == cluster.GuardActive })
+		r.eventually(func() bool { return r.status(scheduler).State == cluster.GuardActive })
 		next, err := r.service.AcquireRole(t.Context(), scheduler)
 		require.NoError(t, err)
 		require.Greater(t, next.Epoch(), g.Epoch())
@@ -152,8 +150,7 @@ func TestAcquireRole(t *testing.T) {
 	})
 }
 
-// TestServiceInterface: the coordination API and its cached view with a freshness marker.
-func TestServiceInterface(t *testing.T) {
+func TestCurrentViewReportsItsFreshness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		var api cluster.Coordination = r.service
@@ -188,12 +185,12 @@ func TestCloseReleasesEveryRole(t *testing.T) {
 		}
 		require.Len(t, r.engine.committed(), len(fsm.Roles()))
 		require.NoError(t, r.service.Close(t.Context()), "closing twice")
-		guards[0].Lost(unknown) // nothing runs any more, and nothing breaks
+		guards[0].Lost(unknown) // A report after Close is ignored.
 	})
 }
 
-// TestCloseIsBounded: guards are revoked at once, also when a tree hangs and no quorum answers.
-func TestCloseIsBounded(t *testing.T) {
+// Close must revoke the guards immediately, even if an instance hangs and there is no quorum.
+func TestCloseTimesOutWhenAnInstanceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -215,7 +212,7 @@ func TestCloseIsBounded(t *testing.T) {
 	})
 }
 
-func TestCloseWithoutStartLeavesNothing(t *testing.T) {
+func TestCloseWithoutStartLeaksNoGoroutine(t *testing.T) {
 	leaks := goleak.IgnoreCurrent()
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)
@@ -225,23 +222,23 @@ func TestCloseWithoutStartLeavesNothing(t *testing.T) {
 	goleak.VerifyNone(t, leaks)
 }
 
-// TestRealTimeLeavesNothing runs the Service outside a bubble, where goroutines can leak.
-func TestRealTimeLeavesNothing(t *testing.T) {
+// This test runs in real time, outside a synctest bubble, where goroutines can leak.
+func TestServiceLeaksNoGoroutineInRealTime(t *testing.T) {
 	leaks := goleak.IgnoreCurrent()
 	r := newRig(t)
 	e := r.assign(scheduler)
-	require.Eventually(t, func() bool { return r.stands(scheduler).State == cluster.GuardActive }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return r.status(scheduler).State == cluster.GuardActive }, 5*time.Second, time.Millisecond)
 	g, err := r.service.AcquireRole(t.Context(), scheduler)
 	require.NoError(t, err)
 	g.Lost(unknown)
-	require.Eventually(t, func() bool { return r.stands(scheduler).State == cluster.GuardActive }, 5*time.Second, time.Millisecond)
-	require.Greater(t, r.stands(scheduler).Epoch, e)
+	require.Eventually(t, func() bool { return r.status(scheduler).State == cluster.GuardActive }, 5*time.Second, time.Millisecond)
+	require.Greater(t, r.status(scheduler).Epoch, e)
 	r.finish()
 	goleak.VerifyNone(t, leaks)
 }
 
-// TestCannotMint builds packages outside `cluster` that try to make a guard: none compiles.
-func TestCannotMint(t *testing.T) {
+// This test builds packages that try to create a guard, and checks that none of them compiles.
+func TestOtherPackagesCannotCreateGuards(t *testing.T) {
 	packages, err := filepath.Glob("testdata/mint/*")
 	require.NoError(t, err)
 	require.Greater(t, len(packages), 4)

@@ -1,18 +1,18 @@
-// Change notifications, coalesced for slow readers.
+// This file implements change notifications that are coalesced for slow readers.
 
 package cluster
 
 import "sync"
 
-// Hints tells any number of subscribers that something changed. It carries no
-// data and never blocks the sender. The zero value is ready.
+// Hints notifies any number of subscribers that something has changed. A notification carries no data and never blocks
+// the sender. The zero value is ready to use.
 type Hints struct {
 	mu   sync.Mutex
 	subs map[chan struct{}]struct{}
 }
 
-// Subscribe returns a channel that holds one value after any number of changes
-// since it was last read. stop releases it; it may be called more than once.
+// Subscribe returns a channel that holds one value if there has been any change since it was last read. The stop
+// function unsubscribes, and may be called more than once.
 func (h *Hints) Subscribe() (hint <-chan struct{}, stop func()) {
 	ch := make(chan struct{}, 1)
 	h.mu.Lock()
@@ -35,7 +35,7 @@ func (h *Hints) Notify() {
 	for ch := range h.subs {
 		select {
 		case ch <- struct{}{}:
-		default: // the reader has not looked since the last hint, so it will see this change too
+		default: // The previous notification is still unread, and covers this change too.
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Hints of a changed view: coalesced, and never waited for.
+// This file tests change notifications.
 
 package cluster_test
 
@@ -12,7 +12,7 @@ import (
 
 func TestHintsCoalesceAndNeverBlock(t *testing.T) {
 	var h cluster.Hints
-	h.Notify() // nobody listens
+	h.Notify() // There is no subscriber yet.
 	a, stopA := h.Subscribe()
 	b, stopB := h.Subscribe()
 	for range 5 {

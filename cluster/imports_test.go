@@ -1,4 +1,4 @@
-// What the contract package may depend on, and who may know that there are two engines.
+// This file tests what this package may import, and which packages may know that there are two backends.
 
 package cluster_test
 
@@ -15,14 +15,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestContractImportsNoEngine: the root package knows neither Raft nor a network nor actors.
-func TestContractImportsNoEngine(t *testing.T) {
+func TestPackageImportsNoRaftNetworkOrActors(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	require.NoError(t, err)
 	deps := strings.Fields(string(out))
 	require.Contains(t, deps, "github.com/forgeyard/forgeyard/fsm")
 	for _, dep := range deps {
-		if dep == "github.com/forgeyard/forgeyard/transport/backoff" { // it knows only time
+		if dep == "github.com/forgeyard/forgeyard/transport/backoff" { // This package depends only on time.
 			continue
 		}
 		for _, never := range []string{
@@ -35,8 +34,8 @@ func TestContractImportsNoEngine(t *testing.T) {
 	}
 }
 
-// TestModeNeutral: actors and roles cannot tell a standalone node from a fleet.
-func TestModeNeutral(t *testing.T) {
+// Actors and roles must not be able to tell a standalone node from a fleet.
+func TestActorsAndRolesImportNoSpecificBackend(t *testing.T) {
 	files := 0
 	for _, root := range []string{"../actors", "../roles"} {
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {

@@ -1,149 +1,148 @@
-// The life of one role in this process, as one pure function: event in, new state and outputs out.
+// This file defines the lifecycle of one role in this process as a pure function from a state and an event to a new
+// state and outputs.
 
 package cluster
 
 import "github.com/forgeyard/forgeyard/fsm"
 
-// lifecycle is everything that decides about one role here. It is a comparable
-// value without clock or pointers, so that its whole state space can be explored.
+// lifecycle is the state from which this process decides about one role. It is comparable and contains no clock or
+// pointer, so a test can explore all of its reachable values.
 type lifecycle struct {
-	view      grant          // what the newest committed view says of the role
-	confirmed bool           // the view is known to be current
-	declined  pendingCommand // set when this process wants no grant: it closes or cannot run the role
-	tree      grant          // the one actor tree here (Ours always true); zero when there is none
-	phase     GuardState     // of tree: Granted, Fenced, Active, or Revoked while it ends
-	taken     bool           // the actor system has been told of tree and owes a TreeEnded
-	floor     fsm.Epoch      // highest epoch that was ever minted or declined here; it is never minted again
-	pending   pendingCommand // the command that ends the spent epoch view.epoch
-	proposal  proposalState  // the proposal for it
-	alarmed   bool           // the exit was ordered
+	view         grant          // the role's assignment in the newest committed view
+	confirmed    bool           // whether the view is known to be current
+	declined     pendingCommand // set if this process refuses all grants, because it is closing or cannot run the role
+	instance     grant          // the grant of the role instance in this process, or zero if there is none
+	phase        GuardState     // the instance's state; GuardRevoked while it is stopping
+	taken        bool           // whether the actor system knows of the instance, and so must report TreeEnded
+	highestEpoch fsm.Epoch      // the highest epoch that was minted or declined here; no epoch up to it is minted again
+	pending      pendingCommand // the command that replaces view.epoch if that epoch is spent
+	proposal     proposalState  // the proposal of the pending command
+	exitOrdered  bool           // whether outExit has been emitted
 }
 
 // grant is one role's assignment in the committed view.
 type grant struct {
 	epoch      fsm.Epoch
 	generation fsm.Generation
-	ours       bool // this node and this incarnation own it
+	ours       bool // whether this incarnation of this node is the owner
 }
 
-// pendingCommand is the command that must be committed for a spent epoch.
+// pendingCommand is the command that must be committed for a spent epoch. An epoch is spent if the view still assigns
+// it to this process, although the process may no longer use it.
 type pendingCommand struct {
 	kind         commandKind
-	code, reason string // of a release
+	code, reason string // set only for commandRelease
 }
 
 type commandKind uint8
 
 const (
 	commandNone    commandKind = iota
-	commandBump                // BumpEpoch: this process can go on under a new epoch
-	commandRelease             // ReleaseRole: it cannot
+	commandBump                // BumpEpoch: this process continues under a new epoch
+	commandRelease             // ReleaseRole: this process gives up the role
 )
 
-// proposalState is the newest proposal for a spent epoch.
+// proposalState describes the newest proposal for a spent epoch.
 type proposalState struct {
 	epoch    fsm.Epoch
 	kind     commandKind
-	inFlight bool // in flight; otherwise it waits for the retry timer
+	inFlight bool // false while the proposal waits for the retry timer
 }
 
 type eventKind uint8
 
 const (
-	evView        eventKind = iota // grant: a newer view
-	evConfirmed                    // the view is current
-	evUnconfirmed                  // it can no longer be proved current
-	evDecline                      // code, reason: give up and take no grant any more
-	evTaken                        // epoch: the actor system learned of the tree
-	evFenced                       // epoch: the database refused the epoch
-	evUnknown                      // epoch: a write's outcome is unknown
-	evRaised                       // epoch: the fence is raised
-	evActive                       // epoch: reconciled
-	evFailed                       // epoch, code, reason: cannot become or stay active
-	evEnded                        // epoch: Terminated, and every loop goroutine has ended
-	evOverdue                      // epoch: the tree did not end within the stop bound
-	evCommitted                    // epoch: the proposal was committed
-	evUncertain                    // epoch: the proposal failed, or nobody knows
-	evRefused                      // epoch: the state machine refused the proposal
-	evRetry                        // epoch: the back-off is over
+	evView        eventKind = iota // a newer view has arrived; sets grant
+	evConfirmed                    // the view has been confirmed as current
+	evUnconfirmed                  // the view's confirmation has expired
+	evDecline                      // this process gives up the role and refuses further grants; sets code and reason
+	evTaken                        // the actor system has learned of the instance
+	evFenced                       // the database refused the epoch
+	evUnknown                      // the outcome of a write is unknown
+	evRaised                       // the fence has been raised
+	evActive                       // reconciliation has succeeded
+	evFailed                       // the instance cannot become or stay active; sets code and reason
+	evEnded                        // the instance's actors have terminated and its loops have returned
+	evOverdue                      // the instance did not stop within the stop timeout
+	evCommitted                    // the proposal was committed
+	evUncertain                    // the proposal failed, or its outcome is unknown
+	evRefused                      // the state machine refused the proposal
+	evRetry                        // the proposal's backoff has elapsed
 )
 
 type event struct {
 	kind         eventKind
-	grant        grant     // evView
-	epoch        fsm.Epoch // all events about a tree or a proposal
+	grant        grant     // set only for evView
+	epoch        fsm.Epoch // set for all events about an instance or a proposal
 	code, reason string
 }
 
 type outputKind uint8
 
 const (
-	outMint     outputKind = iota // make the guard of epoch; the tree becomes desired
-	outFence                      // the guard may write
-	outActivate                   // loops may work
-	outRevoke                     // inactive, cancel, invalidate; cause says why
-	outPoison                     // the tree is not desired any more
-	outArmStop                    // evOverdue after the stop bound
-	outSpent                      // the epoch is spent (trace)
-	outPropose                    // propose the pending command for epoch
-	outArmRetry                   // evRetry after the back-off
-	outExit                       // alarm, and end the process
+	outMint     outputKind = iota // create the epoch's guard, and ask for its instance to be started
+	outFence                      // let the guard write
+	outActivate                   // let the loops run
+	outRevoke                     // mark the guard inactive, cancel its context and invalidate its epoch
+	outPoison                     // ask for the instance to be stopped
+	outArmStop                    // schedule evOverdue after the stop timeout
+	outSpent                      // trace that the epoch is spent
+	outPropose                    // propose the pending command
+	outArmRetry                   // schedule evRetry after the backoff
+	outExit                       // log an error and exit the process
 )
 
 type output struct {
 	kind    outputKind
 	epoch   fsm.Epoch
-	cause   cause          // outRevoke
-	pending pendingCommand // outPropose
+	cause   cause          // set only for outRevoke
+	pending pendingCommand // set only for outPropose
 }
 
-// cause says why a guard was revoked.
+// cause is the reason why a guard was revoked.
 type cause uint8
 
 const (
-	causeMoved       cause = iota + 1 // the view gave the role away
+	causeMoved       cause = iota + 1 // the view assigned the role to another owner or epoch
 	causeRegenerated                  // the cluster was recovered into another generation
 	causeUnconfirmed
 	causeFenced // the database refused the epoch
 	causeUnknown
 	causeGaveUp
-	causeDied // the tree ended without being told to
+	causeDied // the instance stopped without being told to
 	causeDeclined
 )
 
-// step is the role lifecycle. One row for each phase of the tree:
+// step returns the state that follows s after the event e, and the actions to take. The table shows the transitions by
+// the phase of the role instance, where "live" stands for granted, fenced or active.
 //
-//	phase    event                     next     outputs                         epoch afterwards
-//	-------- ------------------------- -------- ------------------------------- -----------------
-//	none     view is ours above floor, granted  mint                            in use
-//	         confirmed, not declined
-//	granted  raised                    fenced   fence                           in use
-//	granted, active                    active   activate                        in use
-//	 fenced
-//	live     view gives it elsewhere   ending   revoke, poison, arm stop        passed
-//	live     unconfirmed, unknown      ending   revoke, poison, arm stop        spent: bump
-//	fenced,  fenced                    ending   revoke, poison, arm stop        spent: bump
-//	 active
-//	granted  fenced                    ending   revoke, poison, arm stop        spent: release
-//	live     failed, declined          ending   revoke, poison, arm stop        spent: release
-//	live     ended                     none     revoke, poison                  spent: bump
-//	ending   ended                     none     (mint, when the next is ours)
-//	ending   overdue                   ending   exit
-//	any      view is ours above floor, same                                     spent: release
-//	         declined
+//	phase            event                                next      outputs                   the epoch is then
+//	none             a new epoch is ours, the view is     granted   mint                      in use
+//	                 confirmed, and we do not decline
+//	granted          raised                               fenced    fence                     in use
+//	granted, fenced  active                               active    activate                  in use
+//	live             the view assigns another epoch       stopping  revoke, poison, arm stop  superseded
+//	live             unconfirmed, unknown                 stopping  revoke, poison, arm stop  spent: bump
+//	fenced, active   fenced                               stopping  revoke, poison, arm stop  spent: bump
+//	granted          fenced                               stopping  revoke, poison, arm stop  spent: release
+//	live             failed, declined                     stopping  revoke, poison, arm stop  spent: release
+//	live             ended                                none      revoke, poison            spent: bump
+//	stopping         ended                                none      mint, if a new epoch is ours
+//	stopping         overdue                              stopping  exit
+//	any              a new epoch is ours, but we decline  the same                            spent: release
 //
-// (live = granted, fenced or active.) Beside the tree, a spent epoch is one that
-// the view still gives to this process though it may not be used any more:
+// The proposal for a spent epoch has its own transitions, which are independent of the instance:
 //
-//	unasked         → propose; in flight
-//	in flight       committed, uncertain → wait, arm retry
-//	in flight       refused              → wait, arm retry; a refused bump becomes a release
-//	waiting         retry                → propose; in flight
-//	any             the view has passed the epoch → nothing owed
+//	proposal   event                             effect
+//	none                                         propose
+//	in flight  committed, uncertain              wait, arm retry
+//	in flight  refused                           wait, arm retry; a refused bump becomes a release
+//	waiting    retry                             propose
+//	any        the view has superseded the epoch forget the proposal
 //
-// Invariants: an epoch is minted at most once, only from the current, confirmed
-// view, and only when no tree exists; a revoke precedes its poison and the next
-// mint; a command is proposed only for an epoch that no guard may use.
+// Three invariants hold. An epoch is minted at most once, only from the current confirmed view, and only while no
+// instance exists. A guard is revoked before its instance is told to stop, and before the next guard is minted. A
+// command is proposed only for an epoch that no guard may use.
 func step(s lifecycle, e event) (lifecycle, []output) {
 	m := transition{lifecycle: s}
 	m.apply(e)
@@ -157,9 +156,9 @@ type transition struct {
 	out []output
 }
 
-// apply handles the event; settle then applies the rules that hold after any event.
+// apply handles the event. The caller then calls settle.
 func (m *transition) apply(e event) {
-	mine := m.live() && e.epoch == m.tree.epoch // the event speaks of the guard in use
+	mine := m.live() && e.epoch == m.instance.epoch // the event concerns the guard that is in use
 	switch e.kind {
 	case evTaken, evRaised, evActive, evFailed:
 		m.taken = m.taken || mine
@@ -180,13 +179,13 @@ func (m *transition) apply(e event) {
 		if !mine {
 			return
 		}
-		owed := pendingCommand{kind: commandBump}
+		command := pendingCommand{kind: commandBump}
 		if m.phase == GuardGranted {
-			// The fence row is ahead of this epoch or has another owner. Renewing would pass it, and hide lost
-			// Raft state or a second fleet.
-			owed = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
+			// The fence in the database is above this epoch or has another owner. Renewing would eventually pass it,
+			// and so hide lost Raft state or a second fleet.
+			command = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
 		}
-		m.spend(causeFenced, owed)
+		m.spend(causeFenced, command)
 	case evUnknown:
 		if mine {
 			m.spend(causeUnknown, pendingCommand{kind: commandBump})
@@ -209,12 +208,12 @@ func (m *transition) apply(e event) {
 		if mine {
 			m.spend(causeDied, pendingCommand{kind: commandBump})
 		}
-		if e.epoch == m.tree.epoch {
-			m.forgetTree()
+		if e.epoch == m.instance.epoch {
+			m.forgetInstance()
 		}
 	case evOverdue:
-		if m.phase == GuardRevoked && e.epoch == m.tree.epoch && !m.alarmed {
-			m.alarmed = true
+		if m.phase == GuardRevoked && e.epoch == m.instance.epoch && !m.exitOrdered {
+			m.exitOrdered = true
 			m.emit(output{kind: outExit, epoch: e.epoch})
 		}
 	case evCommitted, evUncertain, evRefused:
@@ -222,7 +221,8 @@ func (m *transition) apply(e event) {
 			return
 		}
 		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
-			// The view has not passed the epoch, so the refusal is not lag: this member may not hold roles now.
+			// The view still shows this epoch, so the refusal is not caused by a lagging view. This member may not hold
+			// roles now.
 			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
 		m.proposal.inFlight = false
@@ -236,8 +236,8 @@ func (m *transition) apply(e event) {
 
 // settle applies the rules that hold after any event.
 func (m *transition) settle() {
-	if m.live() && m.view != m.tree {
-		if m.view.epoch == m.tree.epoch && m.view.ours {
+	if m.live() && m.view != m.instance {
+		if m.view.epoch == m.instance.epoch && m.view.ours {
 			m.spend(causeRegenerated, pendingCommand{kind: commandBump})
 		} else {
 			m.revoke(causeMoved)
@@ -247,15 +247,15 @@ func (m *transition) settle() {
 		m.spend(causeDeclined, m.declined)
 	}
 	if m.phase == GuardRevoked && !m.taken {
-		m.forgetTree() // nobody heard of this tree, so nobody will report its end
+		m.forgetInstance() // The actor system never learned of it, so it will not report TreeEnded.
 	}
-	fresh := m.view.ours && m.view.epoch > m.floor
+	fresh := m.view.ours && m.view.epoch > m.highestEpoch
 	switch {
 	case fresh && m.declined.kind != commandNone:
-		m.floor = m.view.epoch
+		m.highestEpoch = m.view.epoch
 	case fresh && m.confirmed && m.phase == GuardNone:
-		m.floor, m.tree, m.phase = m.view.epoch, m.view, GuardGranted
-		m.emit(output{kind: outMint, epoch: m.tree.epoch})
+		m.highestEpoch, m.instance, m.phase = m.view.epoch, m.view, GuardGranted
+		m.emit(output{kind: outMint, epoch: m.instance.epoch})
 	}
 	if !m.spent() {
 		m.pending, m.proposal = pendingCommand{}, proposalState{}
@@ -275,37 +275,38 @@ func (m *transition) settle() {
 // live reports whether a guard is in use.
 func (s lifecycle) live() bool { return s.phase >= GuardGranted && s.phase <= GuardActive }
 
-// wanted is the epoch whose tree should run; 0 for none.
+// wanted returns the epoch whose instance should run, or 0 if none should.
 func (s lifecycle) wanted() fsm.Epoch {
 	if !s.live() {
 		return 0
 	}
-	return s.tree.epoch
+	return s.instance.epoch
 }
 
-// spent reports whether the view still gives this process an epoch it may not use any more.
+// spent reports whether the view still assigns this process an epoch that it may no longer use.
 func (s lifecycle) spent() bool {
-	return s.view.ours && s.view.epoch <= s.floor && !(s.live() && s.tree == s.view)
+	return s.view.ours && s.view.epoch <= s.highestEpoch && !(s.live() && s.instance == s.view)
 }
 
-// spend revokes the current guard although the view still grants it.
-func (m *transition) spend(c cause, owed pendingCommand) {
-	m.pending = owed
+// spend revokes the current guard although the view still grants its epoch, and records the command that will replace
+// the epoch.
+func (m *transition) spend(c cause, command pendingCommand) {
+	m.pending = command
 	m.revoke(c)
-	m.emit(output{kind: outSpent, epoch: m.tree.epoch})
+	m.emit(output{kind: outSpent, epoch: m.instance.epoch})
 }
 
 func (m *transition) revoke(c cause) {
 	m.phase = GuardRevoked
-	m.emit(output{kind: outRevoke, epoch: m.tree.epoch, cause: c})
-	m.emit(output{kind: outPoison, epoch: m.tree.epoch})
+	m.emit(output{kind: outRevoke, epoch: m.instance.epoch, cause: c})
+	m.emit(output{kind: outPoison, epoch: m.instance.epoch})
 	if m.taken {
-		m.emit(output{kind: outArmStop, epoch: m.tree.epoch})
+		m.emit(output{kind: outArmStop, epoch: m.instance.epoch})
 	}
 }
 
-// forgetTree forgets the tree after its end.
-func (m *transition) forgetTree() { m.tree, m.phase, m.taken = grant{}, GuardNone, false }
+// forgetInstance clears the state of an instance that has stopped.
+func (m *transition) forgetInstance() { m.instance, m.phase, m.taken = grant{}, GuardNone, false }
 
 func (m *transition) propose() {
 	m.proposal = proposalState{epoch: m.view.epoch, kind: m.pending.kind, inFlight: true}

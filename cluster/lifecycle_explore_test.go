@@ -1,4 +1,5 @@
-// The explorer of the role lifecycle: every state that any environment can drive the function into.
+// This file explores every state of the role lifecycle that any sequence of events can reach, and checks its
+// invariants.
 
 package cluster
 
@@ -14,55 +15,55 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// world is the function's state and all that surrounds it: the committed state,
-// the actor system, the proposals under way and the timers. It is comparable.
+// world is the lifecycle's state together with a model of its environment: the committed state, the actor system, the
+// proposals in flight and the timers. It is comparable.
 type world struct {
 	s         lifecycle
 	committed grant
-	guard     fsm.Epoch // the guard that may be used now
-	minted    fsm.Epoch // the last one minted
-	desired   fsm.Epoch // the tree that the actor system is asked to run
-	tree      fsm.Epoch // the tree that it runs
-	dying     bool      // the tree was poisoned
+	guard     fsm.Epoch // the epoch whose guard may be used now
+	minted    fsm.Epoch // the last epoch that was minted
+	desired   fsm.Epoch // the instance that the actor system is asked to run
+	tree      fsm.Epoch // the instance that the actor system is running
+	dying     bool      // whether that instance has been told to stop
 	calls     [2]call
-	retry     fsm.Epoch // armed retry
-	stop      fsm.Epoch // armed stop bound
+	retry     fsm.Epoch // the epoch whose retry timer is set
+	stop      fsm.Epoch // the epoch whose stop timer is set
 	exited    bool
 }
 
-// call is a proposal. A lost one may still be applied after its caller was told of a failure.
+// call is a proposal in flight. It may still be applied after its caller has been told that it failed.
 type call struct {
 	epoch  fsm.Epoch
 	kind   commandKind
-	waited bool // its caller still waits
+	waited bool // whether the caller is still waiting for the result
 }
 
-// edge is one thing that can happen in a world.
+// edge is a transition from one world to another.
 type edge struct {
 	name string
 	kind edgeKind
 	next world
 }
 
-// edgeKind says who must be willing for an edge to happen.
+// edgeKind says under which assumptions about the environment an edge is eventually taken.
 type edgeKind uint8
 
 const (
-	hostile    edgeKind = iota // only an adversary does it
-	fair                       // it happens sooner or later
-	renewing                   // happens where the cluster renews epochs of this member
-	unrenewing                 // happens where it refuses to
+	hostile    edgeKind = iota // possible, but never guaranteed
+	fair                       // always taken eventually
+	renewing                   // taken if the cluster renews this member's epochs
+	unrenewing                 // taken if the cluster refuses to renew them
 )
 
 type stepFunc func(lifecycle, event) (lifecycle, []output)
 
 type explorer struct {
 	step       stepFunc
-	recoveries bool // the generation rises now and then
-	late       bool // proposals whose callers gave up may still be applied
+	recoveries bool // whether the generation can rise
+	late       bool // whether a proposal can be applied after its caller has given up
 }
 
-// feed runs one event and plays its outputs into the world, checking each.
+// feed passes one event to the lifecycle, and checks and applies each of its outputs.
 func (x explorer) feed(w world, e event) (world, error) {
 	var out []output
 	w.s, out = x.step(w.s, e)
@@ -122,13 +123,13 @@ func (w *world) play(o output) error {
 	return nil
 }
 
-// start puts a call under way; the oldest one is lost for good when there is no room.
+// start adds a call in flight. If there is no room for it, the oldest call is permanently lost.
 func (w *world) start(c call) {
 	w.calls[1] = w.calls[0]
 	w.calls[0] = c
 }
 
-// edges lists everything that can happen.
+// edges lists every transition that is possible in w.
 func (x explorer) edges(w world) ([]edge, error) {
 	if w.exited {
 		return nil, nil
@@ -145,7 +146,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 		all = append(all, edge{name, kind, w.canonical()})
 	}
 
-	// The committed state moves by other hands.
+	// Other nodes change the committed state.
 	fresh := w.committed
 	fresh.epoch++
 	fresh.ours = true
@@ -161,13 +162,13 @@ func (x explorer) edges(w world) ([]edge, error) {
 		add(hostile, "the cluster is recovered", w.with(recovered))
 	}
 
-	// What this node learns.
+	// Views and confirmations arrive at this node.
 	add(fair, "view arrives", w, event{kind: evView, grant: w.committed})
 	add(fair, "confirmed", w, event{kind: evConfirmed})
 	add(hostile, "unconfirmed", w, event{kind: evUnconfirmed})
 	add(hostile, "declines", w, event{kind: evDecline, code: "D", reason: "closing"})
 
-	// The actor system.
+	// The actor system starts and stops instances.
 	if w.desired != 0 && w.tree == 0 {
 		n := w
 		n.tree, n.dying = w.desired, false
@@ -188,7 +189,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 		}
 	}
 
-	// Timers.
+	// Timers fire.
 	if w.retry != 0 {
 		n := w
 		n.retry = 0
@@ -203,7 +204,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 	return all, firstErr
 }
 
-// callEdges lists what can become of the proposals under way.
+// callEdges lists the possible results of the proposals in flight.
 func (x explorer) callEdges(w world, add func(edgeKind, string, world, ...event)) {
 	for i, c := range w.calls {
 		if c.epoch == 0 {
@@ -250,7 +251,8 @@ func (w world) with(committed grant) world {
 	return w
 }
 
-// settled reports whether the role rests: active here under the committed epoch, or vacant here.
+// settled reports whether the role is in a stable state: it is active here under the committed epoch, or it is not
+// assigned here.
 func (w world) settled() bool {
 	if !w.committed.ours {
 		return w.tree == 0 && w.guard == 0
@@ -258,15 +260,15 @@ func (w world) settled() bool {
 	return w.guard == w.committed.epoch && w.tree == w.guard && w.s.phase == GuardActive
 }
 
-// canonical renames epochs and generations to their ranks: only their order
-// matters, so an unbounded history folds into finitely many states.
+// canonical replaces epochs and generations by their ranks. Only their order matters, so this reduces an unbounded
+// history to a finite number of states.
 func (w world) canonical() world {
 	epochs := []*fsm.Epoch{
-		&w.s.view.epoch, &w.s.tree.epoch, &w.s.floor, &w.s.proposal.epoch, &w.committed.epoch, &w.guard,
+		&w.s.view.epoch, &w.s.instance.epoch, &w.s.highestEpoch, &w.s.proposal.epoch, &w.committed.epoch, &w.guard,
 		&w.minted, &w.desired, &w.tree, &w.calls[0].epoch, &w.calls[1].epoch, &w.retry, &w.stop,
 	}
 	rank(epochs)
-	rank([]*fsm.Generation{&w.s.view.generation, &w.s.tree.generation, &w.committed.generation})
+	rank([]*fsm.Generation{&w.s.view.generation, &w.s.instance.generation, &w.committed.generation})
 	if w.calls[0].epoch < w.calls[1].epoch {
 		w.calls[0], w.calls[1] = w.calls[1], w.calls[0]
 	}
@@ -294,8 +296,8 @@ func rank[T ~uint64](values []*T) {
 type space struct {
 	worlds []world
 	ids    map[world]int
-	from   []int    // the state each was first reached from
-	by     []string // and how
+	from   []int    // the state from which each state was first reached
+	by     []string // the name of the edge by which it was reached
 	back   [][]arc  // reversed edges
 }
 
@@ -313,7 +315,7 @@ func (sp *space) path(id int) string {
 	return strings.Join(names, " → ")
 }
 
-// explore visits every reachable state and fails at the first broken invariant.
+// explore visits every reachable state, and returns an error for the first violated invariant.
 func (x explorer) explore() (*space, error) {
 	start := world{committed: grant{epoch: 1, generation: 1}}
 	sp := &space{worlds: []world{start}, ids: map[world]int{start: 0}, from: []int{0}, by: []string{""}, back: [][]arc{nil}}
@@ -336,7 +338,7 @@ func (x explorer) explore() (*space, error) {
 	return sp, nil
 }
 
-// stuck returns a state from which willing surroundings never bring the role to rest.
+// stuck returns an error if there is a state from which the cooperative kinds of edge can never reach a settled state.
 func (sp *space) stuck(cooperative ...edgeKind) error {
 	reached := make([]bool, len(sp.worlds))
 	var queue []int
@@ -364,11 +366,11 @@ func (sp *space) stuck(cooperative ...edgeKind) error {
 	return nil
 }
 
-// check explores the function and returns the number of states and the first fault.
+// check explores the lifecycle, and returns the number of states and the first violation.
 //
-// A spent epoch ends in at least one committed command, because no state is
-// stuck though the leader never helps; and in at most one, because every
-// proposal names the spent epoch and committing it passes that epoch.
+// It proves that exactly one command is committed for a spent epoch. There is at least one, because no state is stuck
+// even if the leader never helps. There is at most one, because every proposal names the spent epoch and committing it
+// supersedes that epoch.
 func (x explorer) check() (int, error) {
 	sp, err := x.explore()
 	if err == nil {
@@ -380,7 +382,7 @@ func (x explorer) check() (int, error) {
 	return len(sp.worlds), err
 }
 
-func TestLifecycleExplored(t *testing.T) {
+func TestLifecycleInvariantsHoldInEveryReachableState(t *testing.T) {
 	sample.Long(t)
 	for name, x := range map[string]explorer{
 		"late proposals": {step: step, late: true},

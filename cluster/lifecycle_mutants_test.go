@@ -1,4 +1,4 @@
-// Faults planted into the role lifecycle, each of which the explorer must find.
+// This file injects bugs into the role lifecycle, to check that the explorer finds each of them.
 
 package cluster
 
@@ -9,8 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestExplorerCatchesMutants plants one fault at a time into the function.
-func TestExplorerCatchesMutants(t *testing.T) {
+func TestExplorerFindsInjectedBugs(t *testing.T) {
 	dropping := func(kind outputKind) stepFunc {
 		return func(s lifecycle, e event) (lifecycle, []output) {
 			next, out := step(s, e)
@@ -23,7 +22,7 @@ func TestExplorerCatchesMutants(t *testing.T) {
 	}{
 		"mints before the old tree has ended": {func(s lifecycle, e event) (lifecycle, []output) {
 			if s.phase == GuardRevoked && e.kind == evView {
-				s.tree, s.phase, s.taken = grant{}, GuardNone, false
+				s.instance, s.phase, s.taken = grant{}, GuardNone, false
 			}
 			return step(s, e)
 		}, "minted while tree"},
@@ -38,7 +37,7 @@ func TestExplorerCatchesMutants(t *testing.T) {
 		}, "unconfirmed view"},
 		"mints a spent epoch again": {func(s lifecycle, e event) (lifecycle, []output) {
 			if s.phase == GuardNone && s.spent() && e.kind == evConfirmed {
-				s.floor--
+				s.highestEpoch--
 			}
 			return step(s, e)
 		}, "minted an epoch again"},
@@ -54,7 +53,7 @@ func TestExplorerCatchesMutants(t *testing.T) {
 		"proposes while the guard is in use": {func(s lifecycle, e event) (lifecycle, []output) {
 			next, out := step(s, e)
 			if e.kind == evActive && next.phase == GuardActive {
-				out = append(out, output{kind: outPropose, epoch: next.tree.epoch, pending: pendingCommand{kind: commandBump}})
+				out = append(out, output{kind: outPropose, epoch: next.instance.epoch, pending: pendingCommand{kind: commandBump}})
 			}
 			return next, out
 		}, "not spent"},

@@ -1,4 +1,4 @@
-// MaintenanceGuard: the capability that every destructive act on the cluster needs.
+// This file defines MaintenanceGuard, the capability that every irreversible operation on the cluster needs.
 
 package cluster
 
@@ -12,19 +12,19 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// ErrNotInMaintenance: the cluster is not in the state that the destructive act needs.
+// ErrNotInMaintenance means that the cluster is not in the state that a destructive operation requires.
 var ErrNotInMaintenance = &Error{Kind: MembershipConflict, Code: "FY-MAINT-001", Message: "the cluster is not in the state that this act needs",
 	Hint: "drain the member, set the maintenance state, or begin the exclusive operation first"}
 
-// Destructive is an act that cannot be taken back.
+// Destructive is an operation that cannot be undone.
 type Destructive uint8
 
-// The destructive acts, and what permits each:
+// These are the destructive operations. Each is permitted only in a certain state:
 //
-//	act            permitted while
-//	RemoveVoter    the cluster is in FullMaintenance, or the member is Leaving (drained)
-//	MigrateCluster this process holds the ClusterMigration scope
-//	RotateTrust    this process holds the TrustRootRotation scope
+//	operation       permitted while
+//	RemoveVoter     the cluster is in FullMaintenance, or the member is Leaving (drained)
+//	MigrateCluster  this process holds the ClusterMigration scope
+//	RotateTrust     this process holds the TrustRootRotation scope
 const (
 	RemoveVoter    Destructive = 1
 	MigrateCluster Destructive = 2
@@ -43,18 +43,18 @@ func (d Destructive) String() string {
 	return fmt.Sprintf("Destructive(%d)", uint8(d))
 }
 
-// MaintenanceGuard proves that a destructive act was permitted, and says with
-// Check whether it still is. Only this package issues one; the zero guard is refused.
+// MaintenanceGuard proves that a destructive operation was permitted. Its Check method reports whether it still is.
+// Only this package can create one, and the zero guard fails the check.
 type MaintenanceGuard struct {
 	service *Service
 	act     Destructive
-	node    fsm.NodeID // of RemoveVoter
+	node    fsm.NodeID // the voter to remove; set only for RemoveVoter
 	basis   fsm.Epoch
 }
 
-// MaintenanceGuard issues the guard of an act; node is the member to remove and
-// zero for the other acts. ErrNotInMaintenance when the committed view does not
-// permit it, ErrUnconfirmed when the view is too old to tell.
+// MaintenanceGuard returns the guard for a destructive operation. For RemoveVoter, node is the member to remove;
+// otherwise it is zero. The error is ErrNotInMaintenance if the committed view does not permit the operation, and
+// ErrUnconfirmed if the view is too old to decide.
 func (s *Service) MaintenanceGuard(act Destructive, node fsm.NodeID) (MaintenanceGuard, error) {
 	basis, err := s.permits(act, node)
 	if err != nil {
@@ -63,8 +63,8 @@ func (s *Service) MaintenanceGuard(act Destructive, node fsm.NodeID) (Maintenanc
 	return MaintenanceGuard{service: s, act: act, node: node, basis: basis}, nil
 }
 
-// AwaitMaintenanceGuard issues the same guard to code that has a Backend and no Service. While the view is too old to
-// tell, it waits for a confirmation until ctx ends.
+// AwaitMaintenanceGuard is like [Service.MaintenanceGuard], for code that has a Backend but no Service. If the view is
+// too old to decide, it waits for a confirmation until ctx is done.
 func AwaitMaintenanceGuard(ctx context.Context, b Backend, now func() time.Time, act Destructive, node fsm.NodeID) (MaintenanceGuard, error) {
 	s := &Service{backend: b, self: b.Self(), now: now}
 	for {
@@ -75,18 +75,18 @@ func AwaitMaintenanceGuard(ctx context.Context, b Backend, now func() time.Time,
 	}
 }
 
-// Act is what is permitted; 0 for the zero guard.
+// Act returns the permitted operation, or 0 for the zero guard.
 func (g MaintenanceGuard) Act() Destructive { return g.act }
 
-// Node is the member that RemoveVoter is about; zero otherwise.
+// Node returns the member to remove for RemoveVoter, and zero for other operations.
 func (g MaintenanceGuard) Node() fsm.NodeID { return g.node }
 
-// Epoch is the maintenance epoch or the epoch of the exclusive operation on
-// which the permission rests; 0 for a member that is Leaving.
+// Epoch returns the epoch that the permission depends on, which is the maintenance epoch or the epoch of the exclusive
+// operation. It returns 0 for the removal of a member that is Leaving.
 func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 
-// Check returns nil while the very state that permitted the act still holds;
-// FENCED when it ended, also when an equal one began since.
+// Check returns nil while the state that permitted the operation still holds. It returns ErrFenced once that state has
+// been left, even if the cluster has since entered the same state again.
 func (g MaintenanceGuard) Check() error {
 	if g.service == nil {
 		return ErrFenced.Because("the zero guard permits nothing")
@@ -101,7 +101,7 @@ func (g MaintenanceGuard) Check() error {
 	return nil
 }
 
-// permits returns the epoch on which the permission for an act rests.
+// permits checks that the view permits an operation, and returns the epoch that the permission depends on.
 func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 	v, now := s.backend.View(), s.now()
 	if v.Stale(now) {
@@ -128,7 +128,7 @@ func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 	return 0, ErrNotInMaintenance.Because("%s is no destructive act", act)
 }
 
-// holds returns the epoch of the exclusive operation that this process holds.
+// holds returns the epoch under which this process holds the exclusive scope, or an error if it does not hold it.
 func (s *Service) holds(v View, act Destructive, scope fsm.Scope) (fsm.Epoch, error) {
 	x, held := v.Held(scope)
 	if !held || v.Abandoned(x) || x.Owner != s.self.Node || x.Incarnation != s.self.Incarnation {

@@ -1,4 +1,5 @@
-// Maintenance guards: issued under the fitting state only, refused as soon as that state is over.
+// This file tests that a maintenance guard is issued only in the required state, and fails as soon as that state is
+// left.
 
 package cluster_test
 
@@ -27,7 +28,7 @@ func TestMaintenanceGuard(t *testing.T) {
 	for name, c := range map[string]struct {
 		act   cluster.Destructive
 		begin func(r *rig) (node fsm.NodeID, end func())
-		again func(r *rig) // brings an equal state about; nil when there is none
+		again func(r *rig) // enters the same state again; nil if that is impossible
 	}{
 		"remove under full maintenance": {cluster.RemoveVoter, func(r *rig) (fsm.NodeID, func()) {
 			maintain(r, fsm.FullMaintenance)
@@ -88,8 +89,7 @@ func TestMaintenanceGuard(t *testing.T) {
 	require.ErrorIs(t, cluster.MaintenanceGuard{}.Check(), cluster.ErrFenced, "the zero guard")
 }
 
-// TestAnotherProcessHoldsTheScope: the scope permits its holder alone.
-func TestAnotherProcessHoldsTheScope(t *testing.T) {
+func TestExclusiveScopePermitsOnlyItsHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		m := fsm.Member{Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: "other", Role: fsm.Learner,

@@ -1,4 +1,4 @@
-// Fresh identities. fsm itself draws no randomness.
+// This file generates random identifiers. They are generated here because package fsm must be deterministic.
 
 package cluster
 
@@ -8,14 +8,15 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// NewClusterID mints the id of a new cluster; it is done once, when its authority is made.
+// NewClusterID returns the id for a new cluster. It is called once, when the cluster's certificate authority is
+// created.
 func NewClusterID() fsm.ClusterID { return fsm.ClusterID(ulid.Make()) }
 
-// NewNodeID mints a node id; it is done once, when the node's certificate is issued.
+// NewNodeID returns the id for a new node. It is called once, when the node's certificate is issued.
 func NewNodeID() fsm.NodeID { return fsm.NodeID(ulid.Make()) }
 
-// NewIncarnationID mints the id of this process; every start needs a new one.
+// NewIncarnationID returns the id for a new process. Every start of a node needs a new one.
 func NewIncarnationID() fsm.IncarnationID { return fsm.IncarnationID(ulid.Make()) }
 
-// NewRequestID mints the id of one proposal. Retries of it keep the id.
+// NewRequestID returns the id for a new proposal. Retries of the proposal must reuse it.
 func NewRequestID() fsm.RequestID { return fsm.RequestID(ulid.Make()) }

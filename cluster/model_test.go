@@ -1,4 +1,4 @@
-// The Service under rapid: two processes of one fleet, whose views come late, out of order or not at all.
+// This file is a property-based test of two Services in one fleet, whose views arrive late, out of order or not at all.
 
 package cluster_test
 
@@ -16,9 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestGuardLifecycle drives both processes with everything that can happen to a
-// role and looks at every guard after each step.
-func TestGuardLifecycle(t *testing.T) {
+// This test applies random events to both processes, and checks every guard after each step.
+func TestGuardsStaySafeUnderRandomEvents(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
 		sample.Reaching(noDeadline{t}, func(t *rapid.T) { guardMachine(t, done) },
@@ -27,11 +26,11 @@ func TestGuardLifecycle(t *testing.T) {
 	t.Log(done)
 }
 
-// noDeadline hides what may not be asked for in a bubble.
+// noDeadline hides the Deadline method, which must not be called inside a synctest bubble.
 type noDeadline struct{ rapid.TB }
 
 func guardMachine(t *rapid.T, done map[string]int) {
-	y := newYard(t)
+	y := newModelFleet(t)
 	live := []*process{y.start(1, fsm.IncarnationID{1}), y.start(2, fsm.IncarnationID{2})}
 	all := slices.Clone(live)
 	incarnations := byte(10)
@@ -162,7 +161,8 @@ func guardMachine(t *rapid.T, done map[string]int) {
 		},
 	})
 
-	// Healed, with every view in time: each role that the state gives to a process is active there.
+	// Once the faults have stopped and views arrive on time, each role must become active in the process that it is
+	// assigned to.
 	for range 200 {
 		for _, p := range live {
 			p.locked(func() { p.cut, p.fate = time.Time{}, committed })

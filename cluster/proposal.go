@@ -1,4 +1,4 @@
-// The proposals that renew or release a spent epoch, retried until the view has passed it.
+// This file proposes the renewal or release of a spent epoch, and retries until the view shows a later epoch.
 
 package cluster
 
@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Pace of the retries: 50 ms, doubled up to 1 s.
+// The delay between retries doubles from firstRetry up to lastRetry.
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// maxRefusals is how many refusals are retried before one is final: about 1.5 s. Earlier ones may come
-	// from a lagging view, or from a leader that is about to reassign the role.
+	// maxRefusals is how many refusals are retried before one counts as final, which takes about 1.5 s. Earlier
+	// refusals may come from a lagging view, or from a leader that is about to reassign the role.
 	maxRefusals = 5
 )
 
@@ -29,7 +29,7 @@ type retryingProposal struct {
 	request  fsm.RequestID
 	attempts int
 	refusals int
-	done     bool // committed; the view is about to pass the epoch
+	done     bool // the command is committed, but the view may not show it yet
 }
 
 func (c retryingProposal) backoff() time.Duration {
@@ -37,45 +37,45 @@ func (c retryingProposal) backoff() time.Duration {
 }
 
 // propose starts one attempt. The caller holds the role's lock.
-func (s *roleState) propose(epoch fsm.Epoch, owed pendingCommand) {
-	if s.proposal.epoch != epoch || s.proposal.kind != owed.kind {
-		s.proposal = retryingProposal{epoch: epoch, kind: owed.kind, request: NewRequestID()}
+func (s *roleState) propose(epoch fsm.Epoch, pending pendingCommand) {
+	if s.proposal.epoch != epoch || s.proposal.kind != pending.kind {
+		s.proposal = retryingProposal{epoch: epoch, kind: pending.kind, request: NewRequestID()}
 	}
 	s.proposal.attempts++
 	s.unanswered++
-	p := fsm.Proposal{Request: s.proposal.request, Command: s.command(epoch, owed)}
+	p := fsm.Proposal{Request: s.proposal.request, Command: s.command(epoch, pending)}
 	s.service.work.Go(func() {
 		ctx, cancel := context.WithTimeout(s.service.ctx, DefaultRequestTimeout)
 		defer cancel()
 		_, err := s.service.backend.Propose(ctx, p)
-		s.feed(event{kind: s.answer(p.Request, owed, err), epoch: epoch})
+		s.feed(event{kind: s.answer(p.Request, pending, err), epoch: epoch})
 	})
 }
 
-func (s *roleState) command(epoch fsm.Epoch, owed pendingCommand) fsm.Command {
-	if owed.kind == commandBump {
+func (s *roleState) command(epoch fsm.Epoch, pending pendingCommand) fsm.Command {
+	if pending.kind == commandBump {
 		return fsm.BumpEpoch{Role: s.role, ExpectedEpoch: epoch, Node: s.service.self.Node, Incarnation: s.service.self.Incarnation}
 	}
 	return fsm.ReleaseRole{
 		Role: s.role, ExpectedEpoch: epoch, Node: s.service.self.Node, Incarnation: s.service.self.Incarnation,
-		Code: fsm.Clip(owed.code, fsm.MaxCode), Reason: fsm.Clip(owed.reason, fsm.MaxReason),
+		Code: fsm.Clip(pending.code, fsm.MaxCode), Reason: fsm.Clip(pending.reason, fsm.MaxReason),
 	}
 }
 
-// answer notes the outcome of an attempt and says what it means.
-func (s *roleState) answer(request fsm.RequestID, owed pendingCommand, err error) eventKind {
+// answer records the result of an attempt, and returns the lifecycle event for it.
+func (s *roleState) answer(request fsm.RequestID, pending pendingCommand, err error) eventKind {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unanswered--
 	c := &s.proposal
 	if c.request != request {
-		return evUncertain // another epoch is spent by now; the lifecycle ignores this one
+		return evUncertain // A later proposal has replaced this one, so the lifecycle ignores the event.
 	}
 	switch {
 	case err == nil:
 		if !c.done {
 			c.done = true
-			s.trace(owed.kind.traced(), c.epoch, owed.code)
+			s.trace(pending.kind.traced(), c.epoch, pending.code)
 		}
 		return evCommitted
 	case refusal(err):

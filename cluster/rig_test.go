@@ -1,4 +1,5 @@
-// The stage for tests of the Service: a real local engine that can be disturbed, and trees that do what they are told.
+// This file contains the fixture for tests of the Service: a real local backend with injectable faults, and fake role
+// instances.
 
 package cluster_test
 
@@ -21,20 +22,20 @@ import (
 
 const scheduler = fsm.SchedulerLeader
 
-// engine is a local engine whose confirmations, answers and hints a test can take away.
+// engine is a local backend from which a test can withhold confirmations, replies and notifications.
 type engine struct {
 	*local.Backend
-	cut        atomic.Bool  // confirmations and proposals stop, as on a cut link
+	cut        atomic.Bool  // stops confirmations and proposals, as a network partition does
 	skew       atomic.Int64 // how far the monotonic clock has jumped ahead
 	generation atomic.Uint64
-	lagging    atomic.Pointer[cluster.View] // what View shows while it lags
-	deaf       bool                         // hints are lost
+	lagging    atomic.Pointer[cluster.View] // the outdated view that View returns, if it is set
+	deaf       bool                         // drops all notifications
 	frozen     time.Time
 
 	mu       sync.Mutex
-	disturb  func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) // of the n-th proposal of the Service
+	disturb  func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) // intercepts the Service's n-th proposal
 	asked    int
-	commands []fsm.Command // of the Service that were committed, replays left out
+	commands []fsm.Command // the Service's committed commands, without replays
 }
 
 func (e *engine) Confirmed() time.Time {
@@ -62,7 +63,7 @@ func (e *engine) Changes() (<-chan struct{}, func()) {
 
 func (e *engine) now() time.Time { return time.Now().Add(time.Duration(e.skew.Load())) }
 
-// Propose is the Service's way in; the test itself proposes to the local engine.
+// Propose is called only by the Service. The test proposes directly to the local backend.
 func (e *engine) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error) {
 	if e.cut.Load() {
 		return cluster.Commit{}, cluster.ErrNoQuorum
@@ -92,7 +93,7 @@ func (e *engine) committed() []fsm.Command {
 	return append([]fsm.Command(nil), e.commands...)
 }
 
-// rig is one process in a bubble.
+// rig is one process under test, in virtual time.
 type rig struct {
 	*testing.T
 	engine  *engine
@@ -130,7 +131,7 @@ func newRig(t *testing.T, options ...option) *rig {
 	return r
 }
 
-// finish closes everything in order; nothing may run on.
+// finish closes everything in order, so that no goroutine is left.
 func (r *rig) finish() {
 	r.Helper()
 	r.trees.release()
@@ -155,27 +156,27 @@ func (r *rig) assign(role fsm.Role) fsm.Epoch {
 	return r.propose(fsm.AssignRole{Leader: v.LeaderEpoch, Role: role, ExpectedEpoch: v.Role(role).Epoch, Owner: self.Node, Incarnation: self.Incarnation}).Epoch
 }
 
-// vacate takes the role away, as the coordination leader does.
+// vacate takes the role away from this process, as the coordination leader does.
 func (r *rig) vacate(role fsm.Role) {
 	r.Helper()
 	self, v := r.engine.Self(), r.engine.Backend.View()
 	r.propose(fsm.ReleaseRole{Leader: v.LeaderEpoch, Role: role, ExpectedEpoch: v.Role(role).Epoch, Node: self.Node, Incarnation: self.Incarnation, Code: "FY-TEST-001", Reason: "moved"})
 }
 
-// active assigns the role and returns its guard once loops run.
+// active assigns the role, and returns its guard once the role is active.
 func (r *rig) active(role fsm.Role) cluster.RoleGuard {
 	r.Helper()
 	e := r.assign(role)
 	r.eventually(func() bool {
-		return r.stands(role) == cluster.RoleStatus{Role: role, Epoch: e, State: cluster.GuardActive}
+		return r.status(role) == cluster.RoleStatus{Role: role, Epoch: e, State: cluster.GuardActive}
 	})
 	g, err := r.service.AcquireRole(r.Context(), role)
 	require.NoError(r, err)
 	return g
 }
 
-// stands is where the role stands in the health report; zero when it does not appear.
-func (r *rig) stands(role fsm.Role) cluster.RoleStatus {
+// status returns the role's entry in the health report, or zero if it has none.
+func (r *rig) status(role fsm.Role) cluster.RoleStatus {
 	for _, st := range r.service.Status() {
 		if st.Role == role {
 			return st
@@ -184,7 +185,7 @@ func (r *rig) stands(role fsm.Role) cluster.RoleStatus {
 	return cluster.RoleStatus{}
 }
 
-// eventually waits up to 5 s of virtual time.
+// eventually waits up to 5 s of virtual time for cond to hold.
 func (r *rig) eventually(cond func() bool) {
 	r.Helper()
 	r.within(5*time.Second, cond)
@@ -209,17 +210,17 @@ func (r *rig) exited() []string {
 	return append([]string(nil), r.exits...)
 }
 
-// trees is the simplest actor system: one goroutine a tree, none of which can be doubled.
+// trees is a minimal actor system that runs one goroutine for each role instance, and never two for one role.
 type trees struct {
 	service *cluster.Service
 	rec     *trace.Recorder
 	running map[fsm.Role]fsm.Epoch
-	hold    atomic.Pointer[chan struct{}] // trees end only after it is closed
+	hold    atomic.Pointer[chan struct{}] // if set, instances stop only after the channel is closed
 	quit    chan struct{}
 	ended   chan fsm.Role
 	work    sync.WaitGroup
 	doubled atomic.Bool
-	raise   func(g cluster.RoleGuard) error // nil: raising succeeds
+	raise   func(g cluster.RoleGuard) error // raises the fence; if it is nil, raising succeeds
 }
 
 func startTrees(s *cluster.Service, rec *trace.Recorder) *trees {
@@ -242,7 +243,7 @@ func (t *trees) run() {
 			}
 			if want != 0 && have == 0 {
 				t.running[role] = want
-				grown.Go(func() { t.grow(role, want) })
+				grown.Go(func() { t.runInstance(role, want) })
 			}
 		}
 		select {
@@ -257,8 +258,8 @@ func (t *trees) run() {
 	}
 }
 
-// grow is the life of one tree.
-func (t *trees) grow(role fsm.Role, epoch fsm.Epoch) {
+// runInstance runs one role instance until it stops.
+func (t *trees) runInstance(role fsm.Role, epoch fsm.Epoch) {
 	if g, err := t.service.AcquireRole(context.Background(), role); err == nil && g.Epoch() == epoch {
 		t.live(g)
 	}
@@ -283,12 +284,12 @@ func (t *trees) live(g cluster.RoleGuard) {
 		t.rec.Trace(trace.Event{Kind: trace.Poison, Role: g.Role(), Epoch: g.Epoch()})
 	}
 	if hold := t.hold.Load(); hold != nil {
-		<-*hold // a loop that does not listen to its context
+		<-*hold // Simulate a loop that ignores its context.
 	}
 	t.rec.Trace(trace.Event{Kind: trace.LoopEnd, Role: g.Role(), Epoch: g.Epoch()})
 }
 
-// stick makes trees ignore their end until release.
+// stick makes instances ignore requests to stop until release is called.
 func (t *trees) stick() {
 	hold := make(chan struct{})
 	t.hold.Store(&hold)

@@ -1,4 +1,4 @@
-// Executes the lifecycle of one role: takes events under its lock and carries out the outputs.
+// This file runs the lifecycle of one role. It passes events to step under a lock, and executes the outputs.
 
 package cluster
 
@@ -15,23 +15,23 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// roleState is one role in this process. Its lock is held for pure steps, atomics and
-// trace lines, never across a proposal.
+// roleState is the state of one role in this process. Its lock is held while step runs, guards are updated and trace
+// lines are written, but never while a proposal is in flight.
 type roleState struct {
 	service *Service
 	role    fsm.Role
 
 	mu         sync.Mutex
 	state      lifecycle
-	cell       *guardCell // of the newest grant minted here
+	cell       *guardCell // the newest guard that was minted for the role
 	stop       deadline
 	retry      deadline
 	proposal   retryingProposal
-	unanswered int // proposals under way
+	unanswered int // the number of proposals in flight
 	closed     bool
 }
 
-// deadline is a timer of the lifecycle, fired by the Service's loop.
+// deadline is a timer of the lifecycle. The Service's loop fires it.
 type deadline struct {
 	epoch fsm.Epoch
 	at    time.Time
@@ -45,10 +45,10 @@ func newRoleState(s *Service, role fsm.Role, runnable []fsm.Role) *roleState {
 	return rs
 }
 
-// feed runs one event.
+// feed handles an event that did not come from a guard.
 func (s *roleState) feed(e event) { s.handle(e, nil, nil) }
 
-// lost is called by a guard: its cell is revoked when lost returns, at the latest.
+// lost handles a failure that was reported through a guard. The guard is revoked by the time lost returns.
 func (s *roleState) lost(c *guardCell, why error) {
 	kind := evUnknown
 	switch {
@@ -60,8 +60,8 @@ func (s *roleState) lost(c *guardCell, why error) {
 	s.handle(event{kind: kind, epoch: c.epoch}, c, why)
 }
 
-// handle runs one event, reported through the guard of a cell or from elsewhere (nil), and sends the
-// resulting notifications.
+// handle processes one event and sends the resulting notifications. If the event was reported through a guard, from is
+// that guard's cell and why is the reported error. Otherwise both are nil.
 func (s *roleState) handle(e event, from *guardCell, why error) {
 	exit, moved := s.advance(e, from, why)
 	if moved {
@@ -74,8 +74,8 @@ func (s *roleState) handle(e event, from *guardCell, why error) {
 	}
 }
 
-// advance steps the lifecycle. moved tells that another tree is desired, exit
-// that the process must end and why.
+// advance runs one step of the lifecycle and executes its outputs. It reports in moved whether a different instance
+// should now run. If the process must exit, it returns the reason in exit.
 func (s *roleState) advance(e event, from *guardCell, why error) (exit string, moved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *roleState) advance(e event, from *guardCell, why error) (exit string, m
 	return exit, next.wanted() != before
 }
 
-// execute carries out one output. why becomes the cause of a revoked guard's context; it is nil if no
-// guard reported the event.
+// execute performs one output. If it revokes a guard, why becomes the cause of the guard's context. It is nil unless
+// the event was reported through a guard.
 func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
@@ -114,7 +114,7 @@ func (s *roleState) execute(o output, e event, why error) {
 		}
 		s.revoke(o.cause, why)
 	case outPoison:
-		// Desired is derived from the state, and handle notifies the actor system.
+		// There is nothing to do here: Desired is derived from the state, and handle notifies the actor system.
 	case outArmStop:
 		s.stop = deadline{o.epoch, s.service.now().Add(s.service.stopTimeout)}
 		signal(s.service.wake)
@@ -129,7 +129,7 @@ func (s *roleState) execute(o output, e event, why error) {
 }
 
 func (s *roleState) mint() {
-	g := s.state.tree
+	g := s.state.instance
 	c := &guardCell{
 		role: s.role, epoch: g.epoch, generation: g.generation,
 		node: s.service.self.Node, incarnation: s.service.self.Incarnation,
@@ -146,9 +146,10 @@ func (s *roleState) mint() {
 	s.service.tracer.Trace(granted)
 }
 
-// revoke invalidates the cell that all copies of the guard share: mark it inactive, cancel its context, invalidate its
-// epoch. Marking comes first, so that code which the cancellation wakes can never pass a check. The cell is read back
-// after each step, and those observations are traced at the end, so that a slow disk cannot delay a step.
+// revoke invalidates all copies of the guard in three steps: it marks the guard inactive, cancels its context and
+// invalidates its epoch. Marking comes first, so that code which the cancellation wakes can never pass a check. The
+// cell is read back after each step, and those observations are traced only at the end, so that a slow disk cannot
+// delay a step.
 func (s *roleState) revoke(c cause, why error) {
 	cell := s.cell
 	seen := revocation{cell: cell, now: s.service.now}
@@ -177,8 +178,9 @@ type observedStep struct {
 	at   time.Time
 }
 
-// observe records the steps that have taken effect since its last call. It looks for the last step first, so two steps
-// without an observation between them are recorded in the wrong order, and no test takes their order for granted.
+// observe records the steps that have taken effect since its last call. It checks the last step first on purpose. If
+// two steps have no observation between them, they are then recorded in the wrong order, so a test cannot pass on an
+// order that was never observed.
 func (r *revocation) observe() {
 	at := r.now()
 	record := func(kind trace.Kind, done bool) {
@@ -195,7 +197,7 @@ func (s *roleState) refused(c *guardCell, err error) {
 	s.trace(trace.CheckRefused, c.epoch, err.Error())
 }
 
-// fire runs the deadlines that have passed and returns the time to the next one.
+// fire handles the deadlines that have expired, and returns the time until the next one.
 func (s *roleState) fire(now time.Time) time.Duration {
 	for _, d := range []struct {
 		timer *deadline
@@ -243,7 +245,7 @@ func (s *roleState) desired() fsm.Epoch {
 	if s.closed || epoch == 0 {
 		return 0
 	}
-	s.state, _ = step(s.state, event{kind: evTaken, epoch: epoch}) // has no output
+	s.state, _ = step(s.state, event{kind: evTaken, epoch: epoch}) // This event has no outputs.
 	return epoch
 }
 
@@ -253,26 +255,26 @@ func (s *roleState) status() (RoleStatus, bool) {
 	st := RoleStatus{Role: s.role}
 	switch {
 	case s.state.live():
-		st.Epoch, st.State = s.state.tree.epoch, s.state.phase
+		st.Epoch, st.State = s.state.instance.epoch, s.state.phase
 	case s.state.spent():
 		st.Epoch, st.State = s.state.view.epoch, GuardRevoked
-	case s.state.view.ours: // waits for a confirmation, or for the end of the tree before
+	case s.state.view.ours: // The grant waits for a confirmation, or for the previous instance to stop.
 		st.Epoch, st.State = s.state.view.epoch, GuardNone
-	case s.state.tree.epoch != 0:
-		st.Epoch, st.State = s.state.tree.epoch, GuardRevoked
+	case s.state.instance.epoch != 0:
+		st.Epoch, st.State = s.state.instance.epoch, GuardRevoked
 	default:
 		return st, false
 	}
 	return st, true
 }
 
-// busy reports why the role is not idle.
+// busy returns an error that says why the role is not idle, or nil if it is idle.
 func (s *roleState) busy() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.state.tree.epoch != 0:
-		return fmt.Errorf("the work of %s epoch %d has not ended", s.role, s.state.tree.epoch)
+	case s.state.instance.epoch != 0:
+		return fmt.Errorf("the work of %s epoch %d has not ended", s.role, s.state.instance.epoch)
 	case s.state.spent():
 		return fmt.Errorf("%s epoch %d is not released", s.role, s.state.view.epoch)
 	case s.unanswered > 0:
@@ -281,7 +283,7 @@ func (s *roleState) busy() error {
 	return nil
 }
 
-// close makes later events no-ops.
+// close makes the role ignore all later events.
 func (s *roleState) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

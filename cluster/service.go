@@ -1,4 +1,4 @@
-// Service: it alone mints and revokes guards, by executing the role lifecycle.
+// This file defines the Service, which runs the lifecycle of every role. Nothing else creates or revokes guards.
 
 package cluster
 
@@ -15,34 +15,39 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Intervals of the Service.
+// These are the intervals and limits of the Service.
 const (
-	// reloadInterval bounds how late the Service sees a view whose hint was lost.
-	// A role given away under such a view is fenced all the same.
+	// reloadInterval is the longest time until the Service sees a view whose notification was lost. The delay is safe,
+	// because the fence refuses the writes of a role that was reassigned meanwhile.
 	reloadInterval = 500 * time.Millisecond
-	// unconfirmedPoll is how often it looks for a new confirmation while it has
-	// none and a role here waits for it.
+	// unconfirmedPoll is how often the Service checks for a confirmation while the view is unconfirmed and a role is
+	// waiting for it.
 	unconfirmedPoll = 20 * time.Millisecond
-	// defaultStopTimeout is how long a revoked tree may take to end.
+	// defaultStopTimeout is how long a role instance may take to stop after its guard is revoked.
 	defaultStopTimeout = 10 * time.Second
-	// exitTreeHung is the exit code of a process that cannot end its own work (EX_SOFTWARE).
+	// exitTreeHung is the exit code of a process that cannot stop one of its role instances (EX_SOFTWARE).
 	exitTreeHung = 70
 )
 
-// ServiceConfig is everything the Service uses of the outside.
+// ServiceConfig holds the dependencies and settings of a Service.
 type ServiceConfig struct {
 	Backend Backend
-	Tracer  trace.Tracer     // nil: nothing is traced
-	Logger  *slog.Logger     // nil: nothing is logged; it must not wait: it is called under locks
-	Now     func() time.Time // nil: time.Now; must carry a monotonic reading
-	// Exit ends the process after a tree did not end within StopBound. It is
-	// called once for each such tree and must not wait for the Service.
-	Exit      func(code int, reason string)
-	Roles     []fsm.Role    // the roles this process runs; grants of others are released
-	StopBound time.Duration // zero: 10 s
+	// Tracer receives the lifecycle events of all guards. If it is nil, nothing is traced.
+	Tracer trace.Tracer
+	// Logger must not block, because it is called under locks. If it is nil, nothing is logged.
+	Logger *slog.Logger
+	// Now defaults to time.Now. Its results must have a monotonic clock reading.
+	Now func() time.Time
+	// Exit terminates the process when a role instance has not stopped within StopBound. It is called once for each
+	// such instance, and must not wait for the Service.
+	Exit func(code int, reason string)
+	// Roles lists the roles that this process can run. A grant of any other role is released.
+	Roles []fsm.Role
+	// StopBound is how long a role instance may take to stop. It defaults to 10 seconds.
+	StopBound time.Duration
 }
 
-// Service is the coordination service of one process. All methods are safe for
+// Service creates and revokes the guards of one process as the committed view changes. All of its methods are safe for
 // concurrent use.
 type Service struct {
 	backend     Backend
@@ -55,20 +60,20 @@ type Service struct {
 
 	roles    []*roleState // one for each role, in role order
 	notifier Hints
-	wake     chan struct{} // wakes the loop: a deadline was set
+	wake     chan struct{} // wakes the loop after a deadline has been set
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	work   sync.WaitGroup // the loop and every proposal
-	idle   chan struct{}  // a role may have become idle; capacity 1
+	work   sync.WaitGroup // tracks the loop and every proposal
+	idle   chan struct{}  // signals that a role may have become idle
 
 	starting, closing sync.Once
-	closed            error // of the first Close
+	closed            error // the result of the first Close
 }
 
 var _ Trees = (*Service)(nil)
 
-// NewService makes a Service. Nothing runs before Start.
+// NewService returns a Service that does nothing until Start is called.
 func NewService(cfg ServiceConfig) *Service {
 	s := &Service{
 		backend: cfg.Backend, self: cfg.Backend.Self(),
@@ -102,14 +107,14 @@ func NewService(cfg ServiceConfig) *Service {
 	return s
 }
 
-// Start begins to follow the committed views.
+// Start begins watching the backend's views in the background.
 func (s *Service) Start() {
 	s.starting.Do(func() { s.work.Go(s.run) })
 }
 
-// Close revokes every guard before it waits, gives the roles up, and returns
-// when all trees have ended and all roles are released. When ctx ends first it
-// returns an error that names what is left; the goroutines have ended either way.
+// Close immediately revokes every guard. It then waits until all role instances have stopped and all roles are
+// released. If ctx is done first, it returns an error that lists the unfinished work. In both cases the Service's
+// goroutines have exited when Close returns.
 func (s *Service) Close(ctx context.Context) error {
 	s.closing.Do(func() { s.closed = s.close(ctx) })
 	return s.closed
@@ -119,7 +124,7 @@ func (s *Service) close(ctx context.Context) error {
 	for _, rs := range s.roles {
 		rs.feed(event{kind: evDecline, code: ErrClosing.Code, reason: ErrClosing.Message})
 	}
-	s.Start() // proposals are retried by the loop
+	s.Start() // The loop must run, because it retries the proposals that release the roles.
 	var left error
 	for left = s.busy(); left != nil && ctx.Err() == nil; left = s.busy() {
 		select {
@@ -138,7 +143,7 @@ func (s *Service) close(ctx context.Context) error {
 	return nil
 }
 
-// busy reports the roles that are not idle.
+// busy returns an error for each role that is not idle, or nil if all are idle.
 func (s *Service) busy() error {
 	var left []error
 	for _, rs := range s.roles {
@@ -147,7 +152,7 @@ func (s *Service) busy() error {
 	return errors.Join(left...)
 }
 
-// run is the Service's own goroutine: it reads confirmations and views, and fires deadlines.
+// run is the Service's main loop. It reads confirmations and views, and fires deadlines.
 func (s *Service) run() {
 	changed, stop := s.backend.Changes()
 	defer stop()
@@ -166,13 +171,13 @@ func (s *Service) run() {
 	}
 }
 
-// seenView is the position of the newest view that was acted on.
+// seenView is the position of the newest view that the Service has processed.
 type seenView struct {
 	generation fsm.Generation
 	index      uint64
 }
 
-// newer reports whether v is not older than what was seen, and notes it.
+// newer reports whether v is at least as new as every view seen so far. If so, it records the position of v.
 func (p *seenView) newer(v View) bool {
 	if v.Generation < p.generation || v.Generation == p.generation && v.Index < p.index {
 		return false
@@ -183,8 +188,8 @@ func (p *seenView) newer(v View) bool {
 
 // refresh applies the current confirmation and view, and returns the time until the next deadline.
 func (s *Service) refresh(seen *seenView) time.Duration {
-	// The confirmation is read before the view: so the view is at least as new
-	// as what was confirmed. An expired one revokes before anything else happens.
+	// Read the confirmation before the view, so that the view is at least as new as the one that was confirmed. An
+	// expired confirmation revokes the guards before anything else happens.
 	now, confirmed := s.now(), s.backend.Confirmed()
 	age := now.Sub(confirmed)
 	view := s.backend.View()
@@ -200,12 +205,12 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 	if age <= bound {
 		s.feedAll(event{kind: evConfirmed})
 	}
-	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval // with the daemon's other timers
+	next := reloadInterval - time.Duration(now.UnixNano())%reloadInterval // aligned with the daemon's other timers
 	for _, rs := range s.roles {
 		next = min(next, rs.fire(now))
 	}
 	switch {
-	case len(s.Status()) == 0: // no role here lives by confirmations; a grant comes with a hint
+	case len(s.Status()) == 0: // No role here needs confirmations, and a new grant causes a notification.
 	case age > bound:
 		next = min(next, unconfirmedPoll)
 	default:
@@ -238,7 +243,7 @@ func (s *Service) roleState(role fsm.Role) *roleState {
 	return nil
 }
 
-// signal leaves one value in a channel of capacity 1.
+// signal sends a wake-up on a channel of capacity 1, unless one is already pending.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -246,8 +251,8 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// AcquireRole returns the guard of an already committed assignment to this
-// process. It never proposes and never waits.
+// AcquireRole returns the guard for a role that the committed view already assigns to this process. It never proposes
+// an assignment and never blocks.
 func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, error) {
 	if err := ctx.Err(); err != nil {
 		return RoleGuard{}, fmt.Errorf("acquire %s: %w", role, err)
@@ -259,7 +264,7 @@ func (s *Service) AcquireRole(ctx context.Context, role fsm.Role) (RoleGuard, er
 	return rs.acquire()
 }
 
-// CurrentView returns the cached committed view with its freshness marker.
+// CurrentView returns the cached committed view. Use [View.Stale] to check whether it is current.
 func (s *Service) CurrentView(ctx context.Context) (View, error) {
 	if err := ctx.Err(); err != nil {
 		return View{}, fmt.Errorf("current view: %w", err)
@@ -267,7 +272,7 @@ func (s *Service) CurrentView(ctx context.Context) (View, error) {
 	return s.backend.View(), nil
 }
 
-// Desired returns the tree that should exist now; see Trees.
+// Desired implements [Trees]. It returns the role instance that should run now.
 func (s *Service) Desired(role fsm.Role) Tree {
 	if rs := s.roleState(role); rs != nil {
 		return Tree{Role: role, Epoch: rs.desired()}
@@ -275,10 +280,10 @@ func (s *Service) Desired(role fsm.Role) Tree {
 	return Tree{Role: role}
 }
 
-// Changes hints that some Desired changed; coalescing, may be lost.
+// Changes implements [Trees]. Its channel receives a value when the result of Desired has changed for some role.
 func (s *Service) Changes() (hint <-chan struct{}, stop func()) { return s.notifier.Subscribe() }
 
-// Report tells what happened to the tree of an epoch. Reports of other epochs are ignored.
+// Report implements [Trees]. It records a lifecycle event of that epoch's role instance.
 func (s *Service) Report(role fsm.Role, epoch fsm.Epoch, ev TreeEvent, code, reason string) {
 	kinds := map[TreeEvent]eventKind{TreeFenced: evRaised, TreeActive: evActive, TreeFailed: evFailed, TreeEnded: evEnded}
 	kind, known := kinds[ev]
@@ -287,7 +292,8 @@ func (s *Service) Report(role fsm.Role, epoch fsm.Epoch, ev TreeEvent, code, rea
 	}
 }
 
-// Status lists the roles that concern this process, for its health report.
+// Status returns the state of each role that is assigned to this process or is still stopping here. It is used in
+// health reports.
 func (s *Service) Status() []RoleStatus {
 	var all []RoleStatus
 	for _, rs := range s.roles {

@@ -1,4 +1,5 @@
-// The Service against a real local engine, in virtual time: stop order, spent epochs, guards cut off.
+// This file tests the Service against a real local backend in virtual time: the stop order, spent epochs and network
+// partitions.
 
 package cluster_test
 
@@ -19,8 +20,8 @@ import (
 
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
-// TestStopOrderForEveryCause: inactive → cancel → invalidate, then the tree's
-// end, whatever the reason, and each spent epoch ends in one command.
+// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its instance stops.
+// Exactly one command is committed for each spent epoch.
 func TestStopOrderForEveryCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -31,7 +32,7 @@ func TestStopOrderForEveryCause(t *testing.T) {
 		revoke func(r *rig, g cluster.RoleGuard)
 		cause  string
 		owed   int
-		code   string // of the release
+		code   string // the expected release code
 		tells  *cluster.Error
 	}{
 		"vacated":                {func(r *rig, _ cluster.RoleGuard) { r.vacate(scheduler) }, "moved", nothing, "", cluster.ErrNotOwner},
@@ -65,7 +66,7 @@ func TestStopOrderForEveryCause(t *testing.T) {
 				})
 				events := r.rec.Of(scheduler, g.Epoch())
 				got := slices.DeleteFunc(trace.Kinds(events), func(k trace.Kind) bool {
-					// The test's own trees write LoopEnd and Terminated. Package actors tests the real ones.
+					// LoopEnd and Terminated come from this test's fake instances. Package actors tests the real ones.
 					return slices.Contains([]trace.Kind{trace.Spent, trace.Bump, trace.Release, trace.CheckRefused, trace.LoopEnd, trace.Terminated}, k)
 				})
 				require.Equal(t, want, got)
@@ -76,7 +77,7 @@ func TestStopOrderForEveryCause(t *testing.T) {
 				}
 				require.Equal(t, tc.owed != nothing, slices.Contains(trace.Kinds(events), trace.Spent))
 
-				// A minute later exactly one command was committed, and the role stands as it should.
+				// A minute later, exactly one command has been committed and the role is in the expected state.
 				<-time.After(time.Minute)
 				now := r.engine.Backend.View().Role(scheduler)
 				if tc.owed == nothing {
@@ -87,7 +88,7 @@ func TestStopOrderForEveryCause(t *testing.T) {
 				}
 				switch {
 				case tc.owed == bump:
-					require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch() + 1, State: cluster.GuardActive}, r.stands(scheduler))
+					require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch() + 1, State: cluster.GuardActive}, r.status(scheduler))
 				case tc.owed == release:
 					require.True(t, now.Vacant())
 					why, _ := r.engine.Backend.View().Release(scheduler)
@@ -100,7 +101,7 @@ func TestStopOrderForEveryCause(t *testing.T) {
 	}
 }
 
-// cutFor cuts the link to the leader and heals it.
+// cutFor partitions this node from the leader for the given time.
 func (r *rig) cutFor(d time.Duration) {
 	r.engine.frozen = time.Now()
 	r.engine.cut.Store(true)
@@ -108,7 +109,7 @@ func (r *rig) cutFor(d time.Duration) {
 	r.engine.cut.Store(false)
 }
 
-// starved: the clock jumps over the bound and the guard notices before any timer.
+// starved advances the clock past ConfirmationBound, and checks that the guard notices before any timer fires.
 func starved(r *rig, g cluster.RoleGuard) {
 	r.engine.frozen = time.Now()
 	r.engine.cut.Store(true)
@@ -131,8 +132,7 @@ func count(kinds []trace.Kind, k trace.Kind) (n int) {
 	return n
 }
 
-// TestLeaderLifecycleUnconfirmedIsRevokedOnTime: the timer needs no call of Check.
-func TestLeaderLifecycleUnconfirmedIsRevokedOnTime(t *testing.T) {
+func TestUnconfirmedGuardIsRevokedWithoutACheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -148,20 +148,19 @@ func TestLeaderLifecycleUnconfirmedIsRevokedOnTime(t *testing.T) {
 	})
 }
 
-// TestUnconfirmedMintsNothing: a grant seen without a confirmation waits.
-func TestUnconfirmedMintsNothing(t *testing.T) {
+func TestGrantWaitsForAConfirmedView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.cut()
 		e := r.assign(scheduler)
 		<-time.After(5 * time.Second)
 		require.Zero(t, r.service.Desired(scheduler).Epoch)
-		require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: e, State: cluster.GuardNone}, r.stands(scheduler))
+		require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: e, State: cluster.GuardNone}, r.status(scheduler))
 		_, err := r.service.AcquireRole(t.Context(), scheduler)
 		require.ErrorIs(t, err, cluster.ErrNotOwner)
 		r.engine.cut.Store(false)
-		r.within(50*time.Millisecond, func() bool { return r.stands(scheduler).State == cluster.GuardActive })
-		require.Equal(t, e, r.stands(scheduler).Epoch, "the epoch was not used, so it is not spent")
+		r.within(50*time.Millisecond, func() bool { return r.status(scheduler).State == cluster.GuardActive })
+		require.Equal(t, e, r.status(scheduler).Epoch, "the epoch was not used, so it is not spent")
 		r.finish()
 	})
 }
@@ -172,8 +171,8 @@ func (r *rig) cut() {
 	<-time.After(2 * cluster.ConfirmationBound)
 }
 
-// TestUnknownOutcomeEndsInOneCommand: lost before, lost after, and refused answers.
-func TestUnknownOutcomeEndsInOneCommand(t *testing.T) {
+// The proposal is lost before the commit, its reply is lost after the commit, or it is refused.
+func TestRetriedRenewalIsCommittedOnce(t *testing.T) {
 	timeout := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-005", Message: "no answer", OutcomeUnknown: true}
 	for name, disturb := range map[string]func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error){
 		"never sent": func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) {
@@ -208,20 +207,20 @@ func TestUnknownOutcomeEndsInOneCommand(t *testing.T) {
 				g := r.active(scheduler)
 				g.Lost(unknown)
 				r.eventually(func() bool {
-					return r.stands(scheduler) == cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch() + 1, State: cluster.GuardActive}
+					return r.status(scheduler) == cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch() + 1, State: cluster.GuardActive}
 				})
 				<-time.After(time.Minute)
 				require.Len(t, r.engine.committed(), 1)
 				require.IsType(t, fsm.BumpEpoch{}, r.engine.committed()[0])
-				require.Equal(t, g.Epoch()+1, r.stands(scheduler).Epoch)
+				require.Equal(t, g.Epoch()+1, r.status(scheduler).Epoch)
 				r.finish()
 			})
 		})
 	}
 }
 
-// TestLaggingViewIsWaitedFor: the command is committed, but this node learns it late.
-func TestLaggingViewIsWaitedFor(t *testing.T) {
+// The command is committed, but this node learns of it late.
+func TestRenewalWaitsForALaggingView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -229,19 +228,19 @@ func TestLaggingViewIsWaitedFor(t *testing.T) {
 		r.engine.lagging.Store(&old)
 		g.Lost(unknown)
 		<-time.After(3 * time.Second)
-		require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch(), State: cluster.GuardRevoked}, r.stands(scheduler))
+		require.Equal(t, cluster.RoleStatus{Role: scheduler, Epoch: g.Epoch(), State: cluster.GuardRevoked}, r.status(scheduler))
 		r.engine.lagging.Store(nil)
-		r.eventually(func() bool { return r.stands(scheduler).State == cluster.GuardActive })
-		require.Equal(t, g.Epoch()+1, r.stands(scheduler).Epoch)
+		r.eventually(func() bool { return r.status(scheduler).State == cluster.GuardActive })
+		require.Equal(t, g.Epoch()+1, r.status(scheduler).Epoch)
 		require.Len(t, r.engine.committed(), 1)
 		require.Equal(t, 1, count(trace.Kinds(r.rec.Of(scheduler, g.Epoch())), trace.Bump))
 		r.finish()
 	})
 }
 
-// TestRefusedRenewalIsReleased: a grant from before the current leadership is
-// not renewed; when nobody assigns it anew, the role is released, not orphaned.
-func TestRefusedRenewalIsReleased(t *testing.T) {
+// A grant from an earlier leadership cannot be renewed. If the leader does not reassign the role, it must be released
+// so that it is not left without an owner.
+func TestRoleIsReleasedWhenItsRenewalIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		refuse := func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) {
@@ -265,8 +264,7 @@ func TestRefusedRenewalIsReleased(t *testing.T) {
 	})
 }
 
-// TestFenceThatCannotBeRaisedIsNotClimbedOver: FENCED while raising gives the role up.
-func TestFenceThatCannotBeRaisedIsNotClimbedOver(t *testing.T) {
+func TestRoleIsReleasedWhenItsFenceCannotBeRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.raise = func(g cluster.RoleGuard) error {
@@ -282,21 +280,20 @@ func TestFenceThatCannotBeRaisedIsNotClimbedOver(t *testing.T) {
 	})
 }
 
-// TestWatchDroppedStillConverges: with every hint lost the view is still followed.
-func TestWatchDroppedStillConverges(t *testing.T) {
+func TestServiceFollowsTheViewWithoutNotifications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(e *engine, _ *cluster.ServiceConfig) { e.deaf = true })
 		for range 5 {
 			e := r.assign(scheduler)
-			r.within(510*time.Millisecond, func() bool { return r.stands(scheduler).Epoch == e })
+			r.within(510*time.Millisecond, func() bool { return r.status(scheduler).Epoch == e })
 			r.vacate(scheduler)
-			r.within(510*time.Millisecond, func() bool { return r.stands(scheduler) == cluster.RoleStatus{} })
+			r.within(510*time.Millisecond, func() bool { return r.status(scheduler) == cluster.RoleStatus{} })
 		}
 		r.finish()
 	})
 }
 
-// TestRoleThatIsNotRunHereIsReleased: the leader learns it at once, not after a timeout.
+// The leader then learns of it immediately, and does not have to wait for a timeout.
 func TestRoleThatIsNotRunHereIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })

@@ -1,4 +1,4 @@
-// Trees that end late, never or by themselves, against the Service in virtual time.
+// This file tests the Service in virtual time with role instances that stop late, never stop, or stop by themselves.
 
 package cluster_test
 
@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// TestLateTreeDelaysTheNextEpoch: the successor starts only after Terminated and the last loop's end.
-func TestLateTreeDelaysTheNextEpoch(t *testing.T) {
+// The next instance starts only after the actors of the previous one have terminated and its last loop has returned.
+func TestNextEpochWaitsForThePreviousInstanceToStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -29,7 +29,7 @@ func TestLateTreeDelaysTheNextEpoch(t *testing.T) {
 		require.Empty(t, r.exited())
 		r.trees.release()
 		r.eventually(func() bool {
-			return r.stands(scheduler).Epoch == next && r.stands(scheduler).State == cluster.GuardActive
+			return r.status(scheduler).Epoch == next && r.status(scheduler).State == cluster.GuardActive
 		})
 		all := r.rec.Events()
 		ended := slices.IndexFunc(all, func(e trace.Event) bool { return e.Kind == trace.Terminated && e.Epoch == g.Epoch() })
@@ -44,8 +44,8 @@ func TestLateTreeDelaysTheNextEpoch(t *testing.T) {
 	})
 }
 
-// TestHungTreeEndsTheProcess: past the stop bound there is an alarm and one exit.
-func TestHungTreeEndsTheProcess(t *testing.T) {
+// After the stop timeout, the Service logs an error and calls Exit once.
+func TestHungInstanceExitsTheProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -63,29 +63,27 @@ func TestHungTreeEndsTheProcess(t *testing.T) {
 	})
 }
 
-// TestTreeThatDiesIsRenewed: a tree that ends by itself spends its epoch.
-func TestTreeThatDiesIsRenewed(t *testing.T) {
+func TestInstanceThatDiesGetsANewEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
 		r.service.Report(scheduler, g.Epoch(), cluster.TreeEnded, "", "")
 		require.Equal(t, cluster.GuardRevoked, g.State())
 		require.ErrorIs(t, context.Cause(g.Context()), cluster.ErrTreeDied)
-		r.eventually(func() bool { return r.stands(scheduler).Epoch == g.Epoch()+1 })
+		r.eventually(func() bool { return r.status(scheduler).Epoch == g.Epoch()+1 })
 		require.Len(t, r.engine.committed(), 1)
 		r.finish()
 	})
 }
 
-// TestTreeThatNobodyHeardOf needs no report of its end.
-func TestTreeThatNobodyHeardOf(t *testing.T) {
+func TestInstanceThatWasNeverRequestedNeedsNoReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.trees.stop() // nobody asks for Desired
+		r.trees.stop() // Nothing calls Desired from now on.
 		e := r.assign(scheduler)
-		r.eventually(func() bool { return r.stands(scheduler).State == cluster.GuardGranted })
+		r.eventually(func() bool { return r.status(scheduler).State == cluster.GuardGranted })
 		next := r.assign(scheduler)
-		r.eventually(func() bool { return r.stands(scheduler).Epoch == next })
+		r.eventually(func() bool { return r.status(scheduler).Epoch == next })
 		require.Equal(t, []trace.Kind{trace.Grant, trace.Inactive, trace.Cancel, trace.Invalidate}, trace.Kinds(r.rec.Of(scheduler, e)))
 		<-time.After(time.Minute)
 		require.Empty(t, r.exited())
@@ -94,8 +92,8 @@ func TestTreeThatNobodyHeardOf(t *testing.T) {
 	})
 }
 
-// TestFlappingNeverDoublesATree: fast loss and gain, with trees that end late.
-func TestFlappingNeverDoublesATree(t *testing.T) {
+// The role is lost and regained quickly, while its instances are slow to stop.
+func TestFlappingRoleNeverRunsTwoInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		var last fsm.Epoch
@@ -114,8 +112,8 @@ func TestFlappingNeverDoublesATree(t *testing.T) {
 			}
 		}
 		r.trees.release()
-		r.eventually(func() bool { return r.stands(scheduler).State == cluster.GuardActive })
-		require.GreaterOrEqual(t, r.stands(scheduler).Epoch, last)
+		r.eventually(func() bool { return r.status(scheduler).State == cluster.GuardActive })
+		require.GreaterOrEqual(t, r.status(scheduler).Epoch, last)
 		require.False(t, r.trees.doubled.Load())
 		r.finish()
 	})

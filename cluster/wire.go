@@ -1,4 +1,5 @@
-// Errors across hops: from the state machine's rejections, and to and from the fields of a message.
+// This file converts the state machine's rejections into errors, and converts errors to and from the fields of a
+// network message.
 
 package cluster
 
@@ -8,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// rejectionErrors gives each rejection its kind and code. A rejection is final for the
-// proposal as it stands: the outcome is known and nothing changed.
+// rejectionErrors maps each rejection to an error kind and code. The outcome of a rejected attempt is always known:
+// nothing was changed.
 var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectInvalid:       {Kind: Internal, Code: "FY-CMD-001"},
 	fsm.RejectUninitialised: {Kind: MembershipConflict, Code: "FY-CMD-002", Hint: "bootstrap the cluster on one node first"},
@@ -27,26 +28,26 @@ var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectUnsupported:   {Kind: IncompatibleVersion, Code: "FY-CMD-009", Hint: "upgrade every member, then run: forgeyard cluster activate"},
 }
 
-// permanentRejections lists the codes for which a retry can never succeed: epochs, terms and versions
-// only rise, and incarnations and removed ids never return. Rejections for membership, a held scope or
-// a limit may pass.
+// permanentRejections lists the codes for which a retry can never succeed, because epochs, terms and versions only
+// rise, and incarnations and removed ids never return. Rejections because of the membership, a held scope or a limit
+// may be temporary.
 var permanentRejections = map[string]bool{
 	rejectionErrors[fsm.RejectInvalid].Code: true, rejectionErrors[fsm.RejectInitialised].Code: true, rejectionErrors[fsm.RejectStaleEpoch].Code: true,
 	rejectionErrors[fsm.RejectConfig].Code: true, rejectionErrors[fsm.RejectRemoved].Code: true,
 }
 
-// Settles reports whether err proves that no attempt to commit c can succeed, including one still in
-// flight: the state machine rejected c permanently. Other errors of the same kind, such as a
-// transport's refusal, and unknown codes prove nothing.
+// Settles reports whether err is a permanent rejection of c by the state machine. Such an error proves that no attempt
+// to commit c can succeed, including one that is still in flight. Other errors of the same kind, such as a refusal by
+// the transport, and unknown codes do not prove that.
 func Settles(err error, c fsm.Command) bool {
 	if _, begins := c.(fsm.StartExclusiveOperation); begins {
-		return false // it expects no epoch: what refuses it now may accept it later
+		return false // This command names no expected epoch, so a later attempt may be accepted.
 	}
 	var e *Error
 	return errors.As(err, &e) && permanentRejections[e.Code]
 }
 
-// FromRejection turns a rejection of the state machine into a coordination error.
+// FromRejection converts a rejection by the state machine into a coordination error.
 func FromRejection(r *fsm.Rejection) *Error {
 	e, ok := rejectionErrors[r.Code]
 	if !ok {
@@ -56,7 +57,8 @@ func FromRejection(r *fsm.Rejection) *Error {
 	return &e
 }
 
-// WireFields are the parts of the error that cross a hop. The local cause becomes part of the message.
+// WireFields returns the fields of the error that are sent to another node. The text of the underlying error is
+// appended to the message.
 func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool) {
 	message = e.Message
 	if e.Err != nil {
@@ -65,8 +67,8 @@ func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnk
 	return uint8(e.Kind), e.Code, message, e.Hint, e.OutcomeUnknown
 }
 
-// FromWireFields is the inverse of WireFields. A kind that this build does not
-// know becomes Internal, which nobody retries blindly.
+// FromWireFields is the inverse of [Error.WireFields]. A kind that this build does not know becomes Internal, so that
+// it is not retried automatically.
 func FromWireFields(kind uint8, code, message, hint string, outcomeUnknown bool) *Error {
 	k := Kind(kind)
 	if _, known := kindNames[k]; !known {

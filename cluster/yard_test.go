@@ -1,4 +1,5 @@
-// Two processes of one fleet for the model of guards: the committed state, and engines whose views are handed out one by one.
+// This file contains the model for the property-based test: a committed state, and backends whose views the test
+// delivers one at a time.
 
 package cluster_test
 
@@ -18,18 +19,18 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// yard is the committed state and every view there ever was of it. Node 1 and 2
-// are processes under test, node 3 leads and has no Service.
-type yard struct {
+// modelFleet is the committed state and the history of its views. Nodes 1 and 2 are the processes under test. Node 3
+// leads and has no Service.
+type modelFleet struct {
 	mu    sync.Mutex
 	state *fsm.State
 	term  uint64
 	views []fsm.View
-	since []time.Time // of each view
+	since []time.Time // when each view became the newest
 }
 
-func newYard(t require.TestingT) *yard {
-	y := &yard{state: fsm.NewState(), term: 1}
+func newModelFleet(t require.TestingT) *modelFleet {
+	y := &modelFleet{state: fsm.NewState(), term: 1}
 	member := func(n byte) fsm.Member {
 		return fsm.Member{Node: fsm.NodeID{n}, Incarnation: fsm.IncarnationID{n}, Name: fmt.Sprint("node-", n),
 			Endpoint: fsm.Endpoint(fmt.Sprintf("10.0.0.%d:7443", n)), Protocol: fsm.VersionRange{Min: 1, Max: 1}, Role: fsm.Learner}
@@ -46,7 +47,7 @@ func newYard(t require.TestingT) *yard {
 	return y
 }
 
-func (y *yard) propose(p fsm.Proposal) (cluster.Commit, error) {
+func (y *modelFleet) propose(p fsm.Proposal) (cluster.Commit, error) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	index := uint64(len(y.views) + 1)
@@ -59,30 +60,30 @@ func (y *yard) propose(p fsm.Proposal) (cluster.Commit, error) {
 	return cluster.Commit{Result: res, Index: index, Term: y.term}, err
 }
 
-func (y *yard) must(t require.TestingT, c fsm.Command) fsm.Result {
+func (y *modelFleet) must(t require.TestingT, c fsm.Command) fsm.Result {
 	commit, err := y.propose(fsm.Proposal{Request: cluster.NewRequestID(), Command: c})
 	require.NoError(t, err, "%s", c.Kind())
 	return commit.Result
 }
 
-func (y *yard) elect(t require.TestingT) {
+func (y *modelFleet) elect(t require.TestingT) {
 	y.term++
 	y.must(t, fsm.BumpEpoch{Term: y.term, ExpectedEpoch: y.newest().LeaderEpoch.Epoch, Node: fsm.NodeID{3}, Incarnation: fsm.IncarnationID{3}})
 }
 
-func (y *yard) newest() fsm.View {
+func (y *modelFleet) newest() fsm.View {
 	v, _ := y.at(y.last())
 	return v
 }
 
-func (y *yard) last() int {
+func (y *modelFleet) last() int {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	return len(y.views) - 1
 }
 
-// at is a view and when the next one replaced it; now while it is the newest.
-func (y *yard) at(i int) (v fsm.View, until time.Time) {
+// at returns the i-th view and the time at which the next one replaced it. For the newest view that time is now.
+func (y *modelFleet) at(i int) (v fsm.View, until time.Time) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if i < 0 {
@@ -94,20 +95,20 @@ func (y *yard) at(i int) (v fsm.View, until time.Time) {
 	return y.views[i], y.since[i+1]
 }
 
-// fate is what becomes of the next proposals of a process.
+// fate selects what happens to the next proposals of a process.
 type fate int
 
 const (
 	committed  fate = iota
-	lostBefore      // it never reached the leader
-	lostAfter       // it was committed, its answer was lost
+	lostBefore      // the proposal never reaches the leader
+	lostAfter       // the proposal is committed, but the reply is lost
 	fates
 )
 
-// process is an engine whose views the machine hands out, and the Service on it.
+// process is a fake backend whose views the test delivers, together with the Service that uses it.
 type process struct {
-	cluster.Backend // nil: the Service uses nothing but what is below
-	yard            *yard
+	cluster.Backend // nil, because the Service calls only the methods that process defines
+	modelFleet      *modelFleet
 	self            cluster.Identity
 	hints           cluster.Hints
 	service         *cluster.Service
@@ -115,23 +116,23 @@ type process struct {
 	rec             *trace.Recorder
 
 	mu      sync.Mutex
-	newest  int  // the newest view it was given
-	shown   int  // the view it has at this moment; older when views come out of order
-	follows bool // it has every view at once
+	newest  int  // the newest view that has been delivered
+	shown   int  // the view that View returns now, which is older if views arrive out of order
+	follows bool // whether every view is delivered immediately
 	cut     time.Time
-	gone    bool // it was killed
+	gone    bool // whether the process was killed
 	ended   bool
 	fate    fate
 	exits   int
 	guards  []cluster.RoleGuard
-	spent   map[cluster.RoleGuard]bool // guards that refused once
+	spent   map[cluster.RoleGuard]bool // the guards that have failed a check
 	minted  map[fsm.Role]fsm.Epoch
 	refused int
 }
 
-func (y *yard) start(node byte, inc fsm.IncarnationID) *process {
+func (y *modelFleet) start(node byte, inc fsm.IncarnationID) *process {
 	p := &process{
-		yard: y, self: cluster.Identity{Cluster: fsm.ClusterID{1}, Node: fsm.NodeID{node}, Incarnation: inc}, rec: &trace.Recorder{},
+		modelFleet: y, self: cluster.Identity{Cluster: fsm.ClusterID{1}, Node: fsm.NodeID{node}, Incarnation: inc}, rec: &trace.Recorder{},
 		newest: -1, shown: -1, spent: map[cluster.RoleGuard]bool{}, minted: map[fsm.Role]fsm.Epoch{},
 	}
 	p.service = cluster.NewService(cluster.ServiceConfig{Backend: p, Tracer: p.rec, Roles: fsm.Roles(), Exit: func(int, string) { p.locked(func() { p.exits++ }) }})
@@ -156,17 +157,17 @@ func (p *process) View() cluster.View {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.follows {
-		p.newest, p.shown = p.yard.last(), p.yard.last()
+		p.newest, p.shown = p.modelFleet.last(), p.modelFleet.last()
 	}
-	v, _ := p.yard.at(p.shown)
+	v, _ := p.modelFleet.at(p.shown)
 	return cluster.View{View: v}
 }
 
-// Confirmed is what an engine owes: the newest view it was given was current then.
+// Confirmed keeps a backend's contract: it returns a time at which the newest delivered view was current.
 func (p *process) Confirmed() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, current := p.yard.at(p.newest)
+	_, current := p.modelFleet.at(p.newest)
 	if p.newest < 0 {
 		return time.Time{}
 	}
@@ -184,22 +185,22 @@ func (p *process) Propose(_ context.Context, proposal fsm.Proposal) (cluster.Com
 	if unreachable || fate == lostBefore {
 		return cluster.Commit{}, cluster.ErrNoQuorum
 	}
-	commit, err := p.yard.propose(proposal)
+	commit, err := p.modelFleet.propose(proposal)
 	if fate == lostAfter {
 		return cluster.Commit{}, cluster.ErrTimeout.Wrap(nil, "")
 	}
 	return commit, err
 }
 
-// kill ends the process as it stands: it reaches nobody any more.
+// kill stops the process abruptly, so that it can no longer reach the others.
 func (p *process) kill() {
 	p.locked(func() { p.gone = true })
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = p.end(ctx) // what it still owns is not released, of course
+	_ = p.end(ctx) // This fails, because a killed process cannot release its roles.
 }
 
-// close ends the process in order: its roles are released.
+// close shuts the process down gracefully, which releases its roles.
 func (p *process) close() error {
 	p.locked(func() { p.follows = true })
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -215,9 +216,9 @@ func (p *process) end(ctx context.Context) error {
 	return err
 }
 
-// look collects the guards that can be had now and checks every one there ever was.
+// look acquires the guards that are available now, and checks every guard that was ever acquired.
 func (p *process) look(t *rapid.T) {
-	given, _ := p.yard.at(p.newest)
+	given, _ := p.modelFleet.at(p.newest)
 	for _, role := range fsm.Roles() {
 		g, err := p.service.AcquireRole(context.Background(), role)
 		if err != nil {
