@@ -1,10 +1,11 @@
-// The names of this package's documents, which cluster/model declares so that a client can use them alone.
+// This file aliases the types of this package's API responses. They are declared in cluster/model, so that a client
+// need not import the actor system.
 
 package actors
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	ActorInfo = model.ActorInfo
 	Scan      = model.ActorScan
@@ -12,7 +13,7 @@ type (
 	Kind      = model.ActorKind
 )
 
-// Constants that package model defines and documents.
+// These constants are defined and documented in package model.
 const (
 	KindRoot             = model.KindRoot
 	KindCoordination     = model.KindCoordination

@@ -1,4 +1,4 @@
-// Background: work that runs outside the tree, and still reports its failures there.
+// This file runs work outside the actor tree, while still showing its failures in the tree.
 
 package actors
 
@@ -13,27 +13,29 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Background keeps the failures of work that starts before the actor system or ends after it. [System.Tree] shows such
-// work as background/NAME while it fails, and for good after a panic. It is safe for concurrent use.
+// Background records the failures of work that starts before the actor system or stops after it. [System.Tree] shows
+// such work as background/NAME while it is failing, and permanently after a panic. A Background is safe for concurrent
+// use.
 type Background struct {
-	sys *System // never started: it gives the entries their clock, logger and registry
+	sys *System // never started; it only provides the entries' clock, logger and registry
 }
 
-// NewBackground makes a Background for [Config]. A nil logger logs nothing, and a nil now means time.Now.
+// NewBackground returns a Background for use in [Config]. If logger is nil, nothing is logged. If now is nil, time.Now
+// is used.
 func NewBackground(logger *slog.Logger, now func() time.Time) *Background {
 	cfg := Config{Logger: logger, Now: now}.withDefaults()
 	return &Background{sys: &System{cfg: cfg, log: cfg.Logger}}
 }
 
-// Entry adds the row for a piece of work. Each piece needs a name of its own.
+// Entry adds a row for a piece of work, and returns its entry. Each name must be unique.
 func (b *Background) Entry(name string) Entry {
 	rec := &record{path: "background/" + name, parent: pathCoordination, kind: KindService}
 	b.sys.registry.add(rec, b.sys.cfg.Now())
 	return Entry{b.sys, rec}
 }
 
-// Run calls work on the calling goroutine until work returns without a panic, or ctx ends. The pause after a panic
-// doubles from 250 ms to 30 s. The context of work carries a new entry, for [Report].
+// Run calls work on the calling goroutine, and calls it again after each panic until ctx is done. The pause after a
+// panic doubles from 250 ms to 30 s. The context that work receives carries a new entry, for use with [Report].
 func (b *Background) Run(ctx context.Context, name string, work func(context.Context) error) error {
 	entry := b.Entry(name)
 	ctx = context.WithValue(ctx, entryKey{}, entry)
@@ -51,7 +53,7 @@ func (b *Background) Run(ctx context.Context, name string, work func(context.Con
 	}
 }
 
-// failedRows returns the rows that fail or have been restarted, with their parents.
+// failedRows returns the rows that are failing or have been restarted, together with their parents.
 func (b *Background) failedRows() []*record {
 	rows, shown := b.sys.registry.all(), map[string]bool{}
 	for _, r := range rows {

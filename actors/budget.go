@@ -1,4 +1,4 @@
-// Restart budget and back-off: how often something may fail and how long to wait in between.
+// This file limits how often an actor or loop may be restarted, and computes the backoff between restarts.
 
 package actors
 
@@ -19,10 +19,10 @@ type Budget struct {
 // safe for concurrent use.
 type failures struct {
 	budget Budget
-	times  []time.Time // within the window, oldest first
+	times  []time.Time // the failures within the window, oldest first
 }
 
-// add notes a failure and reports whether another restart is within the budget.
+// add records a failure, and reports whether the budget allows another restart.
 func (f *failures) add(now time.Time) bool {
 	f.times = append(f.times, now)
 	for len(f.times) > 0 && now.Sub(f.times[0]) >= f.budget.Window {
@@ -33,14 +33,14 @@ func (f *failures) add(now time.Time) bool {
 
 func (f *failures) reset() { f.times = nil }
 
-// Backoff doubles a wait from First up to Max.
+// Backoff describes a delay that doubles from First up to Max.
 type Backoff struct {
 	First time.Duration
 	Max   time.Duration
 }
 
-// wait is the pause before attempt n (0 for the first retry), with a jitter of
-// ±20 % so that things which failed together do not come back together.
+// wait returns the delay before retry n, counting from 0. It adds a jitter of ±20 %, so that things which failed
+// together are not retried together.
 func (b Backoff) wait(n int) time.Duration {
 	return time.Duration(float64(backoff.Delay(n, b.First, b.Max)) * (0.8 + 0.4*rand.Float64()))
 }

@@ -1,4 +1,4 @@
-// Chaos: how a test kills or hangs an actor. Honoured only with Config.AllowCrash.
+// This file lets a test crash or block an actor. It has an effect only with Config.AllowCrash.
 
 package actors
 
@@ -7,18 +7,19 @@ import (
 	"fmt"
 )
 
-// wakeUp wakes an actor that has a crash pending.
+// wakeUp is sent to an actor that has a crash pending, so that it has a message to crash on.
 type wakeUp struct{}
 
-// stall keeps an actor's handler busy until release closes.
+// stall blocks an actor's handler until release is closed.
 type stall struct{ release <-chan struct{} }
 
 var errNoChaos = errors.New("actors: crashes are not allowed here")
 
-// Crash makes the entry at path panic. An actor panics at its next message, whichever that is, and a loop when it next
-// looks at Entry.CrashRequests. A worker's context ends, and the worker panics when its work returns or starts again.
+// Crash makes the actor, loop or worker at path panic. An actor panics at its next message, and a loop when it next
+// reads [Entry.CrashRequests]. A worker's context is cancelled, and the worker panics when its function returns or is
+// next started.
 func (s *System) Crash(path string) error {
-	rec, err := s.victim(path)
+	rec, err := s.chaosTarget(path)
 	if err != nil {
 		return err
 	}
@@ -26,7 +27,7 @@ func (s *System) Crash(path string) error {
 	case KindLoop:
 		select {
 		case rec.crashRequests <- errCrashRequested:
-		default: // a crash is pending already
+		default: // A crash is already pending.
 		}
 	case KindWorker:
 		rec.crash.Store(1)
@@ -48,10 +49,10 @@ func (r *record) crashIfRequested() {
 	}
 }
 
-// Stall keeps the actor at path busy with one message until release closes, as
-// a handler stuck in a call would.
+// Stall blocks the actor at path inside a message handler until release is closed, as if the handler were stuck in a
+// call.
 func (s *System) Stall(path string, release <-chan struct{}) error {
-	rec, err := s.victim(path)
+	rec, err := s.chaosTarget(path)
 	if err != nil {
 		return err
 	}
@@ -62,7 +63,7 @@ func (s *System) Stall(path string, release <-chan struct{}) error {
 	return nil
 }
 
-func (s *System) victim(path string) (*record, error) {
+func (s *System) chaosTarget(path string) (*record, error) {
 	if !s.cfg.AllowCrash {
 		return nil, errNoChaos
 	}
@@ -73,10 +74,10 @@ func (s *System) victim(path string) (*record, error) {
 	return rec, nil
 }
 
-// misbehave does what a chaos message asks for and reports whether msg was one.
-func (s *System) misbehave(msg any) bool {
+// handleChaos handles a wakeUp or stall message, and reports whether msg was one of those.
+func (s *System) handleChaos(msg any) bool {
 	switch m := msg.(type) {
-	case *wakeUp: // the crash that came with it was for an earlier message
+	case *wakeUp: // The crash has already happened at an earlier message.
 		return true
 	case *stall:
 		<-m.release

@@ -1,4 +1,5 @@
-// Panics: in every phase of every actor, at random messages, within the budget and beyond it.
+// This file tests panics in every phase of every actor, at random messages, and both within and beyond the restart
+// budget.
 
 package actors
 
@@ -18,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestCrashRestartFreshGuard(t *testing.T) {
+func TestCrashedRoleRestartsWithANewGuard(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -37,8 +38,8 @@ func TestCrashRestartFreshGuard(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Beyond the budget the role is given up with its reason; a later grant works again.
-func TestRestartIntensityEscalates(t *testing.T) {
+// Once the budget is exhausted, the role is released with the reason. A later grant works again.
+func TestRoleIsReleasedWhenItsRestartBudgetIsExhausted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		for range 4 {
@@ -57,7 +58,7 @@ func TestRestartIntensityEscalates(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A panic in any step of becoming active costs an epoch, never the node.
+// A panic in any step of becoming active uses up an epoch, but never stops the node.
 func TestPanicWhileBecomingActive(t *testing.T) {
 	for _, step := range []string{"raise", "reconcile"} {
 		t.Run(step, func(t *testing.T) {
@@ -82,9 +83,9 @@ func TestPanicWhileBecomingActive(t *testing.T) {
 	}
 }
 
-// The engine would revive an actor that panics in Stopping, and hang the parent
-// of one that panics in Stopped.
-func TestActorLifecyclePanicWhileStopping(t *testing.T) {
+// Without our middleware, the engine would restart an actor that panics in Stopping, and block the parent of one that
+// panics in Stopped.
+func TestPanicWhileStoppingDoesNotReviveAnActor(t *testing.T) {
 	for name, meanwhile := range map[string]string{
 		"alone": "", "while its supervisor restarts": rolePath(role), "while everything restarts": pathCoordination,
 	} {
@@ -96,7 +97,7 @@ func TestActorLifecyclePanicWhileStopping(t *testing.T) {
 				stopping := rec.onStopping
 				rec.onStopping = func() {
 					stopping()
-					rec.crash.Store(2) // in Stopping and in Stopped
+					rec.crash.Store(2) // Panic in Stopping and in Stopped.
 				}
 				if meanwhile != "" {
 					h.crash(meanwhile)
@@ -112,7 +113,7 @@ func TestActorLifecyclePanicWhileStopping(t *testing.T) {
 	}
 }
 
-func TestWatcherReload(t *testing.T) {
+func TestWatcherRecoversFromLostNotifications(t *testing.T) {
 	lost := func(c *Config) { c.Trees = deaf{c.Trees} }
 	bubble(t, lost, func(t *testing.T, h *host) {
 		h.settle(time.Second)
@@ -123,13 +124,14 @@ func TestWatcherReload(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// deaf is a service whose hints are all lost.
+// deaf is a service that loses all of its notifications.
 type deaf struct{ cluster.Trees }
 
 func (deaf) Changes() (<-chan struct{}, func()) { return make(chan struct{}), func() {} }
 
-// The service counts on hearing of every epoch it told of, also of those that passed too fast.
-func TestNoOverlap(t *testing.T) {
+// The service expects TreeEnded for every epoch that it has returned, including those that were superseded before an
+// instance started.
+func TestInstancesOfARoleNeverOverlap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		moves := rapid.SliceOfN(rapid.SampledFrom([]string{"here", "there", "fenced", "cut", "pause"}), 1, 25).Draw(rt, "moves")
 		bubble(t, nil, func(t *testing.T, h *host) {
@@ -159,7 +161,7 @@ func TestNoOverlap(t *testing.T) {
 	})
 }
 
-func TestRootDeathExits(t *testing.T) {
+func TestRootFailureExitsTheProcess(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.crash(pathRoot)
 		h.eventually("exit", func() bool { return len(h.exits) == 1 })
@@ -170,15 +172,15 @@ func TestRootDeathExits(t *testing.T) {
 	})
 }
 
-// Failures go up: a watcher beyond its budget takes its supervisor with it, and that one the process.
-func TestActorLifecycleEscalationEndsInExit(t *testing.T) {
+// A watcher that exhausts its budget fails the coordination supervisor, which in turn makes the process exit.
+func TestRepeatedWatcherFailuresExitTheProcess(t *testing.T) {
 	for _, path := range []string{pathWatcher, pathLeader, pathCoordination} {
 		t.Run(path, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, h *host) {
 				var code int
 				h.sys.cfg.Exit = func(c int, reason string) { code = c; h.exits <- reason }
 				for n := 0; len(h.exits) == 0 && n < 100; n++ {
-					_ = h.sys.Crash(path) // it may be between two lives
+					_ = h.sys.Crash(path) // This fails if the actor is being restarted.
 					h.settle(20 * time.Millisecond)
 				}
 				require.Equal(t, ExitRootDied, code)
@@ -188,8 +190,8 @@ func TestActorLifecycleEscalationEndsInExit(t *testing.T) {
 	}
 }
 
-// A role supervisor beyond its budget costs its role a pause, and no other role anything.
-func TestRoleSupervisorBeyondBudget(t *testing.T) {
+// When a role supervisor exhausts its budget, its role pauses and the other roles are unaffected.
+func TestFailingRoleSupervisorPausesOnlyItsRole(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		h.backend.assign(fsm.ReleaseCoordinator, 1)
@@ -209,7 +211,7 @@ func TestRoleSupervisorBeyondBudget(t *testing.T) {
 	}, &probe{role: role}, &probe{role: fsm.ReleaseCoordinator})
 }
 
-// Every kind of actor is killed at random messages; the node converges and epochs rise strictly.
+// Every kind of actor is crashed at random messages. The node must recover, and epochs must rise strictly.
 func TestChaosKillActors(t *testing.T) {
 	rounds := 10
 	if s := os.Getenv("FORGEYARD_CHAOS_ROUNDS"); s != "" {
@@ -252,7 +254,7 @@ func TestChaosKillActors(t *testing.T) {
 					h.settle(time.Duration(rng.IntN(30)) * time.Millisecond)
 					before := h.active(role)
 					require.GreaterOrEqual(t, before, last)
-					_ = h.sys.Crash(path(h)) // at whatever message comes next
+					_ = h.sys.Crash(path(h)) // The actor crashes at its next message.
 					h.settle(time.Duration(rng.IntN(300)) * time.Millisecond)
 					last = before
 				}

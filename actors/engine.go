@@ -1,4 +1,5 @@
-// How the engine is set up: quiet, without metrics, with its dead letters counted.
+// This file configures protoactor, the actor engine. It turns off its informational logs and its metrics, and counts
+// its dead letters.
 
 package actors
 
@@ -14,15 +15,15 @@ import (
 func newProtoSystem(log *slog.Logger) *actor.ActorSystem {
 	return actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return slog.New(warnings{log.Handler()}) }),
-		// Dead letters are logged by countDeadLetters. The engine's own throttle
-		// starts a goroutine for each interval; keep those short-lived.
+		// countDeadLetters logs dead letters instead of the engine. The engine's throttle starts a goroutine for each
+		// interval, so keep the interval short.
 		actor.WithDeadLetterThrottleCount(0),
 		actor.WithDeadLetterThrottleInterval(time.Millisecond),
 	)
 }
 
-// warnings passes only the engine's warnings and errors. This package logs the rest itself, in more
-// detail.
+// warnings is a log handler that passes on only the engine's warnings and errors. This package logs the other events
+// itself, in more detail.
 type warnings struct{ next slog.Handler }
 
 func (h warnings) Enabled(ctx context.Context, l slog.Level) bool {
@@ -32,7 +33,7 @@ func (h warnings) Handle(ctx context.Context, r slog.Record) error { return h.ne
 func (h warnings) WithAttrs(a []slog.Attr) slog.Handler            { return warnings{h.next.WithAttrs(a)} }
 func (h warnings) WithGroup(name string) slog.Handler              { return warnings{h.next.WithGroup(name)} }
 
-// countDeadLetters counts and logs every message of ours that reached no actor.
+// countDeadLetters counts and logs each of our messages that could not be delivered to an actor.
 func (s *System) countDeadLetters() (stop func()) {
 	sub := s.proto.EventStream.Subscribe(func(evt any) {
 		letter, ok := evt.(*actor.DeadLetterEvent)
@@ -47,7 +48,7 @@ func (s *System) countDeadLetters() (stop func()) {
 func (s *System) undelivered(to string, msg any) {
 	switch m := msg.(type) {
 	case actor.SystemMessage, *actor.PoisonPill, *tick, *poison, *instanceEnded, *swept:
-		return // stopping what has stopped, and hinting at nobody, are no loss
+		return // It is harmless to stop or wake an actor that has already stopped.
 	case *work:
 		m.refuse(errRoleStopped)
 	}

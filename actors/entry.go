@@ -1,4 +1,5 @@
-// Entry: how the code of a loop or a service reports to its row of the tree, and adds rows for its own goroutines.
+// This file lets the code of a loop or service report to its row in the actor tree, and add rows for its own
+// goroutines.
 
 package actors
 
@@ -12,11 +13,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Label is the pprof label that names a goroutine's actor, loop or worker by its path.
+// Label is the key of the pprof label whose value is the path of a goroutine's actor, loop or worker.
 const Label = "actor"
 
-// Entry is one row of the tree, as the code that runs there sees it. The zero Entry belongs to no tree: its methods
-// record nothing, and still turn panics into errors.
+// Entry is a handle to one row of the actor tree, for use by the code that the row represents. The zero Entry belongs
+// to no tree. Its methods record nothing, but they still convert panics into errors.
 type Entry struct {
 	sys *System
 	rec *record
@@ -24,7 +25,7 @@ type Entry struct {
 
 type entryKey struct{}
 
-// EntryOf returns the entry of the loop, service or worker that was given ctx, or else the zero Entry.
+// EntryOf returns the entry of the loop, service or worker that ctx belongs to, or the zero Entry if there is none.
 func EntryOf(ctx context.Context) Entry {
 	e, _ := ctx.Value(entryKey{}).(Entry)
 	return e
@@ -37,7 +38,7 @@ func (e Entry) enter(ctx context.Context) context.Context {
 	return ctx
 }
 
-// Failed records a failure after which the code goes on by itself.
+// Failed records a failure from which the code recovers by itself.
 func (e Entry) Failed(err error) {
 	if e.rec != nil {
 		e.rec.failed(err, false)
@@ -45,18 +46,20 @@ func (e Entry) Failed(err error) {
 	}
 }
 
-// Succeeded ends a streak of failures.
+// Succeeded resets the count of consecutive failures.
 func (e Entry) Succeeded() {
 	if e.rec != nil {
 		e.rec.endStreak()
 	}
 }
 
-// Report records the result of one attempt in the row of ctx, for code that retries by itself. It logs the first failure of a
-// streak. An error after the end of ctx is no failure, and a streak ends by itself a minute after its last failure.
+// Report records the result of one attempt in the row that ctx belongs to. It is meant for code that retries by itself,
+// and logs only the first of several consecutive failures. An error is ignored if ctx is done. The count of consecutive
+// failures is reset a minute after the last one.
 func Report(ctx context.Context, err error) { ReportEvery(ctx, 0, err) }
 
-// ReportEvery is Report for work that is tried once in each period.
+// ReportEvery is like Report, for work that is attempted once per period. The count of failures is kept for two more
+// periods.
 func ReportEvery(ctx context.Context, period time.Duration, err error) {
 	switch e := EntryOf(ctx); {
 	case e.rec == nil || ctx.Err() != nil:
@@ -70,8 +73,8 @@ func ReportEvery(ctx context.Context, period time.Duration, err error) {
 	}
 }
 
-// CrashRequests receives a value when System.Crash is called for a loop. The loop then panics with that value, at a
-// point where it has no transaction open.
+// CrashRequests returns a channel that receives a value when [System.Crash] is called for this loop. The loop should
+// then panic with that value, at a point where it has no open transaction.
 func (e Entry) CrashRequests() <-chan error {
 	if e.rec == nil {
 		return nil
@@ -79,7 +82,7 @@ func (e Entry) CrashRequests() <-chan error {
 	return e.rec.crashRequests
 }
 
-// Protect calls f. It logs a panic with its stack, and returns the panic as an error.
+// Protect calls f. If f panics, Protect logs the panic with its stack and returns it as an error.
 func (e Entry) Protect(f func() error) error {
 	err := tasks.Protect(f)
 	if p := (*tasks.Panic)(nil); e.rec != nil && errors.As(err, &p) && p.Unlogged() {
@@ -88,8 +91,8 @@ func (e Entry) Protect(f func() error) error {
 	return err
 }
 
-// Handle serves one request of a peer on the calling goroutine, which carries the entry's label meanwhile. A request
-// gets no row of its own. Its panic is logged and returned as an error.
+// Handle serves one request from a peer on the calling goroutine, and sets the entry's pprof label for its duration.
+// The request does not get its own row. A panic is logged and returned as an error.
 func (e Entry) Handle(ctx context.Context, request func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return request(ctx) })
@@ -109,15 +112,15 @@ func (e Entry) Worker(key string) Entry {
 	return Entry{e.sys, rec}
 }
 
-// Remove takes a worker's row out of the tree.
+// Remove deletes a worker's row from the tree.
 func (e Entry) Remove() {
 	if e.rec != nil {
 		e.sys.registry.remove(e.rec)
 	}
 }
 
-// Run calls work once as the worker, on the calling goroutine, and records the outcome. A panic is returned as an
-// error. It is also noted in the parent's row, which outlives the worker's.
+// Run calls work once on the calling goroutine, and records the outcome in this worker's row. A panic is returned as an
+// error. It is also recorded in the parent's row, which outlives the worker's.
 func (e Entry) Run(ctx context.Context, work func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return work(ctx) })
@@ -145,8 +148,9 @@ func (e Entry) Run(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// Together runs each part as a worker of ctx's entry. When one part returns or panics, the contexts of the others end.
-// Together waits for all of them and returns the first part's error, so the caller's supervisor restarts them as one.
+// Together runs each part as a worker below the entry of ctx. When one part returns or panics, the contexts of the
+// others are cancelled. Together waits for all parts and returns the result of the first one that finished, so the
+// caller's supervisor restarts them as a unit.
 func Together(ctx context.Context, parts ...Service) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -1,4 +1,4 @@
-// Workers below a service, and how the tree shows what keeps failing.
+// This file tests the workers of a service, and how the tree shows work that keeps failing.
 
 package actors
 
@@ -64,7 +64,7 @@ func TestPanicOfARequestLeavesItsServiceRunning(t *testing.T) {
 	})
 }
 
-func TestPartsRestartTogether(t *testing.T) {
+func TestTogetherRestartsAllPartsWhenOneFails(t *testing.T) {
 	var starts atomic.Int32
 	part := func(ctx context.Context) error {
 		if label, _ := pprof.Label(ctx, Label); label == EntryOf(ctx).rec.path {

@@ -1,4 +1,4 @@
-// A runnable example of a supervised role. Package cluster has the examples of the fence.
+// This file contains a runnable example of a supervised role. The examples of the fence are in package cluster.
 
 package actors_test
 
@@ -20,7 +20,7 @@ func Example_restartedLoop() {
 	var first fsm.Epoch
 	spec := actors.RoleSpec{
 		Role: fsm.SchedulerLeader,
-		Raise: func(context.Context, cluster.RoleGuard) error { // Store.RaiseFence in a daemon
+		Raise: func(context.Context, cluster.RoleGuard) error { // A daemon uses Store.RaiseFence here.
 			fmt.Println("raising the fence")
 			return nil
 		},
@@ -44,7 +44,8 @@ func Example_restartedLoop() {
 	}
 	self, roles := backend.Self(), []fsm.Role{spec.Role}
 	service := cluster.NewService(cluster.ServiceConfig{Backend: backend, Roles: roles})
-	backend.SetReporter(func() cluster.HealthReport { // the leader assigns roles only to nodes that can run them
+	// The leader assigns roles only to nodes that report that they can run them.
+	backend.SetReporter(func() cluster.HealthReport {
 		return cluster.HealthReport{
 			Node: self.Node, Incarnation: self.Incarnation, PGWritable: true, PGWritableFor: time.Hour,
 			RunnableRoles: roles, AppliedIndex: backend.View().Index, Roles: service.Status(),

@@ -1,4 +1,5 @@
-// Fixtures: a node made of the scripted backend, the real service and the actor system, and roles that can be watched.
+// This file contains the test fixture: a node with a scripted backend, the real service and actor system, and roles
+// that record what they do.
 
 package actors
 
@@ -26,19 +27,19 @@ func (idle) Plan(cluster.View, []cluster.NodeReport, time.Time) []fsm.Command { 
 
 func (idle) Settled(cluster.View, []cluster.NodeReport) bool { return true }
 
-// probe is a role under observation. Hooks may be set before the role runs.
+// probe is a role that records its steps. Its hooks may be set before the role runs.
 type probe struct {
 	role      fsm.Role
 	raise     func(context.Context, cluster.RoleGuard) error
 	reconcile func(context.Context, cluster.RoleGuard) error
 	loop      func(context.Context, cluster.RoleGuard) error
 
-	release chan struct{} // made by boot, in the bubble
+	release chan struct{} // created by boot, inside the synctest bubble
 
 	mu      sync.Mutex
 	steps   []string
-	running map[fsm.Epoch]int // loop runs by epoch
-	overlap bool              // loops of two epochs ran at a time
+	running map[fsm.Epoch]int // the number of running loops by epoch
+	overlap bool              // whether loops of two epochs ever ran at the same time
 	guard   cluster.RoleGuard
 }
 
@@ -139,7 +140,7 @@ func (p *probe) spec() RoleSpec {
 	return spec
 }
 
-// host is one node.
+// host is the node under test.
 type host struct {
 	t       testing.TB
 	backend *script
@@ -150,8 +151,8 @@ type host struct {
 	exits   chan string
 }
 
-// boot starts a node in a synctest bubble and stops it when the test's body ends.
-// change may alter the configuration before it starts.
+// boot starts a node in a synctest bubble, and stops it when the test finishes. The change function may modify the
+// configuration first.
 func boot(t testing.TB, change func(*Config), probes ...*probe) *host {
 	h := &host{
 		t: t, backend: newScript(), trace: &trace.Recorder{}, probes: map[fsm.Role]*probe{},
@@ -188,7 +189,7 @@ func bubble(t *testing.T, change func(*Config), body func(*testing.T, *host), pr
 	synctest.Test(t, func(t *testing.T) {
 		h := boot(t, change, probes...)
 		defer h.shutdown()
-		synctest.Wait() // every supervisor has started
+		synctest.Wait() // Wait until every supervisor has started.
 		body(t, h)
 	})
 }
@@ -198,7 +199,7 @@ func (h *host) shutdown() {
 	defer cancel()
 	require.NoError(h.t, h.service.Close(ctx))
 	require.NoError(h.t, h.sys.Stop(ctx))
-	h.settle(10 * time.Millisecond) // the engine throttles its own log of dead letters with a short-lived goroutine
+	h.settle(10 * time.Millisecond) // Let the goroutine of the engine's dead-letter throttle exit.
 }
 
 // eventually waits in virtual time until ok holds.
@@ -239,7 +240,7 @@ func (h *host) crash(path string) {
 	require.NoError(h.t, h.sys.Crash(path))
 }
 
-// gone waits until no tree of the role lives here.
+// gone waits until no instance of the role runs here.
 func (h *host) gone(r fsm.Role) {
 	h.t.Helper()
 	h.eventually(r.String()+" is gone", func() bool {
@@ -256,9 +257,8 @@ func (h *host) entry(path string) (ActorInfo, bool) {
 	return ActorInfo{}, false
 }
 
-// requireInOrder requires that the last event of each kind came in this order
-// for one epoch. Service and actors write their lines after the fact, so only
-// the stamps tell the order between the two.
+// requireInOrder checks that, for one epoch, the last events of these kinds occurred in this order. It compares
+// timestamps, because the service and the actors write their trace lines with different delays.
 func (h *host) requireInOrder(r fsm.Role, e fsm.Epoch, kinds ...trace.Kind) {
 	h.t.Helper()
 	events := h.trace.Of(r, e)

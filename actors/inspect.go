@@ -1,4 +1,4 @@
-// Introspection: every living actor and loop as a snapshot, and GET /v1/cluster/actors.
+// This file reports the state of the running actors and loops, and serves it at GET /v1/cluster/actors.
 
 package actors
 
@@ -18,9 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Tree returns every living actor, loop and worker, the root first and parents before
-// their children. It reads counters only and never asks an actor, so a stuck
-// actor does not delay it.
+// Tree returns every running actor, loop and worker, with parents before their children. It only reads counters and
+// sends no messages, so a stuck actor cannot delay it.
 func (s *System) Tree() []ActorInfo {
 	now := s.cfg.Now()
 	records := s.rows()
@@ -34,8 +33,8 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rows lists the registry's entries, the services that pause and the background work that has failed.
-// It leaves out a worker that has outlived its parent.
+// rows returns the registry's records, plus the services that are waiting for a restart and the background work that
+// has failed. It omits workers whose parent has stopped.
 func (s *System) rows() []*record {
 	records := s.registry.all()
 	if _, running := s.registry.get(pathCoordination); running && s.cfg.Background != nil {
@@ -53,8 +52,9 @@ func (s *System) rows() []*record {
 	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == KindWorker && !present[r.parent] })
 }
 
-// RoleFailure describes in one line why a role that is active here gets no work done; "" if nothing is wrong. It names a loop
-// that has failed five times in a row, or a loop or worker that keeps failing or is stalled. Like Tree, it asks no actor.
+// RoleFailure returns a one-line description of why a role that is active here is not making progress, or "" if nothing
+// is wrong. It names a loop that has failed five times in a row, or a loop or worker that keeps failing or is stalled.
+// Like Tree, it sends no messages.
 func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 	var failures []string
 	now := s.cfg.Now()
@@ -70,7 +70,7 @@ func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 	if len(failures) == 0 {
 		return ""
 	}
-	return fsm.Clip(slices.Min(failures), 2*maxFailure) // a loop sorts before a worker
+	return fsm.Clip(slices.Min(failures), 2*maxFailure) // A loop sorts before a worker.
 }
 
 // kindRank sorts the root and the coordination supervisor first, since their names are not part of their
@@ -113,7 +113,7 @@ func (r *record) info(now time.Time) ActorInfo {
 	return info
 }
 
-// depthOf is the distance from the root, for ?depth=.
+// depthOf returns a row's distance from the root, for the depth query parameter.
 func depthOf(i ActorInfo) int {
 	switch i.Kind {
 	case KindRoot:
@@ -125,7 +125,7 @@ func depthOf(i ActorInfo) int {
 	case KindLoop:
 		return 4
 	case KindWorker:
-		if i.Role == 0 { // of a service
+		if i.Role == 0 { // The worker belongs to a service.
 			return 3
 		}
 		return 5
@@ -133,14 +133,14 @@ func depthOf(i ActorInfo) int {
 	return 2
 }
 
-// The parameters of the routes, for their descriptions.
+// These describe the query parameters for the API reference.
 var (
 	depthParameter     = access.Query[int]("depth", "How many levels to show.")
 	actorPathParameter = access.Query[string]("path", "Only this actor and those below it.")
 )
 
-// Routes returns GET /v1/cluster/actors. `?depth=N` leaves out what is more
-// than N levels below the root, `?path=P` all but P and what is under it.
+// Routes returns the route GET /v1/cluster/actors. The query depth=N omits rows that are more than N levels below the
+// root, and path=P selects only P and the rows below it.
 func Routes(s *System) []access.Route {
 	return []access.Route{{
 		Doc: &access.Doc{
@@ -174,7 +174,8 @@ func (s *System) serveActors(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// name is this node's name in the committed view, or else its own.
+// name returns this node's name from the committed view. If it has none there, it returns the configured name or the
+// node's id.
 func (s *System) name() string {
 	m, _ := s.cfg.Backend.View().Member(s.self.Node)
 	return cmp.Or(m.Name, s.self.Name, s.self.Node.String())

@@ -1,4 +1,5 @@
-// The actors endpoint: complete, filtered, fast with stuck actors, silent about guards.
+// This file tests that the actors endpoint is complete, can be filtered, is not delayed by stuck actors, and reveals no
+// guards.
 
 package actors
 
@@ -24,7 +25,7 @@ func ask(t testing.TB, s *System, query string) (int, []byte) {
 	return rec.Code, rec.Body.Bytes()
 }
 
-func TestIntrospectionTree(t *testing.T) {
+func TestTreeListsEveryActorAndLoop(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -114,7 +115,7 @@ func TestActorsEndpointWithStuckActors(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestActorFigures(t *testing.T) {
+func TestActorMetrics(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		first := h.active(role)
@@ -151,7 +152,7 @@ func TestLastFailureIsBounded(t *testing.T) {
 	require.Equal(t, 1, info.Restarts)
 }
 
-// BenchmarkActorsEndpoint asks for a tree of 200 entries; goal p99 ≤ 5 ms.
+// BenchmarkActorsEndpoint requests a tree of 200 rows. The goal is a p99 of at most 5 ms.
 func BenchmarkActorsEndpoint(b *testing.B) {
 	h := boot(b, nil, &probe{role: role})
 	defer func() {

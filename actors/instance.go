@@ -1,4 +1,4 @@
-// One instance of a role: its actor, the steps that make it active, and its shutdown.
+// This file implements a role instance: its actor, the steps that make it active, and its shutdown.
 
 package actors
 
@@ -19,16 +19,17 @@ import (
 )
 
 var (
-	// errStopped revokes the guard of a tree that was stopped while the view still wanted it.
+	// errStopped is the cause with which a guard is revoked if its instance is stopped while the view still assigns the
+	// role here.
 	errStopped = errors.New("the role actor was stopped")
 	errNotOurs = errors.New("this epoch of the role is not ours")
 )
 
-// failed tells the role actor that something it started off its mailbox panicked.
+// failed tells an actor that one of its goroutines has panicked.
 type failed struct{ err error }
 
-// roleActor owns a tree. Its mailbox never waits for anything: whatever can
-// block runs on the tree's goroutines, under the guard's context.
+// roleActor is the actor of a role instance. Its message handler never blocks. Everything that can block runs in the
+// instance's goroutines, under the guard's context.
 type roleActor struct{ instance *roleInstance }
 
 func (a *roleActor) Receive(c actor.Context) {
@@ -55,15 +56,15 @@ type roleInstance struct {
 	tasks *waitGroup
 	over  chan struct{} // closed when the actor has stopped and every goroutine has returned
 
-	ctx     context.Context // ends when the guard is revoked or the actor stops
+	ctx     context.Context // cancelled when the guard is revoked or the actor stops
 	cancel  context.CancelCauseFunc
-	working atomic.Int64 // pieces of work running
-	active  atomic.Bool  // it became active
+	working atomic.Int64 // the number of Do calls that are running
+	active  atomic.Bool  // whether the instance ever became active
 
 	mu      sync.Mutex
-	guard   cluster.RoleGuard // zero until acquired
-	leaving bool              // the actor stops: no guard may be kept
-	grace   *time.Timer       // from poison to stop
+	guard   cluster.RoleGuard // zero until it is acquired
+	leaving bool              // the actor is stopping, so a guard that is acquired now must be revoked
+	grace   *time.Timer       // stops the actor stopGrace after it was poisoned
 }
 
 func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
@@ -141,7 +142,7 @@ func (t *roleInstance) becomeActive() error {
 	return nil
 }
 
-// acquire takes the guard of exactly this epoch; it exists unless the epoch is over.
+// acquire returns the guard for exactly this epoch. It fails if the epoch has been revoked or superseded.
 func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	g, err := t.sys.cfg.Trees.AcquireRole(t.ctx, t.role())
 	if err != nil {
@@ -154,9 +155,9 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	t.guard = g
 	leaving := t.leaving
 	t.mu.Unlock()
-	context.AfterFunc(g.Context(), func() { // it runs on a goroutine of its own, never in the service's
+	context.AfterFunc(g.Context(), func() { // This runs in its own goroutine, so it cannot block the service.
 		t.cancel(context.Cause(g.Context()))
-		// The watcher may never have seen this epoch: the next view can come before it looks.
+		// The watcher may have missed this epoch, because the next view can arrive before it checks.
 		t.sys.send(rolePath(t.role()), &poison{t.epoch})
 	})
 	if leaving {
@@ -165,7 +166,7 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	return g, nil
 }
 
-// advance reports progress and waits until the service has moved the guard on.
+// advance reports an event, and waits until the service has moved the guard to the given state.
 func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to cluster.GuardState) error {
 	t.sys.report(t.role(), t.epoch, ev, "", "")
 	for g.State() < to {
@@ -173,11 +174,11 @@ func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to clu
 			return err
 		}
 	}
-	return context.Cause(g.Context()) // revoked is beyond active; t.ctx follows a moment later
+	return context.Cause(g.Context()) // GuardRevoked also ends the wait, and t.ctx is cancelled only a moment later.
 }
 
-// attempt repeats a step with back-off while its error may pass, for at most
-// Config.BringUp. It returns nil only when the step succeeded under a live guard.
+// attempt retries a step with backoff, for at most Config.BringUp, unless its error is permanent. It returns nil only
+// if the step succeeded while the guard was valid.
 func (t *roleInstance) attempt(what string, step func() error) error {
 	deadline := t.sys.cfg.Now().Add(t.sys.cfg.BringUp)
 	for n := 0; ; n++ {
@@ -189,7 +190,7 @@ func (t *roleInstance) attempt(what string, step func() error) error {
 			return nil
 		}
 		wait := t.sys.cfg.Backoff.wait(n)
-		if final(err) || t.sys.cfg.Now().Add(wait).After(deadline) {
+		if isPermanent(err) || t.sys.cfg.Now().Add(wait).After(deadline) {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 		t.rec.failed(err, false)
@@ -200,9 +201,9 @@ func (t *roleInstance) attempt(what string, step func() error) error {
 	}
 }
 
-// final reports whether a retry cannot help. A fence that refuses its own epoch means lost Raft state
-// or a second fleet, which needs an operator.
-func final(err error) bool {
+// isPermanent reports whether a retry cannot help. For example, a fence that refuses to be raised to this epoch means
+// that Raft state was lost or that a second fleet exists, and both need an operator.
+func isPermanent(err error) bool {
 	var e *cluster.Error
 	if !errors.As(err, &e) {
 		return false
@@ -214,7 +215,7 @@ func final(err error) bool {
 	return e.Code == cluster.CodeDatabaseAhead || e.Code == cluster.CodeDatabaseHistory
 }
 
-// pause waits, or returns why the tree ends.
+// pause sleeps for d. If the instance is cancelled first, it returns the cause.
 func (t *roleInstance) pause(d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -226,7 +227,7 @@ func (t *roleInstance) pause(d time.Duration) error {
 	}
 }
 
-// giveUp ends the role on this node by a committed release.
+// giveUp asks the service to release the role from this node.
 func (t *roleInstance) giveUp(code, reason string) {
 	if r, ok := t.sys.registry.get(rolePath(t.role())); ok {
 		r.failed(reason, false)
@@ -235,8 +236,8 @@ func (t *roleInstance) giveUp(code, reason string) {
 	t.sys.report(t.role(), t.epoch, cluster.TreeFailed, code, fsm.Clip(reason, fsm.MaxReason))
 }
 
-// abandon revokes the guard, which spends the epoch, and the service requests a new one. If the guard
-// was not acquired yet, the instance's end has the same effect.
+// abandon revokes the guard, after which the service requests a new epoch. If the guard has not been acquired yet,
+// stopping the instance has the same effect.
 func (t *roleInstance) abandon(cause error) {
 	t.currentGuard().Lost(cause)
 	t.cancel(cause)
@@ -254,7 +255,7 @@ func (t *roleInstance) revokeGuard() {
 	t.cancel(errStopped)
 }
 
-// poison lets the actor drain its mailbox, and stops it after stopGrace.
+// poison tells the actor to stop after its queued messages, and forces it to stop after stopGrace.
 func (t *roleInstance) poison() {
 	t.sys.trace(trace.Poison, t.role(), t.epoch, t.path())
 	t.sys.proto.Root.Poison(t.sys.pid(t.path()))

@@ -1,4 +1,4 @@
-// The tree of a role: its shape, how it becomes active, and the order in which it ends.
+// This file tests role instances: their rows in the tree, how they become active, and the order in which they stop.
 
 package actors
 
@@ -39,7 +39,7 @@ func TestTreeShape(t *testing.T) {
 	}, &probe{role: role}, &probe{role: fsm.ReleaseCoordinator})
 }
 
-func TestSpawnOnlyForOwner(t *testing.T) {
+func TestInstanceStartsOnlyOnTheOwner(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 2)
 		h.settle(5 * time.Second)
@@ -51,7 +51,7 @@ func TestSpawnOnlyForOwner(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestScanBeforeWork(t *testing.T) {
+func TestReconcileRunsBeforeTheLoops(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -63,12 +63,11 @@ func TestScanBeforeWork(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Every cause of a revocation leads through the same order.
-func TestStopOrderAllCauses(t *testing.T) {
+func TestStopOrderIsTheSameForEveryCause(t *testing.T) {
 	var failing atomic.Bool
 	causes := map[string]struct {
 		strike  func(*host)
-		returns bool // the role comes back here under a higher epoch
+		returns bool // whether the role returns to this node under a higher epoch
 	}{
 		"reassigned":             {func(h *host) { h.backend.assign(role, 2) }, false},
 		"vacated":                {func(h *host) { h.backend.vacate(role) }, false},
@@ -116,8 +115,8 @@ func TestStopOrderAllCauses(t *testing.T) {
 	}
 }
 
-// Revoking does not wait for the mailbox: with the handler stuck the guard is inactive at once.
-func TestStopOrderWhileBlocked(t *testing.T) {
+// A revocation does not wait for the mailbox, so the guard becomes inactive immediately even if the handler is stuck.
+func TestGuardIsRevokedWhileTheActorIsBlocked(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -140,7 +139,7 @@ func TestStopOrderWhileBlocked(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A loop that ignores its context keeps the next epoch out, not its guard alive.
+// A loop that ignores its context delays the next epoch, but its guard is revoked all the same.
 func TestLoopIgnoresContext(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(context.Context, cluster.RoleGuard) error { <-p.release; return nil }
@@ -152,7 +151,7 @@ func TestLoopIgnoresContext(t *testing.T) {
 		h.settle(time.Second)
 		require.ErrorIs(t, guard.Check(), cluster.ErrFenced)
 		h.backend.assign(role, 1)
-		h.settle(11 * time.Second) // past the stop bound of the service
+		h.settle(11 * time.Second) // Wait past the service's stop timeout.
 		require.Equal(t, []fsm.Epoch{epoch}, p.epochs())
 		require.Contains(t, <-h.exits, "did not end")
 		require.NotContains(t, trace.Kinds(h.trace.Of(role, epoch)), trace.Terminated)
@@ -162,7 +161,7 @@ func TestLoopIgnoresContext(t *testing.T) {
 	}, p)
 }
 
-func TestBringUpRetriesABlip(t *testing.T) {
+func TestStartupRetriesATransientError(t *testing.T) {
 	var left atomic.Int32
 	left.Store(2)
 	blip := func(context.Context, cluster.RoleGuard) error {
@@ -178,7 +177,7 @@ func TestBringUpRetriesABlip(t *testing.T) {
 	}, &probe{role: role, raise: blip})
 }
 
-func TestElectionStabilityBringUpGivesUp(t *testing.T) {
+func TestRoleIsReleasedWhenItCannotBecomeActive(t *testing.T) {
 	outage := &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-002", Message: "no connection"}
 	foreign := &cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-003", Message: "a second fleet on this database"}
 	type hook = func(context.Context, cluster.RoleGuard) error
@@ -213,7 +212,7 @@ func TestElectionStabilityBringUpGivesUp(t *testing.T) {
 	}
 }
 
-// A loop that fails is started again in its epoch, after its old run and a back-off.
+// A failed loop is restarted in the same epoch, after its previous run has returned and a backoff has elapsed.
 func TestLoopRestartsInsideItsEpoch(t *testing.T) {
 	var runs atomic.Int32
 	p := &probe{role: role, loop: func(ctx context.Context, _ cluster.RoleGuard) error {
@@ -252,7 +251,7 @@ func TestLoopRestartsInsideItsEpoch(t *testing.T) {
 	}, p)
 }
 
-func TestLoopBudgetGivesTheRoleUp(t *testing.T) {
+func TestRoleIsReleasedWhenALoopExhaustsItsBudget(t *testing.T) {
 	p := &probe{role: role, loop: func(context.Context, cluster.RoleGuard) error { return errTest }}
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -265,8 +264,8 @@ func TestLoopBudgetGivesTheRoleUp(t *testing.T) {
 	}, p)
 }
 
-// A loop that fails too slowly for the budget of its restarts ends the role by saying so.
-func TestStuckLoopGivesTheRoleUp(t *testing.T) {
+// A loop that fails too slowly to exhaust its restart budget can release the role by returning Stuck.
+func TestStuckLoopReleasesTheRole(t *testing.T) {
 	p := &probe{role: role, loop: func(ctx context.Context, _ cluster.RoleGuard) error {
 		select {
 		case <-ctx.Done():
@@ -288,8 +287,7 @@ func TestStuckLoopGivesTheRoleUp(t *testing.T) {
 	}, p)
 }
 
-// Losing one role touches no other.
-func TestRoleIsolation(t *testing.T) {
+func TestLosingOneRoleDoesNotAffectOthers(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		h.backend.assign(fsm.ReleaseCoordinator, 1)
@@ -303,7 +301,7 @@ func TestRoleIsolation(t *testing.T) {
 	}, &probe{role: role}, &probe{role: fsm.ReleaseCoordinator})
 }
 
-// A node that stops gives its roles up by a committed release, at once.
+// A stopping node immediately commits the release of its roles.
 func TestStopReleasesRoles(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -322,7 +320,7 @@ func TestStopReleasesRoles(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestStopNamesWhatStillRuns(t *testing.T) {
+func TestStopErrorListsWhatIsStillRunning(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(context.Context, cluster.RoleGuard) error { <-p.release; return nil }
 	bubble(t, nil, func(t *testing.T, h *host) {
@@ -336,7 +334,7 @@ func TestStopNamesWhatStillRuns(t *testing.T) {
 	}, p)
 }
 
-// Loops start and stop by leadership alone, and never without an active guard.
+// Loops start and stop only as the role is granted and revoked, and never run without an active guard.
 func TestLoopsFollowLeadership(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		for range 3 {
@@ -349,10 +347,10 @@ func TestLoopsFollowLeadership(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestLoopNeedsGuard(t *testing.T) {
+func TestLoopDoesNotStartWithARevokedGuard(t *testing.T) {
 	p := &probe{role: role}
 	p.reconcile = func(_ context.Context, g cluster.RoleGuard) error {
-		g.Lost(errTest) // revoked between reconciliation and the loops
+		g.Lost(errTest) // Revoke the guard between reconciliation and the start of the loops.
 		return nil
 	}
 	bubble(t, nil, func(t *testing.T, h *host) {
@@ -383,8 +381,8 @@ func TestStartRefusesBadSpecs(t *testing.T) {
 	}
 }
 
-// A role that this node grants itself again while it stops gets no tree, and nobody waits for one.
-func TestGrantedAgainWhileStopping(t *testing.T) {
+// A role that is granted to this node again while it stops gets no instance, and Stop does not wait for one.
+func TestGrantDuringShutdownStartsNoInstance(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(ctx context.Context, _ cluster.RoleGuard) error { <-p.release; return ctx.Err() }
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {

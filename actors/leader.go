@@ -1,4 +1,5 @@
-// The leader supervisor and the coordination-leader actor, which lives only while this node leads a term.
+// This file contains the leader supervisor and the coordination leader's actor, which runs only while this node leads a
+// term.
 
 package actors
 
@@ -21,7 +22,7 @@ import (
 // it outlives its supervisor.
 type leaderState struct {
 	mu         sync.Mutex
-	leadership *leadership // until its actor has stopped and its goroutine has returned
+	leadership *leadership // set until its actor has stopped and its goroutine has returned
 }
 
 func (s *leaderState) current() *leadership {
@@ -36,19 +37,19 @@ func (s *leaderState) set(l *leadership) {
 	s.leadership = l
 }
 
-// leaderSupervisor follows the leadership of this node:
+// leaderSupervisor runs a leader actor while this node leads.
 //
-//	leads term t, no leader actor     → spawn leader/t
-//	leads another term, or not at all → stop; the next one waits for the end
+//	this node leads term t and has no leader actor   spawn leader/t
+//	it leads another term, or does not lead          stop the actor, and spawn the next one only after it has stopped
 //
-// A crashed leader is spawned anew under the same term. Beyond the budget this
-// node hands leadership to another voter, if there is one, and pauses for one window.
+// A leader actor that crashes is spawned again in the same term. When the restart budget is exhausted, this node
+// transfers leadership to another voter, if there is one, and waits for one budget window.
 type leaderSupervisor struct {
 	sys     *System
 	rec     *record
-	child   *actor.PID // until its Terminated
+	child   *actor.PID // set until the child's Terminated message arrives
 	crashes failures
-	pause   time.Time // no leader before
+	pause   time.Time // no leader actor is spawned before this time
 }
 
 func (v *leaderSupervisor) Receive(c actor.Context) {
@@ -63,7 +64,7 @@ func (v *leaderSupervisor) Receive(c actor.Context) {
 		}
 	case *actor.Terminated:
 		v.child = nil
-		if !v.rec.isLeaving() { // spawning while stopping would hang the stop
+		if !v.rec.isLeaving() { // Spawning a child while stopping would block the stop forever.
 			v.converge(c)
 		}
 	default:
@@ -94,7 +95,7 @@ func (v *leaderSupervisor) spawn(c actor.Context, term uint64) {
 	v.child = pid
 }
 
-// HandleFailure stops the failed leader; its Terminated leads to the next one.
+// HandleFailure stops the failed leader actor. Its Terminated message causes the next one to be spawned.
 func (v *leaderSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	now := v.sys.cfg.Now()
 	again := v.crashes.add(now)
@@ -108,7 +109,8 @@ func (v *leaderSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervi
 	sup.StopChildren(child)
 }
 
-// stepDown asks this node to hand leadership over, off the mailbox. It goes on leading where there is no other voter.
+// stepDown transfers leadership to another voter in the background. If there is no other voter, this node keeps
+// leading.
 func (s *System) stepDown(reason string) {
 	s.log.Error("this node is asked to hand over its leadership", "reason", reason)
 	s.work.Go(func() {
@@ -120,7 +122,8 @@ func (s *System) stepDown(reason string) {
 	})
 }
 
-// leaderActor owns one leadership. Its goroutine proposes; its mailbox only wakes it.
+// leaderActor is the actor of one leadership. A separate goroutine makes the proposals, and the actor's messages only
+// wake that goroutine.
 type leaderActor struct{ leadership *leadership }
 
 func (a *leaderActor) Receive(c actor.Context) {
@@ -131,7 +134,7 @@ func (a *leaderActor) Receive(c actor.Context) {
 	case *tick:
 		select {
 		case l.wake <- struct{}{}:
-		default: // it has not looked since the last one
+		default: // A wake-up is already pending.
 		}
 	case *failed:
 		panic(m.err)
@@ -147,8 +150,8 @@ type leadership struct {
 	rec    *record
 	tasks  *waitGroup
 	wake   chan struct{}
-	retry  backoff.Pause   // after failed proposals; only the leader loop uses it
-	ctx    context.Context // ends when the actor stops
+	retry  backoff.Pause   // the backoff after failed proposals; only leaderLoop uses it
+	ctx    context.Context // cancelled when the actor stops
 	cancel context.CancelFunc
 }
 

@@ -1,4 +1,5 @@
-// The coordination leader: its epoch comes first, its plans follow, it ends with its term.
+// This file tests the coordination leader, which first commits its epoch, then executes plans, and stops when its term
+// is over.
 
 package actors
 
@@ -14,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// planFunc is a planner made of a function.
+// planFunc adapts a function to the Planner interface.
 type planFunc func(cluster.View) []fsm.Command
 
 func (f planFunc) Plan(v cluster.View, _ []cluster.NodeReport, _ time.Time) []fsm.Command {
@@ -36,7 +37,7 @@ func planWith(f planFunc) func(*Config) {
 	return func(c *Config) { c.NewPlanner = func() Planner { return f } }
 }
 
-func TestLeaderLifecycleBeginsThenPlans(t *testing.T) {
+func TestLeaderCommitsItsEpochBeforeItPlans(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.settle(time.Second)
 		require.Empty(t, h.backend.proposed(), "nobody leads here")
@@ -57,9 +58,9 @@ func TestLeaderLifecycleBeginsThenPlans(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Who is elected before its new incarnation is committed proposes nothing: each
-// refusal would be an entry, and wake it for the next.
-func TestLeaderWaitsUntilItIsAnnounced(t *testing.T) {
+// A node that is elected before its new incarnation is committed must not propose. Each rejection would be a log entry,
+// and would wake it for the next attempt.
+func TestLeaderWaitsUntilItsIncarnationIsCommitted(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, ok := h.backend.view().Member(member(1).Node)
 		require.True(t, ok)
@@ -78,8 +79,8 @@ func TestLeaderWaitsUntilItIsAnnounced(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Who is never announced keeps the office from nobody.
-func TestLeaderThatIsNeverAnnouncedStepsDown(t *testing.T) {
+// A leader whose incarnation is never committed must transfer leadership.
+func TestLeaderWithAnUncommittedIncarnationStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, _ := h.backend.view().Member(member(1).Node)
 		h.backend.commit(fsm.UpdateMember{
@@ -94,8 +95,8 @@ func TestLeaderThatIsNeverAnnouncedStepsDown(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Who is no member appends nothing, since each refusal is an entry, and keeps the office from nobody.
-func TestLeaderThatIsNoMemberStepsDown(t *testing.T) {
+// A leader that is not a member must append nothing, since each rejection is a log entry, and must transfer leadership.
+func TestLeaderThatIsNotAMemberStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.commit(fsm.RemoveMember{ExpectedConfig: h.backend.view().Config, Node: member(1).Node, Force: true})
 		h.backend.lead()
@@ -109,7 +110,7 @@ func TestLeaderThatIsNoMemberStepsDown(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Nor does one whose epoch is refused for whatever reason.
+// A leader whose epoch is rejected for any reason must transfer leadership.
 func TestLeaderWhoseEpochIsRefusedStepsDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
@@ -121,8 +122,8 @@ func TestLeaderWhoseEpochIsRefusedStepsDown(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// With nobody to hand over to it goes on until it can begin.
-func TestOnlyMemberIsNotAskedToHandOver(t *testing.T) {
+// If there is no other member, the leader keeps trying until it can commit its epoch.
+func TestSoleMemberDoesNotStepDown(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.commit(fsm.RemoveMember{ExpectedConfig: h.backend.view().Config, Node: member(2).Node, Force: true})
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
@@ -135,8 +136,8 @@ func TestOnlyMemberIsNotAskedToHandOver(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A refusal wakes the leader too: it rests before it proposes again.
-func TestLeaderRestsAfterARefusal(t *testing.T) {
+// A rejection wakes the leader too, so it must back off before it proposes again.
+func TestLeaderBacksOffAfterARejection(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
@@ -173,8 +174,8 @@ func TestLeaderWhoseProposalsKeepFailingIsReported(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// An attempt with an unknown outcome is retried under its request id: one leadership, one epoch.
-func TestLeaderRetriesItsBeginning(t *testing.T) {
+// An attempt with an unknown outcome is retried with the same request id, so one leadership takes only one epoch.
+func TestLeaderRetriesItsEpochWithTheSameRequestID(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-004", OutcomeUnknown: true})
 		before := h.backend.view().Epoch
@@ -188,8 +189,8 @@ func TestLeaderRetriesItsBeginning(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A planner that panics restarts the leader within the budget; beyond it another voter leads.
-func TestLeaderLifecycleBeyondBudgetStepsDown(t *testing.T) {
+// A panic in the planner restarts the leader actor. Once the budget is exhausted, leadership is transferred.
+func TestLeaderStepsDownWhenItsRestartBudgetIsExhausted(t *testing.T) {
 	var calls atomic.Int32
 	broken := func(cluster.View) []fsm.Command { calls.Add(1); panic("test panic") }
 	bubble(t, planWith(broken), func(t *testing.T, h *host) {
@@ -204,7 +205,7 @@ func TestLeaderLifecycleBeyondBudgetStepsDown(t *testing.T) {
 	})
 }
 
-func TestCrashedLeaderGoesOn(t *testing.T) {
+func TestCrashedLeaderActorIsRestarted(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.lead()
 		h.active(role)

@@ -1,4 +1,5 @@
-// The leader loop: establish leadership by committing an epoch, then execute placement plans.
+// This file contains the leader loop, which establishes leadership by committing an epoch and then proposes the
+// planner's commands.
 
 package actors
 
@@ -19,11 +20,12 @@ const (
 	proposalBackoffMax = time.Second
 )
 
-// establishTimeout is how long an elected leader may take to commit its epoch: two attempts that time
-// out. A leader that cannot, such as an outdated build or a non-member, must transfer leadership.
+// establishTimeout is how long an elected leader may take to commit its epoch. It allows for two attempts that time
+// out. A leader that cannot commit its epoch in this time, such as an outdated build or a non-member, must transfer
+// leadership.
 const establishTimeout = 2*cluster.DefaultRequestTimeout + time.Second
 
-// leaderLoop runs until the term ends.
+// leaderLoop plans and proposes role assignments for as long as this node leads the term.
 func (l *leadership) leaderLoop() error {
 	if !l.establishLeadership() {
 		return nil
@@ -32,14 +34,14 @@ func (l *leadership) leaderLoop() error {
 	for l.leading() {
 		view := l.sys.cfg.Backend.View()
 		if !l.established(view) {
-			return nil // another leader has begun
+			return nil // Another leader has committed its epoch.
 		}
 		var seen uint64
 		reports := l.sys.cfg.Backend.Reports()
 		for _, cmd := range planner.Plan(view, reports, l.sys.cfg.Now()) {
 			commit, ok := l.propose(fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
 			if !ok {
-				break // what it saw has changed, or nothing commits now: plan anew
+				break // The view has changed or nothing can be committed now, so plan again.
 			}
 			seen = max(seen, commit.Index)
 		}
@@ -89,7 +91,7 @@ func (l *leadership) establishLeadership() bool {
 	return false
 }
 
-// transferLeadership hands the leadership to another member, where there is one.
+// transferLeadership transfers leadership to another member, or logs an error if there is none.
 func (l *leadership) transferLeadership(view cluster.View, waited time.Duration) {
 	reason := fmt.Sprintf("its epoch is not committed %s after its election", waited.Round(time.Second))
 	if !l.announced(view) {
@@ -128,14 +130,15 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	} else if l.ctx.Err() == nil {
 		Entry{l.sys, l.rec}.Failed(err)
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
-		// A refused command is an entry too: it changes the view, which wakes this loop.
-		_ = l.retry.Sleep(l.ctx) // the caller sees that the leadership has ended
+		// Back off, because a rejected command is a log entry too. It changes the view, which would wake this loop
+		// immediately.
+		_ = l.retry.Sleep(l.ctx) // The caller checks whether the leadership was cancelled.
 	}
 	return commit, err == nil
 }
 
-// wait returns true at the next wake-up or after pace, once the view has reached index. A plan from an
-// older view would repeat the same proposals.
+// wait blocks until the next wake-up or until pace has elapsed, and then until the view has reached index. A plan that
+// was based on an older view would repeat the same proposals. It returns false if the leadership is cancelled.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

@@ -1,4 +1,5 @@
-// A role's loop: restarted inside its epoch with back-off, until its guard ends or its budget is spent.
+// This file runs a role's loops. A loop is restarted with backoff in the same epoch, until its guard is revoked or its
+// restart budget is exhausted.
 
 package actors
 
@@ -12,8 +13,7 @@ import (
 
 var errLoopReturned = errors.New("the loop returned while the role is active")
 
-// runLoop runs a loop on its one goroutine, so a restart can only follow the
-// end of the run before it.
+// runLoop runs a loop and all of its restarts on the calling goroutine, so two runs never overlap.
 func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	rec := &record{
 		path: t.path() + "/" + loop.Name, parent: t.path(), kind: KindLoop, role: t.role(), epoch: t.epoch,
@@ -31,7 +31,7 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 		began := t.sys.cfg.Now()
 		err := t.runOnce(rec, g, loop)
 		if g.CheckActive() != nil {
-			return // revoked meanwhile: that is no failure of the loop, and the trace shows the refusal
+			return // A revocation is not a failure of the loop, and the trace already shows it.
 		}
 		var stuck *stuckError
 		if errors.As(err, &stuck) {
@@ -62,9 +62,11 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 // Retained is state that outlives the restarts of a loop.
 type Retained interface{ Close() }
 
-// Retain returns what an earlier run of the loop has retained in this epoch, or else the result of create. A loop can
-// retain one value, which is closed when the loop ends for good. Call release when the run ends: it closes the value
-// if the entry is not a loop's.
+// Retain returns the value that an earlier run of the loop retained in this epoch. If there is none, it calls create
+// and retains the result. A loop can retain one value, which is closed when the loop stops permanently.
+//
+// Call release when the run returns. If the entry does not belong to a loop, nothing is retained, and release closes
+// the value.
 func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
 	if e.rec == nil || e.rec.kind != KindLoop {
 		value = create()

@@ -1,4 +1,4 @@
-// The mailbox of every actor: protoactor's unbounded one behind counters, with coalesced ticks and a bound on work.
+// This file wraps protoactor's unbounded mailbox to count messages, coalesce ticks and limit queued work.
 
 package actors
 
@@ -11,30 +11,29 @@ import (
 // tick tells an actor to reread its inputs. It carries no data, so a mailbox holds at most one.
 type tick struct{}
 
-// mailbox wraps the engine's mailbox. The engine's own bounded mailbox blocks
-// the sender when it is full; this one refuses work with a typed answer.
+// mailbox wraps the engine's unbounded mailbox. The engine's bounded mailbox would block the sender when it is full,
+// whereas this one refuses work with ErrOverloaded.
 //
-// The engine registers an actor's name before its mailbox can take messages. A message posted in
-// between would cause a nil dereference or be handled before Started, so senders wait until the
-// mailbox has started.
+// The engine registers an actor's name before its mailbox can take messages. A message posted in between would cause a
+// nil dereference or be handled before Started, so senders wait until the mailbox has started.
 type mailbox struct {
 	actor.Mailbox
 	sys     *System
 	rec     *record
-	started chan struct{} // closed once the mailbox runs and holds Started
+	started chan struct{} // closed once the mailbox is running and Started is queued
 }
 
 func newMailbox(s *System, rec *record) *mailbox {
 	return &mailbox{Mailbox: actor.Unbounded()(), sys: s, rec: rec, started: make(chan struct{})}
 }
 
-// Start is what the engine calls last, after it has posted Started.
+// Start starts the mailbox and unblocks the senders. The engine calls it last, after it has posted Started.
 func (m *mailbox) Start() {
 	m.Mailbox.Start()
 	close(m.started)
 }
 
-// PostSystemMessage queues a message of the engine.
+// PostSystemMessage queues one of the engine's own messages.
 func (m *mailbox) PostSystemMessage(msg any) {
 	if _, ok := msg.(*actor.Started); !ok {
 		<-m.started
@@ -60,7 +59,7 @@ func (m *mailbox) PostUserMessage(msg any) {
 	m.Mailbox.PostUserMessage(msg)
 }
 
-// posted notes a message that was queued; taken and handled follow it.
+// posted records that a message was queued. It is followed by calls of taken and handled.
 func (r *record) posted(now time.Time) {
 	r.queued.Add(1)
 	r.mu.Lock()
@@ -68,15 +67,15 @@ func (r *record) posted(now time.Time) {
 	r.waiting = append(r.waiting, now)
 }
 
-// taken notes that a queued message left the queue and is being handled.
+// taken records that a message has left the queue and is being handled.
 func (r *record) taken(msg any) {
 	if _, ok := msg.(*tick); ok {
-		r.ticking.Store(false) // before it is handled: what changes from now on is a new tick
+		r.ticking.Store(false) // Clear the flag before the tick is handled, so that any later change causes a new tick.
 	}
 	r.queued.Add(-1)
 }
 
-// handled forgets the oldest message.
+// handled records that the oldest message has been handled.
 func (r *record) handled() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

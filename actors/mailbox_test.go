@@ -1,4 +1,4 @@
-// Mailboxes: what is posted to an actor that is just being spawned.
+// This file tests messages that are posted to an actor while it is being spawned.
 
 package actors
 
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// invoker is an actor as its mailbox sees it.
+// invoker is a fake actor behind a mailbox.
 type invoker struct {
 	mu   sync.Mutex
 	seen []any
@@ -27,9 +27,9 @@ func (i *invoker) InvokeUserMessage(msg any) {
 }
 func (*invoker) EscalateFailure(any, any) {}
 
-// The engine makes a name known before the mailbox behind it works. Whoever
-// posts in between must neither fall nor overtake Started.
-func TestPostWhileSpawning(t *testing.T) {
+// The engine registers a name before the mailbox behind it works. A message that is posted in between must neither
+// cause a panic nor be handled before Started.
+func TestMessageToASpawningActorWaitsForStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &System{cfg: Config{Now: time.Now}, log: slog.New(slog.DiscardHandler)}
 		m, actorSide := newMailbox(s, &record{}), &invoker{}

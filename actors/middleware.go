@@ -1,4 +1,5 @@
-// The middleware that every actor runs under: it counts, it keeps panics from reviving or hanging a stopping actor.
+// This file contains the middleware of every actor. It counts messages, and prevents a panic from restarting a stopping
+// actor or blocking its parent.
 
 package actors
 
@@ -12,14 +13,16 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// props is the only way actors of this package are made: one call for one spawn.
+// props returns the properties for spawning one actor. Every actor of this package is created through it, and the
+// result must be used only once.
 func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
 	rec.labels = pprof.WithLabels(context.Background(), pprof.Labels(Label, rec.path))
 	return actor.PropsFromProducer(producer,
 		actor.WithMailbox(func() actor.Mailbox {
 			return newMailbox(s, rec)
 		}),
-		// Runs once the name is taken; the engine calls producers even for a name that exists.
+		// Register the actor here, where its name is known to be unique. The engine calls the producer even for a
+		// duplicate name.
 		actor.WithOnInit(func(actor.Context) { s.registry.add(rec, s.cfg.Now()) }),
 		actor.WithReceiverMiddleware(func(next actor.ReceiverFunc) actor.ReceiverFunc {
 			return func(c actor.ReceiverContext, env *actor.MessageEnvelope) { s.receive(rec, next, c, env) }
@@ -27,37 +30,33 @@ func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
 	)
 }
 
-// receive hands one message to an actor.
+// receive passes one message to an actor.
 //
-// A panic is logged with its stack and then
+// A panic is logged with its stack. If the actor is running, the panic is then passed on to its supervisor. If the
+// actor is stopping or restarting, the panic is swallowed, because the engine would restart an actor that panics while
+// it stops, and would never notify the parent of one that panics in Stopped. A panic of the root exits the process.
 //
-//	alive                  → passed on: the supervisor decides
-//	stopping or restarting → kept here: the engine would restart an actor that
-//	                         panics while it stops, and would never tell the
-//	                         parent of one that panics in Stopped
-//	the root               → the process ends
-//
-// Work that arrives after Stopping is refused: the engine still delivers it
-// while the actor waits for its children.
+// Work that arrives after Stopping is refused, because the engine still delivers it while the actor waits for its
+// children.
 func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverContext, env *actor.MessageEnvelope) {
 	if rec.done.Load() {
-		return // a Restart that was under way when the actor stopped would revive it
+		return // A Restart that was in flight when the actor stopped would otherwise revive it.
 	}
-	pprof.SetGoroutineLabels(rec.labels) // the engine starts this goroutine, which would keep the label of a sender
+	pprof.SetGoroutineLabels(rec.labels) // The engine starts this goroutine, so it would otherwise keep the sender's label.
 	msg := env.Message
 	queued := fromMailbox(msg)
 	if queued {
 		rec.taken(msg)
 	}
 	rec.messages.Add(1)
-	s.before(rec, msg)
+	s.trackLifecycle(rec, msg)
 	defer func() {
 		reason := recover()
 		if queued {
 			rec.handled()
 		}
 		if _, ok := msg.(*actor.Stopped); ok {
-			s.departed(rec)
+			s.unregister(rec)
 		}
 		if reason != nil {
 			s.panicked(rec, msg, reason)
@@ -68,14 +67,14 @@ func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverC
 		return
 	}
 	rec.crashIfRequested()
-	if queued && s.misbehave(msg) {
+	if queued && s.handleChaos(msg) {
 		return
 	}
 	next(c, env)
 }
 
-// before keeps the lifecycle of the record in step with the actor's.
-func (s *System) before(rec *record, msg any) {
+// trackLifecycle updates the record before the actor handles a lifecycle message.
+func (s *System) trackLifecycle(rec *record, msg any) {
 	switch msg.(type) {
 	case *actor.Started:
 		rec.mu.Lock()
@@ -91,7 +90,7 @@ func (s *System) before(rec *record, msg any) {
 	}
 }
 
-func (s *System) departed(rec *record) {
+func (s *System) unregister(rec *record) {
 	rec.done.Store(true)
 	s.registry.remove(rec)
 	if rec.onStopped != nil {
@@ -111,7 +110,7 @@ func (s *System) panicked(rec *record, msg, reason any) {
 	}
 }
 
-// discard drops a message to a stopping actor. Work gets an error as its answer.
+// discard drops a message that was sent to a stopping actor. If the message is work, its caller receives an error.
 func (s *System) discard(rec *record, msg any) {
 	switch m := msg.(type) {
 	case *work:

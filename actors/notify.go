@@ -1,4 +1,5 @@
-// The notifier: one goroutine that turns view changes and a timer into ticks.
+// This file contains the notifier, a goroutine that converts view changes and a periodic timer into ticks for the
+// actors.
 
 package actors
 
@@ -35,7 +36,7 @@ func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
 			return
 		case _, open := <-trees:
 			if !open {
-				trees = nil // its source closed; reloading goes on
+				trees = nil // The channel is closed, so rely on the periodic reload.
 			}
 			s.send(pathWatcher, &tick{})
 		case _, open := <-views:

@@ -1,4 +1,4 @@
-// The Planner interface, and its implementation on cluster/placement.
+// This file defines the Planner interface, and implements it with package cluster/placement.
 
 package actors
 
@@ -11,18 +11,17 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Planner decides which process owns which role. One Planner serves one
-// leadership and may remember what it saw in it; it is called from one goroutine.
+// Planner decides which process owns which role. A Planner serves one leadership, and may keep state for its duration.
+// It is called from a single goroutine.
 type Planner interface {
 	// Plan returns the commands to propose now, in order.
 	Plan(view cluster.View, reports []cluster.NodeReport, now time.Time) []fsm.Command
-	// Settled reports whether the next plan may wait for the next view, or
-	// Config.Reload: no silence or back-off that ends meanwhile would change it.
+	// Settled reports whether planning can wait for the next view or for Config.Reload. That is the case if no timeout
+	// or backoff that expires in the meantime would change the plan.
 	Settled(view cluster.View, reports []cluster.NodeReport) bool
 }
 
-// Placement is the Planner that a process places roles with. It plans for the
-// leadership that is current and forgets the former one.
+// Placement is the Planner that daemons use. It keeps state only for the current leadership.
 type Placement struct {
 	self fsm.NodeID
 	now  func() time.Time
@@ -32,12 +31,12 @@ type Placement struct {
 	backoff placement.Backoff
 }
 
-// NewPlacement makes the planner of this node; now must carry a monotonic reading.
+// NewPlacement returns the planner for the node self. The results of now must have a monotonic clock reading.
 func NewPlacement(self fsm.NodeID, now func() time.Time) *Placement {
 	return &Placement{self: self, now: now}
 }
 
-// Begin starts a leadership; it is what Config.NewPlanner is given.
+// Begin resets the planner for a new leadership and returns it. Use it as Config.NewPlanner.
 func (p *Placement) Begin() Planner {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,7 +60,7 @@ func (p *Placement) Settled(view cluster.View, reports []cluster.NodeReport) boo
 	return placement.Settled(placement.Input{View: view.View, Self: p.self, Reports: reports})
 }
 
-// Delays are the back-offs that run now, for introspection.
+// Delays returns the backoffs that currently keep a role away from a node, for status reports.
 func (p *Placement) Delays() []placement.Delay {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,4 @@
-// The planner that a process places roles with, and that the system needs one.
+// This file tests the planner that daemons use, and that the actor system requires a planner.
 
 package actors
 
@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// A new leadership owes nothing to what the former one held back.
-func TestPlacementForgetsWithTheLeadership(t *testing.T) {
+// A new leadership does not inherit the backoffs of the previous one.
+func TestPlacementResetsItsBackoffForANewLeadership(t *testing.T) {
 	now := time.Now()
 	self, inc := fsm.NodeID{1}, fsm.IncarnationID{1}
 	p := NewPlacement(self, func() time.Time { return now })
-	// This leadership assigned the role, and its owner gave it up at once.
+	// This leadership assigned the role, and its owner released it immediately.
 	v := cluster.View{}
 	v.Leader, v.LeaderInc, v.LeaderEpoch = self, inc, fsm.LeaderEpoch{Term: 1, Epoch: 1}
 	v.Members = []fsm.Member{{Node: self, Incarnation: inc, Role: fsm.Voter, State: fsm.Active}}

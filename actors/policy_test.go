@@ -1,4 +1,4 @@
-// The pure policies: what the watcher says, what a supervisor does, budgets and back-off.
+// This file tests the pure decisions of the watcher and the supervisor, and restart budgets and backoff.
 
 package actors
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestWatcherCommittedOnly(t *testing.T) {
+func TestWatcherRequestsOnlyCommittedEpochs(t *testing.T) {
 	for name, c := range map[string]struct {
 		told request
 		want fsm.Epoch
@@ -37,7 +37,7 @@ func TestWatcherCommittedOnly(t *testing.T) {
 	}
 }
 
-// Doubled, coalesced and older views cause no other message than the newest view alone would.
+// Duplicated, coalesced and outdated views cause the same messages as the newest view alone would.
 func TestWatcherIdempotent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w request
@@ -70,8 +70,8 @@ func TestWatcherIdempotent(t *testing.T) {
 	})
 }
 
-// Under every order of wants and ends a seat holds one tree at a time, each epoch once.
-func TestSeatPolicy(t *testing.T) {
+// In every order of requests and stops, a role has one instance at a time and at most one per epoch.
+func TestSupervisorRunsOneInstanceAtATime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var o supervisorInput
 		var order []fsm.Epoch

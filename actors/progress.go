@@ -1,4 +1,4 @@
-// Stalls: a loop or a worker that has been busy for longer than its work should take.
+// This file detects a stalled loop or worker, which is one that has been busy for longer than its work should take.
 
 package actors
 
@@ -10,7 +10,7 @@ type progress struct {
 	limit time.Duration
 }
 
-// stalledFor is 0 unless the limit has passed.
+// stalledFor returns the time since the last progress if that exceeds the limit, and 0 otherwise.
 func (p progress) stalledFor(now time.Time) time.Duration {
 	if busy := now.Sub(p.since); p.limit > 0 && busy >= p.limit {
 		return busy
@@ -18,7 +18,7 @@ func (p progress) stalledFor(now time.Time) time.Duration {
 	return 0
 }
 
-// Busy starts a piece of work. The row counts as stalled if neither Progressed nor Idle is called within limit.
+// Busy marks the start of a piece of work. The row counts as stalled unless Progressed or Idle is called within limit.
 func (e Entry) Busy(limit time.Duration) {
 	if e.rec != nil {
 		e.rec.mu.Lock()
@@ -27,7 +27,8 @@ func (e Entry) Busy(limit time.Duration) {
 	}
 }
 
-// Progressed renews the limit of Busy. Work that may take any time, such as an upload, calls it as it advances.
+// Progressed restarts the time limit that was set by Busy. Work of unbounded duration, such as an upload, calls it as
+// it advances.
 func (e Entry) Progressed() {
 	if e.rec != nil {
 		e.rec.mu.Lock()
@@ -36,10 +37,10 @@ func (e Entry) Progressed() {
 	}
 }
 
-// Idle ends the piece of work that Busy has started.
+// Idle marks the end of the work that was started with Busy.
 func (e Entry) Idle() { e.Busy(0) }
 
-// Stalled reports whether the limit of Busy has passed.
+// Stalled reports whether the time limit that was set by Busy has expired.
 func (e Entry) Stalled() bool {
 	if e.rec == nil {
 		return false

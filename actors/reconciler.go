@@ -1,4 +1,5 @@
-// The cluster reconciler: runs the consistency checks while this node leads, after each leadership change and periodically.
+// This file contains the reconciler's actor. While this node leads, it runs the consistency checks after each change of
+// leadership and periodically.
 
 package actors
 
@@ -13,29 +14,30 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Reconciler runs one sweep under the present leadership of this node; reconcile.Reconciler is one.
+// Reconciler runs one sweep, which is one pass of all consistency checks, under this node's current leadership.
+// [reconcile.Reconciler] implements it.
 type Reconciler interface {
 	Sweep(ctx context.Context) (reconcile.Report, error)
 }
 
-// Pace of the sweeps.
+// These constants set the timing of sweeps.
 const (
-	// recheck is when a sweep that found anything, or failed, is followed by the next one.
+	// recheck is the delay before the next sweep, if the last one failed or found a problem.
 	recheck = 5 * time.Second
 	// sweepTimeout is how long one sweep may take.
 	sweepTimeout = 10 * time.Second
 )
 
-// reconcilerActor starts a sweep when one is due; sweeps run off the mailbox,
-// one at a time. A failing one disturbs no role: it is tried again.
+// reconcilerActor starts a sweep when one is due. Sweeps run in a goroutine, one at a time. A failed sweep is retried,
+// and does not affect any role.
 type reconcilerActor struct {
 	sys *System
 	rec *record
 
-	ctx  context.Context // ends when the actor stops or is restarted
-	term uint64          // of the last sweep
-	due  time.Time       // of the next one in the same term
-	runs bool
+	ctx      context.Context // cancelled when the actor stops or is restarted
+	term     uint64          // the term of the last sweep
+	due      time.Time       // when the next sweep in that term is due
+	sweeping bool
 }
 
 func newReconciler(s *System, rec *record) *reconcilerActor {
@@ -44,9 +46,9 @@ func newReconciler(s *System, rec *record) *reconcilerActor {
 	return a
 }
 
-// swept tells the actor that a sweep has ended.
+// swept tells the actor that a sweep has finished.
 type swept struct {
-	from   *reconcilerActor // a restarted actor is another one
+	from   *reconcilerActor // distinguishes the actor from its predecessor before a restart
 	report reconcile.Report
 	err    error
 }
@@ -66,16 +68,16 @@ func (a *reconcilerActor) Receive(c actor.Context) {
 	}
 }
 
-// sweepIfDue starts a sweep when this node has begun to lead a term, or the last one is old.
+// sweepIfDue starts a sweep if this node has begun to lead a new term, or if the next periodic sweep is due.
 func (a *reconcilerActor) sweepIfDue() {
 	view := a.sys.cfg.Backend.View()
 	leadership, leads := a.sys.cfg.Backend.Leadership()
-	inOffice := leads && view.LeaderEpoch.Term == leadership.Term && view.Leader == a.sys.self.Node && view.LeaderInc == a.sys.self.Incarnation
+	established := leads && view.LeaderEpoch.Term == leadership.Term && view.Leader == a.sys.self.Node && view.LeaderInc == a.sys.self.Incarnation
 	now := a.sys.cfg.Now()
-	if a.runs || !inOffice || leadership.Term == a.term && now.Before(a.due) {
+	if a.sweeping || !established || leadership.Term == a.term && now.Before(a.due) {
 		return
 	}
-	a.term, a.runs = leadership.Term, true
+	a.term, a.sweeping = leadership.Term, true
 	a.sys.work.Go(a.sweep)
 }
 
@@ -91,7 +93,7 @@ func (a *reconcilerActor) sweep() {
 }
 
 func (a *reconcilerActor) note(m *swept) {
-	a.runs = false
+	a.sweeping = false
 	now := a.sys.cfg.Now()
 	a.due = now.Add(recheck)
 	var p *tasks.Panic

@@ -1,4 +1,5 @@
-// The cluster reconciler: it sweeps after each change of leadership and periodically, only while this node leads.
+// This file tests that the reconciler sweeps after each change of leadership and periodically, and only while this node
+// leads.
 
 package actors
 
@@ -14,11 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 )
 
-// sweeper counts sweeps and answers what a test wants.
+// sweeper is a Reconciler that counts its sweeps and returns the results that a test sets.
 type sweeper struct {
 	mu     sync.Mutex
 	count  int
-	now    int // sweeps under way
+	now    int // the number of sweeps in progress
 	most   int
 	answer func(ctx context.Context) (reconcile.Report, error)
 }
@@ -55,7 +56,7 @@ func (s *sweeper) sweeps() int {
 
 func sweepWith(s *sweeper) func(*Config) { return func(c *Config) { c.Reconciler = s } }
 
-func TestReconcilerActor(t *testing.T) {
+func TestReconcilerSweepsOnlyWhileLeading(t *testing.T) {
 	s := &sweeper{}
 	bubble(t, sweepWith(s), func(t *testing.T, h *host) {
 		h.settle(time.Minute)
@@ -84,8 +85,7 @@ func TestReconcilerActor(t *testing.T) {
 	})
 }
 
-// What was found is looked at again soon, and what failed is tried again.
-func TestReconcilerLooksAgain(t *testing.T) {
+func TestReconcilerSweepsSoonAfterAFindingOrFailure(t *testing.T) {
 	for name, answer := range map[string]func(context.Context) (reconcile.Report, error){
 		"a finding": func(context.Context) (reconcile.Report, error) {
 			return reconcile.Report{Findings: []reconcile.Finding{{Check: reconcile.Exclusive}}}, nil
@@ -109,8 +109,8 @@ func TestReconcilerLooksAgain(t *testing.T) {
 	}
 }
 
-// A reconciler that keeps panicking disturbs no role and no process.
-func TestReconcilerPanics(t *testing.T) {
+// A reconciler that keeps panicking affects no role and does not make the process exit.
+func TestPanickingReconcilerAffectsNoRole(t *testing.T) {
 	s := &sweeper{answer: func(context.Context) (reconcile.Report, error) { panic("test panic") }}
 	bubble(t, sweepWith(s), func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -127,8 +127,8 @@ func TestReconcilerPanics(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A crash in the middle of a sweep ends that sweep; the new actor begins its own.
-func TestReconcilerCrashes(t *testing.T) {
+// A crash cancels the sweep that is in progress, and the restarted actor begins a new one.
+func TestReconcilerCrashCancelsItsSweep(t *testing.T) {
 	s := &sweeper{}
 	s.will(func(ctx context.Context) (reconcile.Report, error) {
 		<-ctx.Done()

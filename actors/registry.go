@@ -1,4 +1,5 @@
-// The registry of living actors and loops: what the introspection shows, fed by the middleware and the mailboxes.
+// This file contains the registry of running actors, loops and workers. The middleware and the mailboxes update it, and
+// Tree reads it.
 
 package actors
 
@@ -15,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Paths are stable names. Everything under the coordination supervisor is named
-// without it, so the tree of a role reads roles/SchedulerLeader/17.
+// A path is the stable name of a row. It omits the root and the coordination supervisor, so a role instance has a path
+// such as roles/SchedulerLeader/17.
 const (
 	pathRoot         = "root"
 	pathCoordination = "coordination"
@@ -29,7 +30,7 @@ func rolePath(r fsm.Role) string { return "roles/" + r.String() }
 
 func instancePath(r fsm.Role, e fsm.Epoch) string { return fmt.Sprintf("%s/%d", rolePath(r), e) }
 
-// processID is the protoactor id of a path.
+// processID returns the protoactor id for a path.
 func processID(path string) string {
 	switch path {
 	case pathRoot:
@@ -40,48 +41,48 @@ func processID(path string) string {
 	return pathRoot + "/" + pathCoordination + "/" + path
 }
 
-// maxFailure bounds the text of a last failure, in bytes.
+// maxFailure is the maximum length, in bytes, of the text that is kept of a failure.
 const maxFailure = 256
 
-// record is one living actor, loop or worker. The fields above mu never change once the
-// actor runs.
+// record is the registry's data about one actor, loop or worker. The fields before the atomic ones do not change once
+// it is running.
 type record struct {
 	path   string
 	parent string
 	kind   Kind
-	key    string // of a worker
+	key    string // set only for a worker
 	role   fsm.Role
 	epoch  fsm.Epoch
-	guard  func() cluster.GuardState // nil: the entry has none
-	bound  int                       // most pieces of work queued at a time; 0: takes none
+	guard  func() cluster.GuardState // nil if the row has no guard
+	bound  int                       // the maximum number of queued work messages; 0 refuses all work
 
-	labels        context.Context // for the goroutines that handle an actor's messages
-	crashRequests chan error      // of a loop
-	retained      Retained        // of a loop; only its goroutine uses this
+	labels        context.Context // the pprof labels for the goroutines that handle an actor's messages
+	crashRequests chan error      // set only for a loop
+	retained      Retained        // set only for a loop, and used only by its goroutine
 
-	onStopping func() // before the actor handles Stopping or Restarting, even if that panics
-	onStopped  func() // after the actor's last message
+	onStopping func() // called before the actor handles Stopping or Restarting, even if that panics
+	onStopped  func() // called after the actor's last message
 
-	ticking  atomic.Bool  // a tick is queued: more would say nothing new
-	crash    atomic.Int32 // at how many of the next messages to panic (chaos)
-	done     atomic.Bool  // Stopped was handled
+	ticking  atomic.Bool  // whether a tick is queued, in which case further ticks are dropped
+	crash    atomic.Int32 // how many of the next messages must cause a panic; see System.Crash
+	done     atomic.Bool  // whether Stopped has been handled
 	queued   atomic.Int64
 	messages atomic.Uint64
 
 	mu        sync.Mutex
-	waiting   []time.Time // when the queued messages and the one being handled were posted
-	leaving   bool        // Stopping or Restarting was seen
+	waiting   []time.Time // when each queued message, and the one being handled, was posted
+	leaving   bool        // whether Stopping or Restarting has been received
 	started   time.Time
 	restarts  int
 	failure   string
 	scan      Scan
 	streak    streak
 	progress  progress
-	paused    bool   // a loop or a worker has failed, and has not started again
-	interrupt func() // ends the context of a worker that runs
+	paused    bool   // whether a loop or worker has failed and not been restarted yet
+	interrupt func() // cancels the context of a running worker
 }
 
-// failed notes a failure; restarted says that it led to a new start.
+// failed records a failure. If restarted is true, it also counts a restart.
 func (r *record) failed(reason any, restarted bool) {
 	text := strings.ToValidUTF8(fmt.Sprint(reason), "?")
 	if len(text) > maxFailure {
@@ -131,7 +132,7 @@ func (r *record) isLeaving() bool {
 	return r.leaving
 }
 
-// registry holds the living entries by path.
+// registry holds the records of everything that is running, by path.
 type registry struct {
 	mu      sync.Mutex
 	entries map[string]*record
@@ -149,7 +150,7 @@ func (g *registry) add(r *record, now time.Time) {
 	g.entries[r.path] = r
 }
 
-// remove takes the entry out; a newer entry of the same path stays.
+// remove deletes a record. It has no effect if a newer record has taken the same path.
 func (g *registry) remove(r *record) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -175,7 +176,7 @@ func (g *registry) all() []*record {
 	return all
 }
 
-// ofInstance returns the entries of one epoch of a role.
+// ofInstance returns the records that belong to one epoch of a role.
 func (g *registry) ofInstance(role fsm.Role, epoch fsm.Epoch) (found []*record) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -1,4 +1,4 @@
-// RoleSpec: what a coordinator hands to the actor system, without a line of actor code.
+// This file defines RoleSpec, with which a module describes a role without writing any actor code.
 
 package actors
 
@@ -11,15 +11,14 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// RoleSpec describes one coordinated role. The role actor calls Raise, then
-// Reconcile, then runs the Loops, all off its mailbox and all with the guard's
-// context.
+// RoleSpec describes a role. Each instance of the role calls Raise, then Reconcile, and then runs the Loops. All of
+// them run outside the actor's message handler, and receive the guard's context.
 type RoleSpec struct {
 	Role fsm.Role
-	// Raise moves the database fence to the guard's epoch before anything is read.
+	// Raise raises the fence in the database to the guard's epoch. It is called before the role reads anything.
 	Raise func(ctx context.Context, g cluster.RoleGuard) error
-	// Reconcile scans the authoritative state before any loop starts and
-	// returns one line that says what it found. It may be nil.
+	// Reconcile examines the stored state before any loop starts, and returns a one-line summary of what it found. It
+	// may be nil.
 	Reconcile func(ctx context.Context, g cluster.RoleGuard) (string, error)
 	// Loops run while the guard is active.
 	Loops []Loop
@@ -42,9 +41,9 @@ func (s RoleSpec) check() error {
 	return nil
 }
 
-// Loop is one leader-owned loop. Run returns when ctx ends; an error or a panic
-// restarts the loop inside the epoch after a back-off, within the budget. After an
-// error of Stuck the role is given up at once.
+// Loop is a function that runs for as long as its role is active in this process. Run must return when ctx is
+// cancelled. After an error or a panic it is restarted with backoff in the same epoch, as long as the restart budget
+// allows. If it returns an error from [Stuck], the role is released immediately.
 type Loop struct {
 	Name string
 	Run  func(ctx context.Context, g cluster.RoleGuard) error

@@ -1,4 +1,4 @@
-// The state of one role in this process, which holds at most one instance (an actor tree under one epoch).
+// This file tracks one role in this process, and ensures that at most one instance of it runs.
 
 package actors
 
@@ -18,20 +18,20 @@ type roleState struct {
 	spec RoleSpec
 
 	mu          sync.Mutex
-	instance    *roleInstance // until its actor has stopped and its loops have ended
-	ending      bool          // the tree was told to end
-	last        fsm.Epoch     // the highest epoch that had an instance or was passed over
-	requested   fsm.Epoch     // the highest epoch the service told us of
-	closed      bool          // the system stops
+	instance    *roleInstance // set until its actor has stopped and its loops have returned
+	ending      bool          // whether the instance has been told to stop
+	last        fsm.Epoch     // the highest epoch that had an instance or was skipped
+	requested   fsm.Epoch     // the highest epoch that the service has returned from Desired
+	closed      bool          // whether the actor system is stopping
 	crashes     failures
-	neverActive int // trees in a row that ended before they were active
+	neverActive int // the number of consecutive instances that stopped before they became active
 }
 
 func newRoleState(spec RoleSpec) *roleState { return &roleState{spec: spec} }
 
-// wanted asks the service which epoch should have an instance. The service expects TreeEnded for every
-// epoch that it returns, so an epoch that passed without an instance is reported here. After close it
-// returns 0 without asking.
+// wanted asks the service which epoch should have an instance. The service expects TreeEnded for every epoch that it
+// returns, so wanted reports that for an epoch which was superseded before it got an instance. After close, it returns
+// 0 without asking.
 func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	s.mu.Lock()
 	closed := s.closed
@@ -41,18 +41,18 @@ func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	}
 	want := trees.Desired(s.spec.Role).Epoch
 	s.mu.Lock()
-	passed := fsm.Epoch(0)
+	skipped := fsm.Epoch(0)
 	if s.requested > s.last && s.requested != want {
-		passed, s.last = s.requested, s.requested
+		skipped, s.last = s.requested, s.requested
 	}
 	s.requested = max(s.requested, want)
-	late := fsm.Epoch(0) // closed while the service was asked
+	late := fsm.Epoch(0) // set if close was called while Desired was running
 	if s.closed && s.requested > s.last {
 		late, s.last = s.requested, s.requested
 	}
 	s.mu.Unlock()
-	if passed != 0 {
-		trees.Report(s.spec.Role, passed, cluster.TreeEnded, "", "")
+	if skipped != 0 {
+		trees.Report(s.spec.Role, skipped, cluster.TreeEnded, "", "")
 	}
 	if late != 0 {
 		s.decline(trees, late)
@@ -76,23 +76,22 @@ const (
 	stepPoison
 )
 
-// supervisorInput is what decides the next step.
+// supervisorInput is the state from which a role supervisor decides its next step.
 type supervisorInput struct {
-	have   fsm.Epoch // the current instance; 0: none
-	last   fsm.Epoch // the highest epoch that ever had an instance or was passed over
+	have   fsm.Epoch // the epoch of the current instance, or 0 if there is none
+	last   fsm.Epoch // the highest epoch that had an instance or was skipped
 	ending bool
 	closed bool
 }
 
-// next is the whole policy of a role supervisor, a pure function:
+// next returns the supervisor's next step, given the wanted epoch. It is a pure function.
 //
-//	instance  wanted   → step
-//	ending    any      → nothing: the next tree waits for the end of this one
-//	e         e        → nothing
-//	e         other    → poison e
-//	empty     > last   → spawn
-//	empty     ≤ last   → nothing: one epoch, one tree
-//	closed    any      → never spawn
+//	instance   wanted epoch     step
+//	stopping   any              nothing, because the next instance must wait for this one
+//	epoch e    e                nothing
+//	epoch e    any other        poison e
+//	none       above last       spawn, unless the state is closed
+//	none       last or below    nothing, because an epoch gets only one instance
 func (o supervisorInput) next(want fsm.Epoch) step {
 	switch {
 	case o.have != 0 && !o.ending && o.have != want:
@@ -103,7 +102,7 @@ func (o supervisorInput) next(want fsm.Epoch) step {
 	return stepNothing
 }
 
-// decide returns the next step and the tree it is about. A poison step marks the tree as ending.
+// decide returns the next step and the current instance. If the step is stepPoison, it marks the instance as stopping.
 func (s *roleState) decide(want fsm.Epoch) (step, *roleInstance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,14 +117,14 @@ func (s *roleState) decide(want fsm.Epoch) (step, *roleInstance) {
 	return next, s.instance
 }
 
-// take creates the role's instance; nil if there is one already or the state is closed.
-func (s *roleState) take(plant func() *roleInstance) *roleInstance {
+// take creates the role's instance. It returns nil if there already is one, or if the state is closed.
+func (s *roleState) take(create func() *roleInstance) *roleInstance {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.instance != nil || s.closed {
 		return nil
 	}
-	s.instance, s.ending = plant(), false
+	s.instance, s.ending = create(), false
 	s.last = s.instance.epoch
 	return s.instance
 }
@@ -142,8 +141,8 @@ func (s *roleState) free(t *roleInstance) {
 	}
 }
 
-// pause is how long a new instance waits before it starts. It backs off after two instances that never
-// became active, so that a role that loses every epoch does not commit new ones in a tight loop.
+// pause returns how long a new instance must wait before it starts. It backs off after two instances that never became
+// active, so that a role that loses every epoch does not commit new ones in a tight loop.
 func (s *roleState) pause(b Backoff) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,21 +152,21 @@ func (s *roleState) pause(b Backoff) time.Duration {
 	return b.wait(s.neverActive - 2)
 }
 
-// close prevents further instances. It returns the instance that must still be stopped, and an epoch
-// that the service has handed out but that will get no instance.
+// close prevents further instances. It returns the instance that must still be stopped, if any, and any epoch that the
+// service has returned but that will not get an instance.
 func (s *roleState) close() (*roleInstance, fsm.Epoch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	passed := fsm.Epoch(0)
+	skipped := fsm.Epoch(0)
 	if s.requested > s.last {
-		passed, s.last = s.requested, s.requested
+		skipped, s.last = s.requested, s.requested
 	}
 	if s.ending {
-		return nil, passed
+		return nil, skipped
 	}
 	s.ending = s.instance != nil
-	return s.instance, passed
+	return s.instance, skipped
 }
 
 // current returns the role's instance, or nil.
@@ -177,7 +176,7 @@ func (s *roleState) current() *roleInstance {
 	return s.instance
 }
 
-// crashed marks the tree of a failed actor as ending and returns it.
+// crashed marks the instance of a failed actor as stopping, and returns it.
 func (s *roleState) crashed(pid *actor.PID) *roleInstance {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,7 +187,7 @@ func (s *roleState) crashed(pid *actor.PID) *roleInstance {
 	return s.instance
 }
 
-// failed notes a crash of the role and reports whether it is within the budget.
+// failed records a crash of the role's actor, and reports whether the budget allows a restart.
 func (s *roleState) failed(now time.Time, b Budget) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,7 +195,7 @@ func (s *roleState) failed(now time.Time, b Budget) bool {
 	return s.crashes.add(now)
 }
 
-// vacant returns a channel that closes when the present tree has ended.
+// vacant returns a channel that is closed once the current instance has stopped, or immediately if there is none.
 func (s *roleState) vacant() <-chan struct{} {
 	if t := s.current(); t != nil {
 		return t.over
@@ -206,7 +205,7 @@ func (s *roleState) vacant() <-chan struct{} {
 	return none
 }
 
-// instanceOf returns the living tree of a role.
+// instanceOf returns the running instance of a role, or nil.
 func (s *System) instanceOf(role fsm.Role) *roleInstance {
 	for _, rs := range s.roles {
 		if rs.spec.Role == role {
@@ -216,14 +215,14 @@ func (s *System) instanceOf(role fsm.Role) *roleInstance {
 	return nil
 }
 
-// retire gives a role up because the node stops, and ends its tree.
+// retire releases a role and stops its instance, because the node is stopping.
 func (s *System) retire(rs *roleState) {
-	t, passed := rs.close()
+	t, skipped := rs.close()
 	if t != nil {
 		t.giveUp(CodeNodeStopping, "the node is stopping")
 		t.poison()
 	}
-	if passed != 0 {
-		rs.decline(s.cfg.Trees, passed)
+	if skipped != 0 {
+		rs.decline(s.cfg.Trees, skipped)
 	}
 }

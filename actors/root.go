@@ -1,4 +1,5 @@
-// The two upper supervisors: the root, whose death ends the process, and the coordination supervisor under it.
+// This file contains the two top supervisors: the root, whose failure exits the process, and the coordination
+// supervisor below it.
 
 package actors
 
@@ -33,12 +34,12 @@ func (r *root) Receive(c actor.Context) {
 	}
 }
 
-// HandleFailure restarts the coordination supervisor within the budget. Beyond
-// it this node cannot control what it owns: the process ends.
+// HandleFailure restarts the coordination supervisor as long as the budget allows. After that this node can no longer
+// control its roles, so the process exits.
 func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	switch {
 	case r.sys.stopping.Load():
-		sup.StopChildren(child) // a restart would revive what Stop has stopped
+		sup.StopChildren(child) // A restart would undo Stop.
 	case r.crashes.add(r.sys.cfg.Now()):
 		r.rec.failed(reason, true)
 		sup.RestartChildren(child)
@@ -50,7 +51,7 @@ func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *
 
 // die exits the process because the root cannot continue. Later failures are ignored.
 func (s *System) die(reason string) {
-	s.death.Do(func() {
+	s.exitOnce.Do(func() {
 		s.log.Error("the root supervisor died; this process ends and another node takes its roles", "reason", reason)
 		s.trace(trace.Exit, 0, 0, reason)
 		s.cfg.Exit(ExitRootDied, reason)
@@ -68,10 +69,10 @@ type coordination struct {
 // childSpec is a child that coordination keeps running.
 type childSpec struct {
 	rec     *record
-	state   *roleState // nil: not a role supervisor
+	state   *roleState // set only for a role supervisor
 	make    func(rec *record) actor.Actor
 	running bool
-	due     time.Time // not to be spawned before
+	due     time.Time // the child is not spawned before this time
 	crashes failures
 }
 
@@ -125,7 +126,7 @@ func (k *coordination) spawnDue(c actor.Context) {
 		if s.running || k.sys.cfg.Now().Before(s.due) {
 			continue
 		}
-		// A record for each spawn: the old one left the registry with its actor.
+		// Each spawn needs a new record, because the old one was removed from the registry when its actor stopped.
 		s.rec = s.rec.successor()
 		rec := s.rec
 		if _, err := c.SpawnNamed(k.sys.props(rec, func() actor.Actor { return s.make(rec) }), rec.path); err != nil {
@@ -144,10 +145,9 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 	return nil
 }
 
-// HandleFailure restarts a child within its budget. Beyond the budget, a role supervisor releases its
-// role and pauses for one window, so other roles continue. The reconciler and services only pause. A
-// failure of the watcher or the leader supervisor is escalated, because no role can be controlled
-// without them.
+// HandleFailure restarts a child as long as its budget allows. After that, a role supervisor releases its role and
+// pauses for one window, so that the other roles continue. The reconciler and services only pause. A failure of the
+// watcher or the leader supervisor is escalated, because no role can be controlled without them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
 	if s != nil && s.rec.kind == KindService {
@@ -155,7 +155,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	}
 	switch {
 	case s == nil || k.rec.isLeaving():
-		sup.StopChildren(child) // a restart would revive what is being stopped
+		sup.StopChildren(child) // A restart would undo the stop that is in progress.
 	case s.crashes.add(k.sys.cfg.Now()):
 		s.rec.failed(reason, true)
 		sup.RestartChildren(child)
@@ -174,7 +174,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	}
 }
 
-// suspend keeps a child down for one window; its budget begins anew.
+// suspend keeps a child stopped for one budget window, and resets its budget.
 func (k *coordination) suspend(s *childSpec) {
 	s.crashes.reset()
 	s.due = k.sys.cfg.Now().Add(s.crashes.budget.Window)

@@ -1,4 +1,4 @@
-// A scripted backend: the real state machine behind knobs for leadership, contact and faults.
+// This file contains a scripted backend: the real state machine, with controls for leadership, partitions and faults.
 
 package actors
 
@@ -29,7 +29,7 @@ func member(n uint64) fsm.Member {
 	}
 }
 
-// script is node 1 of a fleet of two voters. Node 2 exists in the state only.
+// script is the backend of node 1 in a fleet of two voters. Node 2 exists only in the state.
 type script struct {
 	hints cluster.Hints
 
@@ -38,8 +38,8 @@ type script struct {
 	index     uint64
 	term      uint64
 	leads     bool
-	cutAt     time.Time // since when this node hears of nobody; zero: connected
-	refuse    error     // what Propose answers instead of committing
+	cutAt     time.Time // when this node was partitioned, or zero if it is connected
+	refuse    error     // if set, Propose returns it instead of committing
 	proposals []fsm.Command
 	stepDowns []string
 	reporter  func() cluster.HealthReport
@@ -62,7 +62,7 @@ func (s *script) view() fsm.View {
 	return s.state.View()
 }
 
-// commit applies a command as if a majority had committed it; it must be acceptable.
+// commit applies a command as if a majority had committed it. The command must not be rejected.
 func (s *script) commit(c fsm.Command) fsm.Result {
 	res, err := s.apply(fsm.Proposal{Request: cluster.NewRequestID(), Command: c})
 	if err != nil {
@@ -87,7 +87,7 @@ func (s *script) apply(p fsm.Proposal) (cluster.Commit, error) {
 	return cluster.Commit{Result: res, Index: s.index, Term: s.term}, nil
 }
 
-// office makes node n the committed coordination leader, without a leader actor here.
+// setLeader makes node n the committed coordination leader, without starting a leader actor here.
 func (s *script) office(n uint64) {
 	s.mu.Lock()
 	s.term++
@@ -104,7 +104,7 @@ func (s *script) assign(r fsm.Role, n uint64) fsm.Epoch {
 		if res, err := s.apply(fsm.Proposal{Request: cluster.NewRequestID(), Command: c}); err == nil {
 			return res.Epoch
 		}
-		// The owner renewed its epoch in between.
+		// The owner has renewed its epoch in the meantime, so try again.
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *script) vacate(r fsm.Role) {
 	s.commit(fsm.ReleaseRole{Leader: v.LeaderEpoch, Role: r, ExpectedEpoch: g.Epoch, Node: g.Owner, Incarnation: g.Incarnation, Code: "FY-TEST-001", Reason: "test"})
 }
 
-// lead starts a term of this node and returns it.
+// lead makes this node the leader of a new term, and returns that term.
 func (s *script) lead() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +132,7 @@ func (s *script) follow() {
 	s.hints.Notify()
 }
 
-// cut and heal take contact with the fleet away and give it back.
+// cut partitions this node from the fleet until heal is called.
 func (s *script) cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *script) heal() {
 	s.hints.Notify()
 }
 
-// refuseWith makes every proposal fail with err; nil: commit again.
+// refuseWith makes every proposal fail with err. With nil, proposals are committed again.
 func (s *script) refuseWith(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

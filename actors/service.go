@@ -1,4 +1,4 @@
-// Services: supervised work that runs on every node, whoever leads.
+// This file supervises services, which run on every node regardless of roles and leadership.
 
 package actors
 
@@ -13,11 +13,11 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Service is work that runs on every node under an actor of its own, at the path services/NAME.
+// Service is work that runs on every node under its own actor, at the path services/NAME.
 //
-// Run returns when ctx ends. After a panic, an early return or a crash of its actor it is started again within the
-// restart budget, and beyond the budget after a pause of one window. Two calls of Run never overlap. State that must
-// survive a restart lives outside Run.
+// Run must return when ctx is cancelled. If it panics or returns early, or if its actor crashes, it is restarted. Once
+// the restart budget is exhausted, the next restart waits for one budget window. Two calls of Run never overlap. State
+// that must survive a restart has to be kept outside Run.
 type Service struct {
 	Name string
 	Run  func(ctx context.Context) error
@@ -28,8 +28,8 @@ func servicePath(name string) string { return "services/" + name }
 // serviceState outlives the actors of a service.
 type serviceState struct {
 	Service
-	running sync.Mutex             // held while Run runs
-	latest  atomic.Pointer[record] // the tree shows this one while the service pauses without an actor
+	running sync.Mutex             // held during each call of Run
+	latest  atomic.Pointer[record] // the record that Tree shows while the service is paused and has no actor
 }
 
 func newServices(list []Service) ([]*serviceState, error) {
@@ -47,17 +47,17 @@ func newServices(list []Service) ([]*serviceState, error) {
 
 var errServiceReturned = errors.New("the service returned while the daemon runs")
 
-// serviceActor runs one call of Run off its mailbox, and fails when that call ends by itself.
+// serviceActor calls Run once in a goroutine, and fails if that call returns before it is cancelled.
 type serviceActor struct {
 	sys     *System
 	rec     *record
 	service *serviceState
-	ctx     context.Context // ends when the actor stops or is restarted
+	ctx     context.Context // cancelled when the actor stops or is restarted
 }
 
 // serviceEnded tells the actor that Run has returned.
 type serviceEnded struct {
-	from *serviceActor // a restarted actor is another one
+	from *serviceActor // distinguishes the actor from its predecessor before a restart
 	err  error
 }
 

@@ -1,4 +1,4 @@
-// Services: they run on every node, come back after a crash, and never run twice at once.
+// This file tests that services run on every node, are restarted after a crash, and never run twice at once.
 
 package actors
 
@@ -34,7 +34,7 @@ func TestServiceRestartsWithoutOverlap(t *testing.T) {
 		synctest.Wait()
 		require.EqualValues(t, 3, starts.Load(), "restarted after its actor crashed")
 
-		for range 2 { // beyond the budget of three
+		for range 2 { // Exceed the budget of three restarts.
 			require.NoError(t, h.sys.Crash("services/probe"))
 			synctest.Wait()
 		}

@@ -1,4 +1,5 @@
-// A standalone node in real time: the local backend, the service, placement and the actors together.
+// This file tests a standalone node in real time, with the local backend, the service, placement and the actors
+// together.
 
 package actors
 
@@ -21,7 +22,7 @@ func TestStandaloneNode(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := t.TempDir()
 	last := fsm.Epoch(0)
-	for range 2 { // the second process of the node starts above every epoch of the first
+	for range 2 { // The node's second process must start above every epoch of the first.
 		last = runStandalone(t, dir, last)
 	}
 }
@@ -68,7 +69,7 @@ func runStandalone(t *testing.T, dir string, above fsm.Epoch) fsm.Epoch {
 	return second
 }
 
-// After Stop nothing of the system remains, whatever it was doing.
+// After Stop, no goroutine of the system remains, whatever it was doing.
 func TestNoGoroutineLeak(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	h := boot(t, planWith(grantHere), &probe{role: role})

@@ -1,4 +1,5 @@
-// Rules over the source: handlers never wait, guards never travel, only the local engine is used.
+// This file checks the package's source: handlers never block, messages carry no guards, and protoactor's remoting is
+// not used.
 
 package actors
 
@@ -32,16 +33,15 @@ func sources(t *testing.T) (*token.FileSet, []*ast.File) {
 	return set, files
 }
 
-// waits lists what a handler must not do, by position: everything that can
-// block, found in the functions that a handler reaches. Function literals are
-// left out: they run on goroutines and timers.
+// waits returns the positions of all blocking operations in the functions that a message handler can reach. It skips
+// function literals, because those run in goroutines and timers.
 func waits(set *token.FileSet, files []*ast.File) []string {
 	bodies := map[string][]*ast.BlockStmt{}
 	for _, f := range files {
 		for _, d := range f.Decls {
-			// Do and Stop are for callers outside; they share their names with the
-			// engine's calls. misbehave waits because a test asked for it.
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Body != nil && !slices.Contains([]string{"Do", "Stop", "misbehave"}, fn.Name.Name) {
+			// Do and Stop are called only from outside, but have the same names as methods of the engine. handleChaos
+			// blocks only when a test asks for it.
+			if fn, ok := d.(*ast.FuncDecl); ok && fn.Body != nil && !slices.Contains([]string{"Do", "Stop", "handleChaos"}, fn.Name.Name) {
 				bodies[fn.Name.Name] = append(bodies[fn.Name.Name], fn.Body)
 			}
 		}
@@ -63,7 +63,7 @@ func waits(set *token.FileSet, files []*ast.File) []string {
 				case *ast.SelectStmt:
 					for _, c := range n.Body.List {
 						if c.(*ast.CommClause).Comm == nil {
-							return false // has a default: does not wait
+							return false // A select with a default case does not block.
 						}
 					}
 					found = append(found, set.Position(n.Pos()).String()+": select")
@@ -94,13 +94,13 @@ func waits(set *token.FileSet, files []*ast.File) []string {
 	return found
 }
 
-func TestActorLifecycleHandlersNeverWait(t *testing.T) {
+func TestMessageHandlersNeverBlock(t *testing.T) {
 	set, files := sources(t)
 	require.Empty(t, waits(set, files))
 }
 
-// The rule itself must be able to fail.
-func TestHandlersNeverWaitFindsWaits(t *testing.T) {
+// This test checks that the analysis in waits can find a violation.
+func TestBlockingAnalysisFindsViolations(t *testing.T) {
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, "bad.go", `package bad
 func (a *actor) Receive(c context) { a.step(c) }
@@ -109,9 +109,9 @@ func (a *actor) step(c context) { f.Result(); <-ch; select { case <-ch: }; go fu
 	require.Len(t, waits(set, []*ast.File{f}), 3+1, "Result, receive, and a select with its receive")
 }
 
-// No message carries a guard: what is sent is declared in this package, and
-// only the tree and functions hold one.
-func TestGuardNeverLeaves(t *testing.T) {
+// Every message type is declared in this package, so it suffices to check that only the role instance and functions
+// hold a guard.
+func TestNoMessageCarriesAGuard(t *testing.T) {
 	_, files := sources(t)
 	holders := []string{}
 	for _, f := range files {

@@ -1,4 +1,5 @@
-// Streaks: failures in a row of a loop, a service or a worker, and when they are worth an operator's attention.
+// This file counts the consecutive failures of a loop, service or worker, and decides when they need an operator's
+// attention.
 
 package actors
 
@@ -8,11 +9,12 @@ import (
 )
 
 const (
-	// An entry keeps failing once it has failed failingCount times in a row, over at least failingFor.
+	// A row is reported as "keeps failing" after failingCount consecutive failures that span at least failingFor.
 	failingCount, failingFor = 5, time.Minute
-	// Work that is rarely tried keeps failing once its failures in a row span failingLong.
+	// Work that is rarely attempted is also reported once its consecutive failures span failingLong.
 	failingLong = 30 * time.Minute
-	// streakExpiry ends the streak of a service or a loop, which need not report a success.
+	// streakExpiry is the time without a failure after which the streak of a service or loop is reset, since those need
+	// not report a success.
 	streakExpiry = time.Minute
 )
 
@@ -20,14 +22,15 @@ const (
 type streak struct {
 	failures    int
 	first, last time.Time
-	expiry      time.Duration // 0: the usual one of the entry's kind
+	expiry      time.Duration // 0 selects the default for the row's kind
 }
 
 func (s streak) keepsFailing() bool {
 	return s.failures >= failingCount && s.last.Sub(s.first) >= failingFor || s.last.Sub(s.first) >= failingLong
 }
 
-// currentStreak needs r.mu. A worker's streak does not expire, because one of its attempts may take long.
+// currentStreak returns the streak, or a zero one if it has expired. By default a worker's streak does not expire,
+// because a single attempt may take long. The caller must hold r.mu.
 func (r *record) currentStreak(now time.Time) streak {
 	if (r.kind != KindWorker || r.streak.expiry > 0) && now.Sub(r.streak.last) > cmp.Or(r.streak.expiry, streakExpiry) {
 		return streak{}
@@ -37,7 +40,7 @@ func (r *record) currentStreak(now time.Time) streak {
 
 func (r *record) extendStreak(now time.Time) { r.extendStreakFor(now, 0) }
 
-// extendStreakFor returns the failures in a row.
+// extendStreakFor counts a failure, sets the streak's expiry, and returns the number of consecutive failures.
 func (r *record) extendStreakFor(now time.Time, expiry time.Duration) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,5 @@
-// The role supervisor: at most one tree of its role in this process, and the next one only after the old one's end.
+// This file contains the role supervisor. It runs at most one instance of its role, and starts the next only after the
+// previous one has stopped.
 
 package actors
 
@@ -11,15 +12,15 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The codes of a role that was given up.
+// These are the codes with which the actor system releases a role.
 const (
-	CodeBudgetSpent  = "FY-ROLE-010" // the restart budget of the role or of a loop is spent
+	CodeBudgetSpent  = "FY-ROLE-010" // the restart budget of the role or of a loop is exhausted
 	CodeNotActive    = "FY-ROLE-011" // raising the fence or reconciling failed for too long
-	CodeNodeStopping = "FY-ROLE-012" // the node stops
-	CodeStuck        = "FY-ROLE-015" // a loop can do nothing on this node
+	CodeNodeStopping = "FY-ROLE-012" // the node is stopping
+	CodeStuck        = "FY-ROLE-015" // a loop cannot make progress on this node
 )
 
-// instanceEnded tells the supervisor that a tree and all its loops have ended.
+// instanceEnded tells the supervisor that an instance and all of its loops have stopped.
 type instanceEnded struct{ epoch fsm.Epoch }
 
 // roleSupervisor starts and stops the role's instance to match what the service wants. State that must
@@ -28,7 +29,7 @@ type roleSupervisor struct {
 	sys   *System
 	rec   *record
 	state *roleState
-	child *actor.PID // until its Terminated
+	child *actor.PID // set until the child's Terminated message arrives
 }
 
 func (r *roleSupervisor) Receive(c actor.Context) {
@@ -37,7 +38,7 @@ func (r *roleSupervisor) Receive(c actor.Context) {
 		r.converge(c)
 	case *actor.Terminated:
 		r.child = nil
-		if !r.rec.isLeaving() { // spawning while stopping would hang the stop
+		if !r.rec.isLeaving() { // Spawning a child while stopping would block the stop forever.
 			r.converge(c)
 		}
 	default:
@@ -52,7 +53,7 @@ func (r *roleSupervisor) converge(c actor.Context) {
 		t.poison()
 	case stepSpawn:
 		if r.child != nil {
-			return // its Terminated comes and converges again
+			return // The child's Terminated message will call converge again.
 		}
 		r.spawn(c, want)
 	}
@@ -72,9 +73,8 @@ func (r *roleSupervisor) spawn(c actor.Context, epoch fsm.Epoch) {
 	r.child = pid
 }
 
-// HandleFailure never restarts a role actor in place. It stops, its epoch is
-// spent, and a new tree starts under the next one; beyond the budget the role
-// is given up.
+// HandleFailure stops a role actor that has panicked; it is never restarted in place. Its guard is revoked, and a new
+// instance starts under the next epoch. Once the restart budget is exhausted, the role is released instead.
 func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	if t := r.state.crashed(child); t != nil {
 		again := r.state.failed(r.sys.cfg.Now(), r.sys.cfg.Budget)
@@ -89,7 +89,7 @@ func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Superviso
 	sup.StopChildren(child)
 }
 
-// report tells the service what happened to a tree.
+// report passes a lifecycle event of a role instance to the service.
 func (s *System) report(role fsm.Role, epoch fsm.Epoch, ev cluster.TreeEvent, code, reason string) {
 	s.cfg.Trees.Report(role, epoch, ev, code, reason)
 }

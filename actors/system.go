@@ -1,4 +1,4 @@
-// The actor system of a daemon: what it is made of, how it starts, how it stops.
+// This file configures, starts and stops a daemon's actor system.
 
 package actors
 
@@ -18,40 +18,56 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ExitRootDied is the exit code of a process whose root supervisor died: the
-// node can no longer control what it owns, so another node must own it.
+// ExitRootDied is the exit code of a process whose root supervisor has failed. Such a process can no longer control its
+// roles, so another node must take them over.
 const ExitRootDied = 70
 
-// Config is everything the actor system uses of the outside.
+// Config holds the dependencies and settings of a System.
 type Config struct {
-	Trees   cluster.Trees   // the coordination service
-	Backend cluster.Backend // for the coordination-leader actor
-	Roles   []RoleSpec      // the roles this build can run
+	// Trees is the coordination service, which says which role instances should run.
+	Trees cluster.Trees
+	// Backend is used to place roles while this node leads.
+	Backend cluster.Backend
+	// Roles lists the roles that this build can run.
+	Roles []RoleSpec
 
-	Services []Service // run on this node whatever it owns
+	// Services run on this node regardless of the roles that it owns.
+	Services []Service
 
-	Background *Background // work outside the tree whose failures Tree shows; may be nil
+	// Background is optional work outside the actor tree, whose failures Tree shows.
+	Background *Background
 
-	// NewPlanner makes the planner of one leadership, as Placement.Begin does.
+	// NewPlanner returns the planner for a new leadership. Daemons use [Placement.Begin].
 	NewPlanner func() Planner
 
-	// Reconciler runs the consistency checks while this node leads; nil: there is no such actor.
+	// Reconciler runs the consistency checks while this node leads. If it is nil, no reconciler actor is started.
 	Reconciler Reconciler
 
-	Tracer trace.Tracer     // nil: nothing is traced
-	Logger *slog.Logger     // nil: nothing is logged; it must not wait for who reads
-	Now    func() time.Time // nil: time.Now; it must carry a monotonic reading
-	// Exit ends the process. It must return or end the process without waiting
-	// for this system to stop. Nil means that a dead root is only logged.
+	// Tracer receives the lifecycle events of role instances. If it is nil, nothing is traced.
+	Tracer trace.Tracer
+	// Logger must not block. If it is nil, nothing is logged.
+	Logger *slog.Logger
+	// Now defaults to time.Now. Its results must have a monotonic clock reading.
+	Now func() time.Time
+	// Exit terminates the process after the root has failed. It must not wait for this system to stop. If it is nil,
+	// the failure is only logged.
 	Exit func(code int, reason string)
 
-	Budget  Budget        // restarts of one actor or loop; zero: 3 in 10 s
-	Backoff Backoff       // between restarts of a loop and attempts to become active; zero: 500 ms ×2 up to 5 s
-	BringUp time.Duration // how long raising and reconciling may be retried before the role is given up; zero: 8 s
-	Reload  time.Duration // how often views are read, and plans made, again, so that a lost hint only delays; zero: 1 s
-	Tick    time.Duration // how often the coordination leader plans while placement is not settled; zero: 100 ms
-	Sweep   time.Duration // how often the cluster reconciler looks while it finds nothing; zero: 30 s
-	// AllowCrash honours Crash and Stall. For chaos tests only.
+	// Budget limits the restarts of each actor and loop. It defaults to 3 in 10 s.
+	Budget Budget
+	// Backoff is the delay between restarts of a loop, and between attempts to become active. By default it doubles
+	// from 500 ms to 5 s.
+	Backoff Backoff
+	// BringUp is how long Raise and Reconcile are retried before the role is released. It defaults to 8 s.
+	BringUp time.Duration
+	// Reload is how often the actors reread the view and the leader plans, in case a notification was lost. It defaults
+	// to 1 s.
+	Reload time.Duration
+	// Tick is how often the coordination leader plans while placement is not settled. It defaults to 100 ms.
+	Tick time.Duration
+	// Sweep is how often the reconciler runs while it finds no problems. It defaults to 30 s.
+	Sweep time.Duration
+	// AllowCrash enables Crash and Stall. Set it only in chaos tests.
 	AllowCrash bool
 }
 
@@ -108,16 +124,16 @@ type System struct {
 
 	stopping     atomic.Bool
 	stopOnce     sync.Once
-	death        sync.Once // of the root: Exit is called once
+	exitOnce     sync.Once // ensures that Exit is called only once after the root has failed
 	stopNotifier context.CancelFunc
-	work         sync.WaitGroup // every goroutine of this system off a mailbox
+	work         sync.WaitGroup // tracks every goroutine that the system starts
 	unsubscribe  func()
 	deadLetters  atomic.Uint64
 	unhandled    atomic.Uint64
 }
 
-// Start starts the actor system. It returns once the root actor is spawned; the
-// trees follow the committed views.
+// Start starts the actor system, and returns once the root actor has been spawned. From then on, role instances start
+// and stop as the committed view changes.
 func Start(cfg Config) (*System, error) {
 	if cfg.Trees == nil || cfg.Backend == nil || cfg.NewPlanner == nil {
 		return nil, errors.New("actors: Trees, Backend and NewPlanner are needed")
@@ -158,13 +174,12 @@ func Start(cfg Config) (*System, error) {
 	return s, nil
 }
 
-// Stop gives every role up and ends its tree, then silences and stops the
-// watcher, the leader and the supervisors, and
-// returns when every actor and goroutine has ended. When ctx ends first its
-// error names what still runs; such work holds no active guard any more.
+// Stop releases every role and stops its instance, and then stops the watcher, the leader and the supervisors. It
+// returns when every actor and goroutine has exited. If ctx is done first, the error lists what is still running. Such
+// work no longer holds an active guard.
 func (s *System) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
-		s.stopping.Store(true) // from here on no tree starts
+		s.stopping.Store(true) // From here on, no role instance starts.
 		for _, rs := range s.roles {
 			s.retire(rs)
 		}
@@ -174,13 +189,13 @@ func (s *System) Stop(ctx context.Context) error {
 			return err
 		}
 	}
-	s.stopNotifier()          // the watcher hears nothing more
-	s.proto.Root.Stop(s.root) // stops its children, the youngest first
+	s.stopNotifier()          // The watcher receives no more ticks.
+	s.proto.Root.Stop(s.root) // This stops its children in the reverse order of their start.
 	if err := s.await(ctx, s.rootGone); err != nil {
 		return err
 	}
 	idle := make(chan struct{})
-	go func() { // ends with the last goroutine it waits for
+	go func() { // This goroutine exits with the last one that it waits for.
 		s.work.Wait()
 		close(idle)
 	}()
@@ -200,10 +215,10 @@ func (s *System) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// DeadLetters counts messages that reached no actor since Start.
+// DeadLetters returns the number of messages since Start that could not be delivered to an actor.
 func (s *System) DeadLetters() uint64 { return s.deadLetters.Load() }
 
-// Unhandled counts messages that an actor had no use for since Start.
+// Unhandled returns the number of messages since Start that an actor did not understand.
 func (s *System) Unhandled() uint64 { return s.unhandled.Load() }
 
 func (s *System) trace(kind trace.Kind, role fsm.Role, epoch fsm.Epoch, detail string) {
@@ -213,8 +228,8 @@ func (s *System) trace(kind trace.Kind, role fsm.Role, epoch fsm.Epoch, detail s
 	})
 }
 
-// send delivers a message to an actor by its path; one to an actor that is not
-// there is counted, without the detour through the engine.
+// send sends a message to the actor at path. If there is no such actor, it counts a dead letter without involving the
+// engine.
 func (s *System) send(path string, msg any) {
 	if _, ok := s.registry.get(path); !ok {
 		s.undelivered(path, msg)

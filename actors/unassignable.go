@@ -1,4 +1,5 @@
-// Warns about a role of this process that the leader can never assign, which would otherwise fail silently.
+// This file logs a warning if the leader can never assign one of this process's roles, which would otherwise fail
+// silently.
 
 package actors
 
@@ -10,7 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// unassignableFor is how long a cause must last before it is logged. Both occur briefly when a node starts or stops.
+// unassignableFor is how long a cause must last before it is logged. Both causes occur briefly whenever a node starts
+// or stops.
 const unassignableFor = 5 * time.Second
 
 const (
@@ -18,17 +20,17 @@ const (
 	needsReporter = "this node's health report does not list it: call Backend.SetReporter with a report that has RunnableRoles and PGWritable"
 )
 
-// unassignable tracks one role. Only the notifier goroutine uses it.
+// unassignable records why a role cannot be assigned, and since when. Only the notifier goroutine uses it.
 type unassignable struct {
 	cause  string
 	since  time.Time
 	logged bool
 }
 
-// warnUnassignable logs once for each role and cause.
+// warnUnassignable logs a warning for each role that cannot be assigned here, once for each cause.
 func (s *System) warnUnassignable(seen map[fsm.Role]unassignable) {
 	view, reports, now := s.cfg.Backend.View(), s.cfg.Backend.Reports(), s.cfg.Now()
-	_, leads := s.cfg.Backend.Leadership() // only a leader has reports
+	_, leads := s.cfg.Backend.Leadership() // Only a leader has reports.
 	own := slices.IndexFunc(reports, func(r cluster.NodeReport) bool { return r.Node == s.self.Node })
 	for _, spec := range s.cfg.Roles {
 		cause := ""

@@ -1,4 +1,4 @@
-// What an embedder is told when its role cannot be assigned.
+// This file tests the messages that an embedder gets when its role cannot be assigned.
 
 package actors
 
@@ -53,12 +53,12 @@ func TestUnassignableRoleIsExplained(t *testing.T) {
 					Logger: slog.New(slog.NewTextHandler(file, nil)),
 				})
 				require.NoError(t, err)
-				<-time.After(time.Minute) // virtual
+				<-time.After(time.Minute) // in virtual time
 				running := len(p.epochs())
 				require.NoError(t, service.Close(t.Context()))
 				require.NoError(t, sys.Stop(t.Context()))
 				require.NoError(t, backend.Close())
-				<-time.After(time.Minute) // lets the engine's dead-letter throttle end
+				<-time.After(time.Minute) // Let the goroutine of the engine's dead-letter throttle exit.
 
 				log, err := os.ReadFile(file.Name())
 				require.NoError(t, err)

@@ -1,4 +1,4 @@
-// A wait group for one actor and the goroutines that it started.
+// This file tracks an actor together with the goroutines that it has started.
 
 package actors
 
@@ -6,11 +6,10 @@ import (
 	"sync"
 )
 
-// waitGroup ends when its actor has stopped and every goroutine has returned. The last to finish calls
-// ended.
+// waitGroup finishes when its actor has stopped and all of its goroutines have returned. Whichever is last calls ended.
 type waitGroup struct {
 	mu    sync.Mutex
-	open  int // the actor counts as one
+	open  int // the running goroutines, plus one for the actor
 	wg    *sync.WaitGroup
 	ended func()
 }
@@ -20,7 +19,7 @@ func newWaitGroup(wg *sync.WaitGroup, ended func()) *waitGroup {
 	return &waitGroup{open: 1, wg: wg, ended: ended}
 }
 
-// start runs f on a goroutine, or returns false if the group has ended. f must not panic.
+// start runs f in a new goroutine, or returns false if the group has already finished. f must not panic.
 func (l *waitGroup) start(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -36,7 +35,7 @@ func (l *waitGroup) start(f func()) bool {
 	return true
 }
 
-// done is called once by the actor, and by every goroutine as its last act.
+// done is called once when the actor has stopped, and by each goroutine just before it returns.
 func (l *waitGroup) done() {
 	defer l.wg.Done()
 	l.mu.Lock()

@@ -1,4 +1,5 @@
-// The leadership watcher: it turns what the committed views want into spawn and poison messages.
+// This file contains the watcher, which tells the role supervisors when the committed view requires an instance to
+// start or stop.
 
 package actors
 
@@ -8,9 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// spawn and poison are what the watcher tells a role supervisor. They name the
-// epoch for the log; the supervisor asks the service again what is wanted, so a
-// doubled, late or reordered message does no harm.
+// spawn and poison are the watcher's messages to a role supervisor. Their epoch is only for the log. The supervisor
+// asks the service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
 type (
 	spawn  struct{ epoch fsm.Epoch }
 	poison struct{ epoch fsm.Epoch }
@@ -50,17 +50,17 @@ func (w *watcher) reconcile() {
 
 // request is what the watcher last asked of one role supervisor.
 type request struct {
-	live    fsm.Epoch // the tree it asked for; 0: none
-	highest fsm.Epoch // the highest epoch it ever asked for
+	live    fsm.Epoch // the epoch whose instance was requested, or 0 if none is
+	highest fsm.Epoch // the highest epoch that was ever requested
 }
 
-// next is the whole policy of the watcher, a pure function:
+// next returns the new request and the messages to send, given the wanted epoch. It is a pure function.
 //
-//	wanted             → messages
-//	what was asked for → none
-//	0                  → poison the tree asked for
-//	a higher epoch     → poison the tree asked for, if any; spawn
-//	any other epoch    → none: epochs only rise, so the view is an older one
+//	wanted epoch        messages
+//	the requested one   none
+//	0                   poison the requested instance
+//	a higher one        poison the requested instance, if any, and spawn
+//	any other           none, because epochs only rise and so the view must be outdated
 func (t request) next(want fsm.Epoch) (request, []any) {
 	if want == t.live || (want != 0 && want <= t.highest) {
 		return t, nil

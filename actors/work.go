@@ -1,4 +1,4 @@
-// Work: a function that a role actor runs under its guard for somebody else.
+// This file implements Do, which runs a caller's function under a role's guard.
 
 package actors
 
@@ -11,22 +11,22 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// MaxWork is how many pieces of work may wait in a role actor's mailbox, and
-// how many may run at a time.
+// MaxWork is the maximum number of [System.Do] calls that may be queued for a role, and also the maximum that may run
+// at a time.
 const MaxWork = 64
 
-// ErrOverloaded: the role actor has MaxWork pieces of work already.
+// ErrOverloaded means that the role already has MaxWork calls queued or running.
 var ErrOverloaded = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-ROLE-013",
 	Message: "the role has too much work queued", Hint: "retry with back-off"}
 
-// errRoleStopped answers work that met a role actor on its way out.
+// errRoleStopped is returned for work that reaches a role instance while it is stopping.
 var errRoleStopped = cluster.ErrFenced.Because("the role stopped before the work began")
 
-// errNotActive answers work that met a role before its reconciliation passed.
+// errNotActive is returned for work that reaches a role instance before its reconciliation has succeeded.
 var errNotActive = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-ROLE-014",
 	Message: "the role is not active yet", Hint: "retry with back-off"}
 
-// The states of a piece of work. Whoever moves it out of waiting must answer it.
+// These are the states of a work message. The goroutine that moves it out of workWaiting must send its answer.
 const (
 	workWaiting int32 = 0
 	workTaken   int32 = 1
@@ -37,7 +37,7 @@ const (
 type work struct {
 	do     func(context.Context, cluster.RoleGuard) error
 	state  atomic.Int32
-	answer chan error // buffered: exactly one answer
+	answer chan error // buffered, and receives exactly one value
 }
 
 func (w *work) take() bool { return w.state.CompareAndSwap(workWaiting, workTaken) }
@@ -48,11 +48,12 @@ func (w *work) refuse(err error) {
 	}
 }
 
-// Do runs a function under the role's guard on this node and returns its error.
-// The function runs off the mailbox, with a context that ends when the guard is
-// revoked. Fenced when the role is revoked before the function began, NotLeader
-// (FY-ROLE-001) when this process does not own the role, ErrOverloaded when
-// MaxWork is reached. When ctx ends first, a function that has begun goes on.
+// Do runs a function under the role's guard on this node, and returns its error. The function runs in its own
+// goroutine, with a context that is cancelled when the guard is revoked.
+//
+// Do returns [cluster.ErrNotOwner] if this process does not own the role, [cluster.ErrFenced] if the role is revoked
+// before the function starts, and ErrOverloaded if MaxWork is reached. If ctx is done first, Do returns, but a function
+// that has already started keeps running.
 func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context, cluster.RoleGuard) error) error {
 	t := s.instanceOf(role)
 	if t == nil {
@@ -77,7 +78,7 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 	}
 }
 
-// perform starts a piece of work that reached the actor.
+// perform starts the function of a work message, or refuses it.
 func (t *roleInstance) perform(w *work) {
 	g := t.currentGuard()
 	switch {

@@ -1,4 +1,4 @@
-// Work and mailboxes: bounded, answered in every case, counted when lost.
+// This file tests that queued work is limited and always answered, and that lost messages are counted.
 
 package actors
 
@@ -15,7 +15,7 @@ import (
 
 func nothing(context.Context, cluster.RoleGuard) error { return nil }
 
-// do calls Do on a goroutine and returns where its answer comes.
+// do calls Do in a goroutine, and returns a channel that receives its result.
 func (h *host) do(f func(context.Context, cluster.RoleGuard) error) <-chan error {
 	answer := make(chan error, 1)
 	go func() { answer <- h.sys.Do(h.t.Context(), role, f) }()
@@ -38,7 +38,7 @@ func TestWorkRunsUnderTheGuard(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestWorkBeforeActive(t *testing.T) {
+func TestWorkIsRefusedBeforeTheRoleIsActive(t *testing.T) {
 	p := &probe{role: role}
 	p.reconcile = func(ctx context.Context, _ cluster.RoleGuard) error {
 		select {
@@ -57,8 +57,8 @@ func TestWorkBeforeActive(t *testing.T) {
 	}, p)
 }
 
-// Poison ends the actor after its queue, and what is queued is answered FENCED.
-func TestPoisonDrainsAsFenced(t *testing.T) {
+// A poisoned actor stops after its queued messages, and refuses queued work with ErrFenced.
+func TestPoisonedActorRefusesQueuedWork(t *testing.T) {
 	for name, stuck := range map[string]time.Duration{"drained": 200 * time.Millisecond, "stopped after the grace": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, h *host) {
@@ -144,8 +144,8 @@ func TestWorkInFlightBounded(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// Ticks say nothing that one tick does not say, so a stuck actor's mailbox does not grow.
-func TestActorLifecycleTicksCoalesce(t *testing.T) {
+// Ticks are coalesced, so the mailbox of a stuck actor does not grow.
+func TestTicksAreCoalesced(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		release := make(chan struct{})
 		require.NoError(t, h.sys.Stall(pathLeader, release))
@@ -159,7 +159,7 @@ func TestActorLifecycleTicksCoalesce(t *testing.T) {
 	})
 }
 
-func TestDeadLettersCountedActorLifecycle(t *testing.T) {
+func TestDeadLettersAreCounted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.sys.send(instancePath(role, 99), &failed{errTest})
 		h.sys.proto.Root.Send(h.sys.pid(instancePath(role, 99)), &failed{errTest})
@@ -175,7 +175,7 @@ func TestDeadLettersCountedActorLifecycle(t *testing.T) {
 }
 
 // A stopped or stuck watcher does not stall commits.
-func TestApplyNeverBlocks(t *testing.T) {
+func TestStuckWatcherDoesNotBlockCommits(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		release := make(chan struct{})
 		require.NoError(t, h.sys.Stall(pathWatcher, release))
