@@ -1,4 +1,5 @@
-// The loop that built-in roles use: it runs a step when woken, and polls in case a wake-up is lost.
+// This file gives modules the loop that the built-in roles use. It runs a step when it is woken, and also polls in case
+// a wake-up is lost.
 
 package module
 
@@ -11,18 +12,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// A Step does one bounded piece of a role's work and returns when the next one is due at the latest; 0 means at once.
-// It passes the guard to Store.Fenced for every write. ctx ends when this daemon loses the role.
+// A Step does a limited amount of a role's work, and returns the longest time to wait before the next step. 0 means
+// that the next step runs immediately. A step must pass the guard to Store.Fenced for every write. Its context is
+// cancelled when this daemon loses the role.
 type Step func(ctx context.Context, guard cluster.RoleGuard) (next time.Duration, err error)
 
-// A Wake runs a loop's step early. Its method Notify() never blocks, and many calls cause one step.
+// A Wake makes a loop run its next step early. Its Notify method never blocks, and several calls may result in a single
+// step.
 type Wake = loop.Wake
 
-// NewWake makes a Wake with no wake-up pending.
+// NewWake returns a Wake with no wake-up pending.
 func NewWake() *Wake { return loop.NewWake() }
 
-// Loop repeats step while the role's guard is active; wake may be nil. A failed step is retried after a second. Five
-// failures in a row end the loop, and a failure after five seconds without PostgreSQL gives the role up.
+// Loop returns a loop that repeats step while the role's guard is active. The wake may be nil.
+//
+// A failed step is retried after a second. After five consecutive failures the loop returns, and its supervisor
+// restarts it. If a step fails after PostgreSQL has been unavailable for five seconds, the role is released.
 func (h Host) Loop(name string, wake *Wake, step Step) actors.Loop {
 	return loop.Config{Name: name, Step: loop.Step(step), Wake: wake, Retry: time.Second, Writable: h.Store.Writable, Logger: h.Logger}.Loop()
 }

@@ -1,5 +1,5 @@
-// Package module is the one seam through which a subsystem, Forgeyard's or an embedder's, becomes part of a daemon.
-// A subsystem receives a Host and returns a Module.
+// Package module defines how a subsystem becomes part of a daemon. Forgeyard's own subsystems and those of an embedder
+// use the same interface: a function that receives a [Host] and returns a [Module].
 package module
 
 import (
@@ -21,47 +21,60 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Module is one subsystem of the daemon. Only Name is required.
+// Module describes one subsystem of the daemon. Only Name is required.
 type Module struct {
-	Name     string           // lower-case letters, digits and underscores
-	Role     *actors.RoleSpec // runs on the one node that owns the role; an embedder's Raise defaults to Store.RaiseFence
-	RoleName string           // what tables and role_name call an embedder's role, such as "Counter"
-	Services []actors.Service // run on every node
-	// Background is work that starts as soon as the module is made and runs until the daemon stops. Unlike a service it
-	// runs outside the actor tree, and an error that it returns ends the daemon. After a panic it is started again.
-	// Its panics, and the failures that it passes to actors.Report, reach doctor. Forgeyard's own modules use Services.
-	Background     []actors.Service
-	Routes         []access.Route // on the API's listener and the administration socket
-	PrivateRoutes  []access.Route // on the administration socket alone
-	Collectors     []prometheus.Collector
-	Checks         []Check // readiness; an answer serves for a second
-	UncachedChecks []Check // readiness, asked at every probe
-	// Permissions are the module's own, such as "counter.read". Its routes can demand them, and tokens can hold them.
+	// Name consists of lower-case letters, digits and underscores.
+	Name string
+	// Role runs on the one node that owns the role. For an embedder's module, its Raise defaults to Store.RaiseFence.
+	Role *actors.RoleSpec
+	// RoleName is the display name of an embedder's role, such as "Counter". It appears in tables and in role_name
+	// fields.
+	RoleName string
+	// Services run on every node.
+	Services []actors.Service
+	// Background is work that starts as soon as the module is created, and runs until the daemon stops. Unlike a
+	// service, it runs outside the actor tree, and an error that it returns stops the daemon. It is restarted after a
+	// panic. The doctor command shows its panics, and the failures that it passes to [actors.Report]. Forgeyard's own
+	// modules use Services instead.
+	Background []actors.Service
+	// Routes are served on the API's listener and on the administration socket.
+	Routes []access.Route
+	// PrivateRoutes are served only on the administration socket.
+	PrivateRoutes []access.Route
+	Collectors    []prometheus.Collector
+	// Checks are conditions of readiness. The result of each is cached for a second.
+	Checks []Check
+	// UncachedChecks are conditions of readiness that are evaluated for every probe.
+	UncachedChecks []Check
+	// Permissions lists the permissions that the module defines, such as "counter.read". Its routes can require them,
+	// and tokens can hold them.
 	Permissions []access.Permission
-	// Migrations are goose files that only expand the schema. The role starts once they are applied. Forgeyard's own
-	// modules leave this nil: theirs are in package migrations and are applied before Raft starts.
+	// Migrations holds goose files, which may only expand the schema. The role starts once they are applied.
+	// Forgeyard's own modules leave this nil, because their files are in package migrations and are applied before Raft
+	// starts.
 	Migrations fs.FS
-	// Findings is what the module adds to doctor. It must return by the context's deadline.
+	// Findings returns the module's contribution to the doctor command. It must return by the context's deadline.
 	Findings func(context.Context) []health.Finding
 	// ServeAgents registers handlers on the agents' endpoint as soon as that opens, which is after the roles have
 	// started. It is never called on a daemon without a certificate.
 	ServeAgents func(*transport.Endpoint)
-	// Close frees what the module holds. The daemon calls it once when it stops, after the roles and the API have ended.
+	// Close releases the module's resources. The daemon calls it once during shutdown, after the roles and the API have
+	// stopped.
 	Close func(context.Context) error
 }
 
-// Check is one condition of readiness. Ask returns nil while it holds.
+// Check is one condition of readiness. Ask returns nil if the condition holds.
 type Check struct {
 	Name string
 	Ask  func(ctx context.Context) error
 }
 
-// Host is what a daemon offers to a module.
+// Host holds the dependencies that a daemon provides to a module.
 type Host struct {
 	Self         cluster.Identity
 	Store        *store.Store
 	Coordination cluster.Backend
-	Blobs        artifact.Store // nil without an artifact store
+	Blobs        artifact.Store // nil if no artifact store is configured
 	Bus          *events.Bus
 	DataDir      string
 	Logger       *slog.Logger
@@ -72,5 +85,5 @@ type Host struct {
 	Audit    cluster.Audit
 }
 
-// New makes a module for a starting daemon. It must start no goroutine: that is what Services are for.
+// New creates a module while the daemon starts. It must not start goroutines; use Module.Services for those.
 type New func(Host) (Module, error)
