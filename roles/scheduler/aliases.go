@@ -1,11 +1,11 @@
-// Aliases of this package's API types. They are declared in roles/scheduler/model, so that a client can import them
-// alone.
+// This file aliases the package's API types. They are declared in roles/scheduler/model, so that a client can import
+// them without the scheduler.
 
 package scheduler
 
 import "github.com/forgeyard/forgeyard/roles/scheduler/model"
 
-// Types that package model defines and documents.
+// These types are defined and documented in package model.
 type (
 	WhyDocument    = model.WhyDocument
 	QueuesDocument = model.QueuesDocument
@@ -21,7 +21,7 @@ type (
 	JobWhy         = model.JobWhy
 )
 
-// Constants that package model defines and documents.
+// These constants are defined and documented in package model.
 const (
 	WaitsForScheduler = model.WaitsForScheduler
 	WaitsForCancel    = model.WaitsForCancel

@@ -1,4 +1,4 @@
-// What leases and a new leader cost.
+// This file benchmarks leasing and the start of a new epoch.
 
 package scheduler
 
@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// backlog stores n queued jobs in runs of 1,000, spread over queues and kinds of
-// labels. It is the database's work alone, so that millions take seconds.
+// backlog stores n queued jobs in runs of 1,000, spread over queues and label sets. The database generates the rows
+// itself, so millions take only seconds.
 func (p *plane) backlog(n, queues, kinds int) {
 	p.Helper()
 	p.exec(`INSERT INTO forge.runs (id, name, request_digest, queue)
@@ -30,8 +30,9 @@ func (p *plane) backlog(n, queues, kinds int) {
 	p.exec(`ALTER TABLE forge.jobs ENABLE TRIGGER jobs_born`)
 }
 
-// BenchmarkFencedLease times the scheduler's real batch beside the same batch on a database without a fence, in turns.
-// The server does not sync, so no disk hides the fence. What was leased is completed between the batches, not timed.
+// BenchmarkFencedLease alternates between the scheduler's real batch and the same batch on a database without a fence.
+// The server does not sync, so disk latency cannot hide the cost of the fence. The leased jobs are completed between
+// the batches, outside the timing.
 func BenchmarkFencedLease(b *testing.B) {
 	const rounds = 101
 	var logs float64
@@ -72,8 +73,8 @@ func (p *plane) completeAll() {
 		UPDATE forge.jobs j SET state = 'succeeded', finished_at = now() FROM ended WHERE j.id = ended.job_id`)
 }
 
-// BenchmarkReconcile measures what a new leader does before its first lease,
-// and the first batch, with a long queue; MiB is what the heap grew by.
+// BenchmarkReconcile measures a new leader's reconciliation and first batch with a long queue. The MiB metric is the
+// growth of the heap.
 func BenchmarkReconcile(b *testing.B) {
 	for _, n := range []int{100_000, 1_000_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -112,8 +113,8 @@ func heapMiB() float64 {
 	return float64(m.HeapAlloc) / (1 << 20)
 }
 
-// BenchmarkFirstTransaction measures what stands between a raised fence and the
-// first leases, on sessions that have planned it ahead and on those that have not, in turns.
+// BenchmarkFirstTransaction measures the time from raising the fence to the first leases. It alternates between
+// sessions that have prepared the statements and sessions that have not.
 func BenchmarkFirstTransaction(b *testing.B) {
 	const rounds, batch = 15, 32
 	p := newPlane(b, Config{})
@@ -130,7 +131,7 @@ func BenchmarkFirstTransaction(b *testing.B) {
 			st, err := store.Open(b.Context(), cfg)
 			require.NoError(b, err)
 			s := New(Config{Store: st, BatchSize: batch})
-			<-time.After(time.Second) // its sessions are opened in the background
+			<-time.After(time.Second) // The store opens its sessions in the background.
 			p.exec(`UPDATE forge.agents SET last_seen = coordination.clock()`)
 			g := p.lead()
 			began := time.Now()

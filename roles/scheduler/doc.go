@@ -1,5 +1,8 @@
-// Package scheduler is the SchedulerLeader role. Under its fence it leases queued jobs
-// to agents, expires leases, advances the lease clock and prunes finished runs.
+// Package scheduler implements the SchedulerLeader role. It leases queued jobs to agents, expires leases, advances the
+// lease clock and prunes finished runs. All of its writes are fenced.
 //
-// Start at [New] and DESIGN.md.
+// A lease is one attempt of a job on one agent. Its dispatch is the row that tells a daemon to send the lease to that
+// agent. A kind of job is a pair of a queue and a set of labels.
+//
+// Start reading at [New] and DESIGN.md.
 package scheduler

@@ -1,4 +1,5 @@
-// The lease clock and lease expiry. Both count only the time in which a scheduler was active.
+// This file advances the lease clock and expires leases. Only time in which a scheduler was active counts towards a
+// lease's expiry.
 
 package scheduler
 
@@ -10,14 +11,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// advanceSQL sets the tick to now. A gap of more than $1 since the last tick means that no scheduler was active, and
-// every active lease is extended by exactly that gap. Heartbeats may not have been deliverable then, so a dead agent
-// cannot be told from a live one. Tick and leases change in one statement, so no gap is added twice. Leases are locked
-// in id order, as everywhere. Reconciliation ($1 = 0) always locks them, because it next waits for locks on their
-// dispatches.
+// advanceSQL advances the lease clock by setting its tick to the current time. A gap of more than $1 since the last
+// tick means that no scheduler was active, and every active lease is extended by exactly that gap. Heartbeats may not
+// have been deliverable then, so a dead agent cannot be told from a live one. The tick and the leases change in one
+// statement, so no gap is added twice. Leases are locked in id order, as everywhere else. Reconciliation ($1 = 0)
+// always locks them, because it next waits for locks on their dispatches.
 //
-// If PostgreSQL's clock went back by more than a second, existing leases would last longer by that much. So none is
-// extended, and each is capped at the lifetime of a new lease ($2). aheadSQL corrects the other timestamps.
+// If PostgreSQL's clock went back by more than a second, existing leases would last longer by that much. In that case
+// no lease is extended, and each is capped at the lifetime of a new lease ($2). aheadSQL corrects the other timestamps.
 const advanceSQL = `
 WITH moment AS MATERIALIZED (
   SELECT t.at, coordination.clock() AS now FROM forge.tick t FOR UPDATE), gap AS MATERIALIZED (
@@ -30,12 +31,13 @@ WITH moment AS MATERIALIZED (
   UPDATE forge.tick SET at = gap.now, epoch = coordination.fenced_epoch(), generation = coordination.fenced_generation() FROM gap)
 SELECT lost, back FROM gap`
 
-// aheadSQL caps timestamps that lie impossibly far in the future, because they were written before the clock went
-// back. Until the clock caught up, a dead agent would look alive, an agent that ignores its leases would not be
-// quarantined, and a retry would wait.
+// aheadSQL caps timestamps that are impossibly far in the future, because they were written before the clock went back.
+// Otherwise, until the clock caught up, a dead agent would look alive, an agent that ignores its leases would not be
+// quarantined, and a retry would be delayed.
 //
-// It locks jobs and agents, so it is a separate statement and the last one that locks: the parts of one statement lock
-// in no defined order. It skips locked rows; a live agent updates its own row anyway.
+// It locks jobs and agents, and the parts of one statement lock in no defined order. It is therefore a separate
+// statement, and the last one in its transaction that locks. It skips locked rows, since a live agent updates its own
+// row anyway.
 const aheadSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), late AS (
   SELECT j.id FROM forge.jobs j
@@ -51,15 +53,15 @@ UPDATE forge.agents a SET last_seen = least(a.last_seen, moment.now),
 
 // clock is the result of advanceSQL.
 type clock struct {
-	lost time.Duration // added to every active lease
+	lost time.Duration // the time without a scheduler, which was added to every active lease
 	back time.Duration // how far PostgreSQL's clock went back
 }
 
-// outage is the gap between two ticks above which no scheduler counts as having been active. Reconciliation uses 0,
-// because none is active between two epochs.
+// outage returns the longest gap between two ticks during which a scheduler still counts as active. Reconciliation uses
+// 0 instead, because no scheduler is active between two epochs.
 func (s *Scheduler) outage() time.Duration { return 3 * s.cfg.Tick }
 
-// queueClock queues advanceSQL; it must come first in its transaction.
+// queueClock adds advanceSQL to the batch. It must be the first statement of its transaction that locks rows.
 func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 	b.Queue(advanceSQL, longer, s.cfg.LeaseTTL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.lost, &c.back) })
 }
@@ -70,16 +72,16 @@ func (c clock) warn(log *slog.Logger) {
 	}
 }
 
-// expireSQL ends the leases that have expired. The job returns to its old place in the queue. If that was its last
-// attempt it fails, and its dependents never run. If cancellation was requested it is cancelled. The leases'
-// dispatches are voided by a later statement.
+// expireSQL marks overdue leases as expired. Each job returns to its old place in the queue. If that was its last
+// attempt, it fails and its dependents never run. If cancellation was requested, it is cancelled. A later statement
+// voids the leases' dispatches.
 //
-// It never waits for a lock. A lease is left for a later round if an agent is extending or completing it, or if
-// another transaction has locked its job or one of the job's dependents.
+// It never waits for a lock. A lease is left for a later round if an agent is extending or completing it, or if another
+// transaction has locked its job or one of the job's dependents.
 //
-// An agent that sent a heartbeat after it was offered leases, but accepted none before they expired, has a stuck work
-// loop. The third such round in a row quarantines it. Rounds are counted, not leases: all leases offered before the
-// last count belong to that round, whenever they expire. Accepting a lease resets the count.
+// An agent has a stuck work loop if it sent a heartbeat after it was offered leases, but accepted none before they
+// expired. The third such round in a row quarantines it. The statement counts rounds and not leases: all leases that
+// were offered before the last count belong to that round, whenever they expire. Accepting a lease resets the count.
 const expireSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), over AS MATERIALIZED (
   SELECT l.id, l.job_id, l.agent_id, l.reason, l.accepted_at IS NULL AS unaccepted, l.cancel_requested_at IS NOT NULL AS cancelled
@@ -114,21 +116,22 @@ WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), over AS MATERI
          quarantine_reason = CASE WHEN a.unaccepted + 1 >= $3::int AND a.quarantined_at IS NULL
            THEN 'it accepted none of the last ' || (a.unaccepted + 1) || ' leases offered to it before they expired' ELSE a.quarantine_reason END
     FROM doubted, moment WHERE a.id = doubted.id
-  RETURNING a.id, a.unaccepted)` + doomSQL + `
+  RETURNING a.id, a.unaccepted)` + updateDependentsSQL + `
 SELECT (SELECT count(*) FROM ended), (SELECT count(*) FROM lapsed), (SELECT coalesce(array_agg(id ORDER BY id), '{}') FROM counted WHERE unaccepted = $3::int)`
 
 // unacceptedLimit is the number of consecutive rounds of unaccepted leases after which an agent is quarantined.
 const unacceptedLimit = 3
 
-// expired is what a round of expiry did.
+// expired is the result of expireSQL.
 type expired struct {
-	requeued    int64    // jobs that were queued again or ended
+	requeued    int64    // jobs that were queued again, failed or cancelled
 	leases      int64    // leases that expired
-	quarantined []string // agents
+	quarantined []string // the ids of the agents that were quarantined
 }
 
-// queueExpiry ends up to BatchSize expired leases. The lease clock must be advanced earlier in the same transaction.
-// Otherwise the first round after an outage would end every lease that could not be extended during it.
+// queueExpiry adds a statement to the batch that expires up to BatchSize leases. The lease clock must be advanced
+// earlier in the same transaction. Otherwise the first round after an outage would expire every lease that could not be
+// extended during it.
 func (s *Scheduler) queueExpiry(b *pgx.Batch, e *expired) {
 	b.Queue(expireSQL, s.cfg.BatchSize, s.cfg.AgentTTL, unacceptedLimit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&e.requeued, &e.leases, &e.quarantined)

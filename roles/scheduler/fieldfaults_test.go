@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind.
+// This file tests faults that are known from production use of similar systems.
 
 package scheduler
 
@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Somebody holds an old snapshot, so that nothing of what has ended can be
-// vacuumed. Leasing stays as fast as it was: its statements read no ended rows.
-func TestFieldFaultPgLocksTx(t *testing.T) {
-	t.Run("FB-070", func(t *testing.T) {
+// Another session holds an old snapshot, so finished rows cannot be vacuumed. Leasing must stay as fast as before,
+// because its statements read no finished rows.
+func TestOldSnapshotDoesNotSlowLeasing(t *testing.T) {
+	t.Run("old snapshot", func(t *testing.T) {
 		p := newPlane(t, Config{})
 		g := p.lead()
 		p.agent("a", 64)
@@ -38,7 +38,7 @@ func TestFieldFaultPgLocksTx(t *testing.T) {
 		var seen int
 		require.NoError(t, old.QueryRow(t.Context(), `SELECT count(*) FROM forge.jobs`).Scan(&seen))
 		require.Zero(t, seen, "the snapshot is as old as the first round")
-		// A busy machine slows some batches, so the quickest of the first and of the last ones are compared.
+		// A busy machine slows some batches, so compare the fastest of the first ten with the fastest of the last ten.
 		require.Less(t, slices.Min(took[len(took)-10:]), 20*slices.Min(took[:10]))
 	})
 }

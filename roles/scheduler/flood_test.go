@@ -1,4 +1,4 @@
-// Floods of queues, labels and jobs: what is told of them stays bounded, true and quick.
+// This file tests that reports stay small, correct and fast with very many queues, labels and jobs.
 
 package scheduler
 
@@ -11,8 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// flood stores n queued jobs of a run in its queue, with the labels that an SQL
-// expression over their number i gives.
+// flood stores n queued jobs of one run in a queue. The labels argument is an SQL expression over the job's number i.
 func (p *plane) flood(run, queue string, n int, labels string) {
 	p.Helper()
 	p.exec(`INSERT INTO forge.runs (id, name, request_digest, queue) VALUES ($1, 'flood', decode(repeat('00', 32), 'hex'), $2) ON CONFLICT DO NOTHING`, run, queue)
@@ -21,9 +20,8 @@ func (p *plane) flood(run, queue string, n int, labels string) {
 		  FROM generate_series(1, $3::int) i`, run, queue, n)
 }
 
-// TestSurveyOfAFlood: queues and sets of labels beyond those listed are counted
-// together, and no job is lost in the sums.
-func TestSurveyOfAFlood(t *testing.T) {
+// Queues and label sets beyond the listed ones are counted together, and every job is included in the sums.
+func TestSurveySumsTheQueuesBeyondItsLimit(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 4, "l7", "x")
@@ -53,7 +51,7 @@ func TestSurveyOfAFlood(t *testing.T) {
 	require.Equal(t, s.Depth, sum)
 
 	r := prometheus.NewRegistry()
-	r.MustRegister(queueFigures{p.meter})
+	r.MustRegister(queueCollector{p.meter})
 	families, err := r.Gather()
 	require.NoError(t, err)
 	for _, f := range families {
@@ -63,9 +61,8 @@ func TestSurveyOfAFlood(t *testing.T) {
 	}
 }
 
-// TestWhyAhead counts the jobs that come first across the kinds of a queue, in
-// its order, and says when there may be more than it counted.
-func TestWhyAhead(t *testing.T) {
+// The count of jobs ahead covers all kinds in the queue, follows the queue's order, and says when it may be incomplete.
+func TestWhyCountsTheJobsAheadInTheQueue(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 4, "other")
 	ahead := func(job int) (int, bool) {
@@ -92,7 +89,7 @@ func TestWhyAhead(t *testing.T) {
 		require.Equal(t, exactly(job), n)
 		require.False(t, more)
 	}
-	p.exec(`SET session_replication_role = replica`) // the flood goes as it came
+	p.exec(`SET session_replication_role = replica`) // Delete the jobs directly, without triggers.
 	p.exec(`DELETE FROM forge.jobs WHERE run_id = $1`, run(3))
 	p.flood(run(3), "q", 300, `ARRAY['m' || i]`)
 	n, more := ahead(0)

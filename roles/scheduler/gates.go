@@ -1,6 +1,7 @@
-// Gates: concurrency groups, the results that a rerun reuses, and jobs that run only after a failure.
+// This file handles the gates, which are conditions other than needs that hold a job back: concurrency groups, results
+// that a rerun reuses, and jobs that run only after a failure.
 //
-// Like the upkeep, these statements skip locked rows and find them again in a later round.
+// Like those of housekeeping, these statements skip locked rows and retry them in a later round.
 
 package scheduler
 
@@ -15,11 +16,12 @@ import (
 // gatedSQL is true if any gate has work. A fleet that uses no gates runs only this check.
 const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure'))`
 
-// A run keeps its turn until its last job has ended, also after it was cancelled.
+// leaveGateSQL removes finished runs from gated_runs. A run keeps its turn in its concurrency group until its last job
+// has finished, even if it was cancelled.
 const leaveGateSQL = `
 DELETE FROM forge.gated_runs g WHERE (SELECT j.id FROM forge.jobs j WHERE j.run_id = g.run_id AND j.finished_at IS NULL LIMIT 1) IS NULL`
 
-// supersededSQL lists the runs that a later run of their group cancels.
+// supersededSQL lists the runs that are cancelled by a later run of their concurrency group.
 const supersededSQL = `
 WITH superseded AS MATERIALIZED (
   SELECT g.run_id, n.run_id AS newer FROM forge.gated_runs g
@@ -32,7 +34,8 @@ const supersedeJobsSQL = supersededSQL + `, due AS (
 UPDATE forge.jobs j SET cancel_requested_at = coordination.clock(), reason = 'superseded by run ' || due.newer || ' of its concurrency group'
   FROM due WHERE j.id = due.id`
 
-// As in a client's cancellation, a lease that no agent has accepted expires at once.
+// supersedeLeasesSQL cancels the leases of superseded runs. As when a client cancels a run, a lease that no agent has
+// accepted expires immediately.
 const supersedeLeasesSQL = supersededSQL + `, due AS (
   SELECT l.id FROM superseded s JOIN forge.jobs j ON j.run_id = s.run_id JOIN forge.leases l ON l.job_id = j.id AND l.state = 'active'
    WHERE j.cancel_requested_at IS NOT NULL AND l.cancel_requested_at IS NULL FOR NO KEY UPDATE OF l SKIP LOCKED)
@@ -40,7 +43,8 @@ UPDATE forge.leases l SET cancel_requested_at = coordination.clock(),
        expires_at = CASE WHEN l.accepted_at IS NULL THEN least(l.expires_at, coordination.clock()) ELSE l.expires_at END
   FROM due WHERE l.id = due.id`
 
-// The turn is stored, because submissions can commit out of order: the first row of a group may not be the one that runs.
+// giveTurnSQL marks the run that may execute next in each concurrency group. The turn has to be stored because
+// submissions can commit out of order, so the first row of a group may not be the run that is executing.
 const giveTurnSQL = `
 UPDATE forge.gated_runs g SET has_turn = true
   FROM (SELECT DISTINCT ON (group_key) run_id, has_turn FROM forge.gated_runs WHERE group_key IS NOT NULL ORDER BY group_key, has_turn DESC, seq) first
@@ -53,9 +57,10 @@ WITH due AS (
    WHERE g.has_turn)
 UPDATE forge.jobs j SET held = false, unmet = CASE WHEN j.unmet < 0 THEN j.unmet ELSE j.unmet - 1 END FROM due WHERE j.id = due.id`
 
-// A reused job gets the state of the earlier one, and a copy of its last lease with the log and the outputs. So readers
-// treat it like any job, and it does not depend on the retention of the earlier run. The copy's id sorts beside the
-// original's, as retention expects of rows of that age. If an output has been deleted meanwhile, the job fails.
+// reuseSQL completes the jobs of a rerun that reuse an earlier result. Such a job gets the state of the earlier job,
+// and a copy of its last lease with the log and the outputs. Readers can therefore treat it like any other job, and it
+// does not depend on the retention of the earlier run. The copy's id sorts next to the original's, as retention expects
+// for rows of that age. If an output has been deleted in the meantime, the job fails.
 const reuseSQL = `
 WITH cause AS MATERIALIZED (
   SELECT j.* FROM forge.gated_runs g CROSS JOIN LATERAL (
@@ -80,12 +85,12 @@ WITH cause AS MATERIALIZED (
          attempt = (e.lease IS NOT NULL AND NOT e.gone)::integer,
          reason = CASE WHEN e.gone THEN 'its result in run ' || j.reuses || ' has been deleted; rerun this job' ELSE e.reason END
     FROM earlier e WHERE j.id = e.id AND j.state = 'blocked'
-  RETURNING j.id, j.state, j.allow_failure)` + doomSQL + `
+  RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
-// afterFailureSQL decides the jobs that run only after a failure, once all their needs have ended. Such a job is
-// queued if a direct or indirect need has failed without allow_failure. Otherwise it gets unmet = -1, and the upkeep
-// skips it.
+// afterFailureSQL handles the jobs that run only after a failure, once all of their needs have finished. Such a job is
+// queued if a direct or indirect need has failed without allow_failure. Otherwise it gets unmet = -1, and housekeeping
+// marks it as skipped.
 const afterFailureSQL = `
 WITH due AS MATERIALIZED (
   SELECT id, run_id, needs FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure' AND cancel_requested_at IS NULL
@@ -100,7 +105,7 @@ UPDATE forge.jobs j SET state = CASE WHEN judged.runs THEN 'queued' ELSE j.state
        queued_at = coordination.clock()
   FROM judged WHERE j.id = judged.id`
 
-// openGates moves every gate one step, in one fenced transaction, and reports whether a job has changed.
+// openGates advances every gate by one step, in one fenced transaction, and reports whether a job has changed.
 func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed bool, err error) {
 	var superseded, moved, reused int64
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -116,7 +121,7 @@ func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed
 		return false, err
 	}
 	if superseded > 0 {
-		s.cfg.Dispatched() // the daemons that hold the agents' sessions then send the cancellations
+		s.cfg.Dispatched() // This makes the daemons that hold the agents' sessions send the cancellations.
 	}
 	if moved+reused > 0 {
 		s.leases.Notify()

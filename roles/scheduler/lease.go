@@ -1,4 +1,4 @@
-// Creating leases. Each fenced round trip writes the planned batch and reads the input of the next plan.
+// This file creates leases. Each fenced round trip writes the planned batch, and reads the input for the next plan.
 
 package scheduler
 
@@ -15,14 +15,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// leaseSQL writes the planned leases. The plan may be stale, so everything is rechecked. An agent gets only as many
-// jobs as it has free slots now, and none if it takes no work. A job is skipped if it is no longer queued, was
-// cancelled, needs labels that the agent no longer has, or is locked. A stale plan therefore makes fewer leases, but
-// never a wrong one. Attempt, lease and dispatch are written atomically.
+// leaseSQL writes the planned leases. The plan may be stale, so everything is checked again. An agent gets only as many
+// jobs as it has free slots now, and none if it is not accepting work. A job is skipped if it is no longer queued, was
+// cancelled, needs labels that the agent no longer has, or is locked. A stale plan therefore creates fewer leases, but
+// never a wrong one. The attempt, the lease and the dispatch are written atomically.
 //
-// The state is not compared with "=", which could make the planner use the queue index instead of the primary key. The
-// update finds each locked row by ctid, which saves a second index lookup. A row that changed after the statement
-// began is not found by its ctid, and is planned again.
+// The state is not compared with "=", which could make the query planner use the queue index instead of the primary
+// key. The update finds each locked row by ctid, which saves a second index lookup. A row that changed after the
+// statement began is not found by its ctid, and is planned again.
 const leaseSQL = `
 WITH offered AS MATERIALIZED (
   SELECT o.job, o.agent, o.lease, o.n, row_number() OVER (PARTITION BY o.agent COLLATE "C" ORDER BY o.n) AS nth
@@ -43,67 +43,68 @@ WITH offered AS MATERIALIZED (
   INSERT INTO forge.dispatch (lease_id, agent_id, epoch, generation, issued_at) SELECT lease, agent, epoch, generation, now FROM taken, fence)
 SELECT n FROM taken ORDER BY n`
 
-// planOnceSQL makes a transaction use generic plans. For a small batch the server would otherwise plan each statement
-// anew, which takes longer than running it. A generic plan estimates "LIMIT $1" at a tenth of the rows, so later
-// statements must not join the result of such a limit to a large table.
+// planOnceSQL makes a transaction use generic query plans. For a small batch the server would otherwise plan each
+// statement again, which takes longer than running it. A generic plan estimates "LIMIT $1" at a tenth of the rows, so
+// later statements must not join the result of such a limit to a large table.
 const planOnceSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-// ledger is the scheduler's in-memory state for one epoch, kept between round trips. It holds at most one window, and
-// is not authoritative: the next round trip verifies it.
-type ledger struct {
+// epochState is the scheduler's in-memory state for one epoch, kept between round trips. It holds at most one window.
+// It is not authoritative, because the next round trip verifies it.
+type epochState struct {
 	generation, epoch uint64
 
-	mu     sync.Mutex // one batch at a time
-	known  bool       // turns has been loaded from the database
+	mu     sync.Mutex // held for the duration of a batch
+	known  bool       // whether turns has been loaded from the database
 	turns  turns
 	warmth warmth
-	wants  map[string][]want // of the last window's jobs, by id
-	picks  []pick            // the plan of the next batch
-	from   place             // where the next window starts
-	lastID uint64            // counts the lease ids of this epoch
+	wants  map[string][]want // the assets that the last window's jobs can use, by job id
+	picks  []pick            // the plan for the next batch
+	from   windowCursor      // where the next window starts
+	lastID uint64            // the number of lease ids that were generated in this epoch
 }
 
-// ledgerOf returns the ledger of the guard's epoch, and creates it for a new epoch. A past epoch gets a throwaway
-// ledger, because the database refuses its guard anyway.
-func (s *Scheduler) ledgerOf(g cluster.RoleGuard) *ledger {
+// stateOf returns the state for the guard's epoch, and creates it if the epoch is new. An earlier epoch gets a
+// temporary state, because the database refuses its guard anyway.
+func (s *Scheduler) stateOf(g cluster.RoleGuard) *epochState {
 	generation, epoch := uint64(g.Generation()), uint64(g.Epoch())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.ledger
+	l := s.epochState
 	switch {
 	case l != nil && l.generation == generation && l.epoch == epoch:
 		return l
 	case l != nil && (generation < l.generation || generation == l.generation && epoch < l.epoch):
-		return &ledger{generation: generation, epoch: epoch}
+		return &epochState{generation: generation, epoch: epoch}
 	}
-	s.ledger = &ledger{generation: generation, epoch: epoch}
-	return s.ledger
+	s.epochState = &epochState{generation: generation, epoch: epoch}
+	return s.epochState
 }
 
 // LeaseBatch leases up to BatchSize queued jobs to agents with free capacity, in the order that plan defines, and
-// returns how many. It is the only way to create a lease. Its transactions are fenced by the guard and decided by
-// PostgreSQL alone; no job needs a Raft proposal.
+// returns the number of leases. It is the only way to create a lease. Its transactions are fenced by the guard and
+// involve only PostgreSQL; no job needs a Raft proposal.
 //
-// One batch is one fenced round trip, which also reads the input of the next plan. An extra read comes first only if
-// there is no plan. After an error, either no lease was made, or the outcome is unknown and the guard is revoked.
+// One batch takes one fenced round trip, which also reads the input for the next plan. An extra read is needed first
+// only if there is no plan yet. After an error, either no lease was created, or the outcome is unknown and the guard is
+// revoked.
 func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, error) {
 	if s.cfg.Hold() != "" {
 		return 0, nil
 	}
-	l := s.ledgerOf(g)
+	l := s.stateOf(g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.picks) == 0 {
-		if _, err := s.trip(ctx, g, l); err != nil {
+		if _, err := s.roundTrip(ctx, g, l); err != nil {
 			return 0, fmt.Errorf("read the queue: %w", err)
 		}
 	}
-	for range 2 { // if a stale plan makes no lease, try once more with the fresh one
+	for range 2 { // If a stale plan creates no lease, try once more with the fresh one.
 		if len(l.picks) == 0 {
 			return 0, nil
 		}
 		began := time.Now()
-		n, err := s.trip(ctx, g, l)
+		n, err := s.roundTrip(ctx, g, l)
 		if err != nil {
 			return 0, fmt.Errorf("lease jobs: %w", err)
 		}
@@ -115,14 +116,14 @@ func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, e
 	return 0, nil
 }
 
-// trip is one fenced transaction in one round trip. It writes the planned leases, queues the jobs that have become
-// ready, and reads the next window. Then it plans the next batch.
-func (s *Scheduler) trip(ctx context.Context, g cluster.RoleGuard, l *ledger) (int, error) {
+// roundTrip runs one fenced transaction that writes the planned leases, queues the jobs that have become ready, and
+// reads the next window. It then plans the next batch, and returns the number of leases that it created.
+func (s *Scheduler) roundTrip(ctx context.Context, g cluster.RoleGuard, l *epochState) (int, error) {
 	picks := l.picks
-	l.picks = nil // a plan is used once, even if the transaction fails
+	l.picks = nil // A plan is used only once, even if the transaction fails.
 	var made []int
 	var w window
-	var next place
+	var next windowCursor
 	history := l.turns
 	err := s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(planOnceSQL)
@@ -151,8 +152,8 @@ func (s *Scheduler) trip(ctx context.Context, g cluster.RoleGuard, l *ledger) (i
 	return len(made), nil
 }
 
-// planNext plans the next batch. The caller holds mu.
-func (l *ledger) planNext(w window, next place, limit int) {
+// planNext plans the next batch. The caller must hold l.mu.
+func (l *epochState) planNext(w window, next windowCursor, limit int) {
 	w.warmth, l.wants = l.warmth, map[string][]want{}
 	for _, j := range w.jobs {
 		if j.wants != nil {
@@ -173,12 +174,12 @@ func (s *Scheduler) queueLeases(b *pgx.Batch, ids [][16]byte, picks []pick, made
 	})
 }
 
-// ids returns lease ids that increase in creation order across all epochs of a generation. An id is a version 8 UUID
-// made of the epoch, a counter, and 32 random bits that avoid collisions with an older generation. The order lets a
-// new leader rebuild the queues' turns, and keeps index inserts at one end.
-func (l *ledger) ids(n int) [][16]byte {
+// ids returns n lease ids. Ids increase in creation order across all epochs of a generation. Each is a version 8 UUID
+// that consists of the epoch, a counter, and 32 random bits that avoid collisions with an older generation. The order
+// lets a new leader work out which queue is next, and keeps index inserts at one end.
+func (l *epochState) ids(n int) [][16]byte {
 	salt := make([]byte, 4*n)
-	_, _ = rand.Read(salt) // never fails
+	_, _ = rand.Read(salt) // It never fails.
 	ids := make([][16]byte, n)
 	for i := range ids {
 		l.lastID++
@@ -191,7 +192,7 @@ func (l *ledger) ids(n int) [][16]byte {
 	return ids
 }
 
-// lease is the lease loop's step. It runs one batch, and asks to run again at once while more work is planned.
+// lease is the step of the lease loop. It runs one batch, and asks to run again immediately if more work is planned.
 func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	if s.cfg.Hold() != "" {
 		return s.cfg.Tick, nil
@@ -202,26 +203,27 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 		return 0, err
 	}
 	if n > 0 {
-		s.cfg.Dispatched() // only after the commit is confirmed may anything act on the leases
+		s.cfg.Dispatched() // Nothing may act on the leases before the commit is confirmed.
 		s.cfg.Logger.Debug("leased", "leases", n, "epoch", g.Epoch(), "took", time.Since(began))
 	}
-	l := s.ledgerOf(g)
+	l := s.stateOf(g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case len(l.picks) > 0 && n == 0:
-		return s.cfg.Tick / 10, nil // the planned rows are locked, so back off
+		return s.cfg.Tick / 10, nil // The planned rows are locked, so back off.
 	case l.pending():
 		return 0, nil
 	}
-	return s.quiet(), nil
+	return s.idlePoll(), nil
 }
 
-// pending reports whether there is a plan, or a part of the queue that this pass has not read. The caller holds mu.
-func (l *ledger) pending() bool {
+// pending reports whether there is a plan, or a part of the queue that this pass has not read. The caller must hold
+// l.mu.
+func (l *epochState) pending() bool {
 	return len(l.picks) > 0 || !l.from.start()
 }
 
-// quiet is the lease loop's polling interval, in case a wake-up is lost. It can be long, because the upkeep checks for
-// work every tick and wakes the loop.
-func (s *Scheduler) quiet() time.Duration { return 30 * s.cfg.Tick }
+// idlePoll returns the lease loop's polling interval, which matters only if a wake-up is lost. It can be long, because
+// housekeeping checks for work on every tick and wakes the loop.
+func (s *Scheduler) idlePoll() time.Duration { return 30 * s.cfg.Tick }

@@ -1,4 +1,4 @@
-// Making leases: in which order, by whom, and what they record.
+// This file tests in which order leases are created, who may create them, and what they record.
 
 package scheduler
 
@@ -16,8 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestLeaseBatch shows that a batch serves the queue in its order, within the
-// agents' capacity and labels, and nowhere else is a lease made.
+// A batch leases jobs in queue order, within the agents' capacity and labels, and nothing else creates a lease.
 func TestLeaseBatch(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 4})
 	g := p.lead()
@@ -26,7 +25,7 @@ func TestLeaseBatch(t *testing.T) {
 	p.submit(8, func(i int, j *runner.JobSpec) {
 		switch i {
 		case 0:
-			j.Labels = []string{"gpu"} // nobody has one: it must hold up nobody
+			j.Labels = []string{"gpu"} // No agent has this label, and the job must not block the others.
 		case 7:
 			j.Priority = 5
 		}
@@ -70,11 +69,10 @@ func TestLeaseBatch(t *testing.T) {
 	}
 }
 
-// TestLeaseRow shows what a lease records.
-func TestLeaseRow(t *testing.T) {
+func TestLeaseRecordsItsAgentEpochAndTimes(t *testing.T) {
 	p := newPlane(t, Config{LeaseTTL: 42 * time.Second})
 	p.lead()
-	g := p.lead() // so that epochs have a past
+	g := p.lead() // Start a second epoch, so that the lease does not have the first.
 	p.agent("a", 1)
 	run := p.submit(1, nil)
 	require.Equal(t, 1, p.batch(g))
@@ -95,15 +93,14 @@ func TestLeaseRow(t *testing.T) {
 	require.EqualValues(t, g.Epoch(), one[int64](p, `SELECT epoch FROM forge.dispatch`))
 }
 
-// TestLeaseExpiryUsesDBTime shows that the daemon's clock plays no part: with a
-// database hours away from it, a lease lives exactly as long.
+// The daemon's clock must not matter. A lease lasts equally long if the database's clock differs from it by hours.
 func TestLeaseExpiryUsesDBTime(t *testing.T) {
 	for _, shift := range []time.Duration{-5 * time.Hour, 5 * time.Hour} {
 		t.Run(shift.String(), func(t *testing.T) {
 			p := newPlane(t, Config{Tick: time.Hour})
 			require.NoError(t, p.database.ShiftClock(t.Context(), shift))
 			g := p.lead()
-			_, err := p.Recover(t.Context(), g) // the tick is on the shifted clock from here on
+			_, err := p.Recover(t.Context(), g) // From here on, the tick uses the shifted clock.
 			require.NoError(t, err)
 			p.agent("a", 1)
 			p.submit(1, nil)
@@ -120,8 +117,7 @@ func TestLeaseExpiryUsesDBTime(t *testing.T) {
 	}
 }
 
-// TestLeaseProposesNothing shows that leasing is PostgreSQL's work alone.
-func TestLeaseProposesNothing(t *testing.T) {
+func TestLeasingMakesNoRaftProposal(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 100)
@@ -134,15 +130,14 @@ func TestLeaseProposesNothing(t *testing.T) {
 	require.Equal(t, before, p.backend.View().Index)
 }
 
-// TestStaleSchedulerLeaseDoubleRun shows that an epoch that was overtaken can create,
-// re-stamp and end nothing, and that the guard is revoked by the refusal.
-func TestStaleSchedulerLeaseDoubleRun(t *testing.T) {
+// An epoch that has been superseded cannot create, restamp or expire anything, and the refusal revokes its guard.
+func TestSupersededEpochCannotWrite(t *testing.T) {
 	acts := map[string]func(*plane, cluster.RoleGuard) error{
 		"lease":   func(p *plane, g cluster.RoleGuard) error { _, err := p.LeaseBatch(p.Context(), g); return err },
 		"upkeep":  func(p *plane, g cluster.RoleGuard) error { _, err := p.maintain(p.Context(), g); return err },
 		"prune":   func(p *plane, g cluster.RoleGuard) error { _, err := p.prune(p.Context(), g); return err },
 		"recover": func(p *plane, g cluster.RoleGuard) error { _, err := p.Recover(p.Context(), g); return err },
-		"write": func(p *plane, g cluster.RoleGuard) error { // planned before, written after
+		"write": func(p *plane, g cluster.RoleGuard) error { // The batch is planned before the takeover and written after it.
 			_, err := p.write(g, []pick{{job: one[string](p, `SELECT id FROM forge.jobs WHERE state = 'queued'`), agent: "a"}})
 			return err
 		},
@@ -163,7 +158,7 @@ func TestStaleSchedulerLeaseDoubleRun(t *testing.T) {
 			require.ErrorIs(t, act(p, g), cluster.ErrFenced, "a revoked guard is refused without the database")
 			require.ErrorIs(t, act(p, cluster.RoleGuard{}), cluster.ErrFenced, "and so is no guard at all")
 
-			// The service spends the epoch by itself; the one after it is above the other node's.
+			// The service renews the epoch by itself, and the new one is above the other node's.
 			require.Eventually(t, func() bool {
 				p.endTrees(g.Epoch() + 1)
 				return p.backend.View().Role(fsm.SchedulerLeader).Epoch > g.Epoch()
@@ -176,7 +171,7 @@ func TestStaleSchedulerLeaseDoubleRun(t *testing.T) {
 
 func must[T any](_ T, err error) error { return err }
 
-// picture is every leader-owned column.
+// picture returns the values of all columns that only the leader writes.
 func (p *plane) picture() string {
 	p.Helper()
 	return one[string](p, `SELECT jsonb_build_object(
@@ -186,8 +181,8 @@ func (p *plane) picture() string {
  'tick', (SELECT jsonb_build_array(at, epoch) FROM forge.tick))::text`)
 }
 
-// TestLeaseSurvivesFailover shows that the next epoch leaves a lease alone: the
-// maker's epoch stays, heartbeats and the completion are accepted.
+// The next epoch leaves an existing lease alone. It keeps its original epoch, and its heartbeats and completion are
+// accepted.
 func TestLeaseSurvivesFailover(t *testing.T) {
 	p := newPlane(t, Config{})
 	maker := p.lead()
@@ -211,7 +206,7 @@ func TestLeaseSurvivesFailover(t *testing.T) {
 	require.Equal(t, 1, doc.Jobs[0].Attempt)
 }
 
-// unfenced is a scheduler's store with fencing switched off: what is left is PostgreSQL.
+// unfenced is a Store without fencing, so that only PostgreSQL's own constraints apply.
 type unfenced struct{ p *plane }
 
 func (unfenced) RaiseFence(context.Context, cluster.RoleGuard) error { return nil }
@@ -222,13 +217,12 @@ func (u unfenced) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 }
 
 func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pgx.Batch)) error {
-	return u.p.store.LeaseWork().Batch(ctx, fill) // its sessions plan as the fenced ones do
+	return u.p.store.LeaseWork().Batch(ctx, fill) // These sessions have the same planner settings as the fenced ones.
 }
 
-// TestAtomicLeaseWithoutRaft lets eight schedulers without fences lease the same
-// queue at once: no job gets two active leases, and the constraint alone
-// refuses a second one.
-func TestAtomicLeaseWithoutRaft(t *testing.T) {
+// Eight schedulers without fences lease from the same queue at once. No job may get two active leases, which the unique
+// index alone guarantees.
+func TestUnfencedSchedulersCannotLeaseAJobTwice(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.removeFence()
 	const jobs = 400
@@ -265,7 +259,7 @@ func TestAtomicLeaseWithoutRaft(t *testing.T) {
 	require.ErrorContains(t, err, "leases_one_active")
 }
 
-// removeFence lets transactions without a fence make leases.
+// removeFence lets unfenced transactions create leases.
 func (p *plane) removeFence() {
 	p.exec(`ALTER TABLE forge.jobs DISABLE TRIGGER jobs_leader_columns, DISABLE TRIGGER jobs_leader_moves`)
 	p.exec(`ALTER TABLE forge.leases DISABLE TRIGGER leases_leader_columns`)
@@ -274,7 +268,7 @@ func (p *plane) removeFence() {
 	p.exec(`CREATE OR REPLACE FUNCTION coordination.fenced_generation() RETURNS bigint LANGUAGE sql IMMUTABLE RETURN 0`)
 }
 
-// TestLoopNeedsGuard shows that a loop does nothing without an active guard and ends with it.
+// A loop does nothing without an active guard, and returns when its guard is revoked.
 func TestLoopNeedsGuard(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Millisecond})
 	spec := p.Spec()

@@ -1,4 +1,4 @@
-// What an epoch keeps between two batches, and what it may not trust.
+// This file tests the state that an epoch keeps between batches, and that stale state is harmless.
 
 package scheduler
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// counting counts the fenced round trips.
+// counting is a Store that counts its fenced round trips.
 type counting struct {
 	*plane
 	trips *int
@@ -32,8 +32,8 @@ func (c counting) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pg
 	return c.store.Fenced(ctx, g, fill)
 }
 
-// TestBatchIsOneRoundTrip shows what a batch costs: one fenced round trip, from
-// the first one of an epoch on; after idleness a reading comes first.
+// Each batch costs one fenced round trip, including the first batch of an epoch. Only after an idle period is an extra
+// read needed.
 func TestBatchIsOneRoundTrip(t *testing.T) {
 	p := newPlane(t, Config{})
 	trips := 0
@@ -83,9 +83,7 @@ func TestBatchIsOneRoundTrip(t *testing.T) {
 	require.EqualValues(t, -1, value("forgeyard_scheduler_queue_depth"), "the figures are those of the epoch")
 }
 
-// TestStalePlan shows that a plan that the world has overtaken makes fewer
-// leases and no wrong one.
-func TestStalePlan(t *testing.T) {
+func TestStalePlanCreatesNoWrongLease(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 1})
 	g := p.lead()
 	for name, change := range map[string]string{
@@ -108,7 +106,7 @@ func TestStalePlan(t *testing.T) {
 			p.job(run(1), "2", "default")
 			p.exec(`UPDATE forge.jobs SET labels = '{x}'`)
 			require.Equal(t, 1, p.batch(g), "and the second is planned")
-			require.True(t, p.ledgerOf(g).pending())
+			require.True(t, p.stateOf(g).pending())
 			p.exec(change)
 			require.Zero(t, p.batch(g))
 			require.Equal(t, 1, one[int](p, `SELECT count(*) FROM forge.leases`))
@@ -116,15 +114,14 @@ func TestStalePlan(t *testing.T) {
 	}
 }
 
-// TestDerivedStateRebuilt shows that a new leader knows whose turn it is: with
-// and without failovers the queues are served in the same order, the turns are
-// the same, and a queue that floods delays another by one lease.
-func TestDerivedStateRebuilt(t *testing.T) {
+// A new leader must know which queue is next. The queues are served in the same order with and without failovers, and a
+// flooded queue delays another by at most one lease.
+func TestQueueOrderSurvivesFailovers(t *testing.T) {
 	orders := make([][]string, 2)
 	for i, failovers := range []bool{false, true} {
 		p := newPlane(t, Config{BatchSize: 2, Tick: time.Hour})
 		p.agent("a", 1000)
-		p.backlog(3000, 3, 1) // a thousand of each queue
+		p.backlog(3000, 3, 1) // a thousand jobs in each queue
 		g := p.lead()
 		made := func() turns {
 			orders[i] = all[string](p, `SELECT j.queue FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id ORDER BY l.id`)
@@ -143,17 +140,17 @@ func TestDerivedStateRebuilt(t *testing.T) {
 				g = p.lead()
 				_, err := p.Recover(t.Context(), g)
 				require.NoError(t, err)
-				require.Equal(t, made().ages(), p.ledgerOf(g).turns.ages())
+				require.Equal(t, made().ages(), p.stateOf(g).turns.ages())
 			}
 			require.Equal(t, 2, p.batch(g))
-			require.Equal(t, made().ages(), p.ledgerOf(g).turns.ages())
+			require.Equal(t, made().ages(), p.stateOf(g).turns.ages())
 		}
 	}
 	require.Equal(t, orders[0], orders[1])
 	require.Equal(t, []string{"queue-0", "queue-1", "queue-2", "queue-0", "queue-1", "queue-2", "queue-0", "queue-1", "another", "queue-2"}, orders[0][:10])
 }
 
-// ages is how many leases ago each queue was served.
+// ages returns how many leases ago each queue was served.
 func (t turns) ages() map[string]uint64 {
 	ages := map[string]uint64{}
 	for q := range t.lastOf {
@@ -162,25 +159,25 @@ func (t turns) ages() map[string]uint64 {
 	return ages
 }
 
-// TestManyKinds shows that kinds of jobs which no agent can run hold up nobody,
-// though there are more of them than one reading looks at.
-func TestManyKinds(t *testing.T) {
+// Kinds of job that no agent can run must not block the others, even if there are more of them than one window covers.
+func TestUnplaceableJobsDoNotBlockOthers(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 10, "zzz")
 	p.backlog(2*classesRead, 1, 2*classesRead)
-	p.exec(`UPDATE forge.jobs SET queue = 'a' || queue WHERE labels <> '{}'`) // before the one that can run
+	// Make these queues sort before the one whose jobs can run.
+	p.exec(`UPDATE forge.jobs SET queue = 'a' || queue WHERE labels <> '{}'`)
 	g := p.lead()
 	trips := 0
 	for p.batch(g) == 0 {
 		trips++
-		require.True(t, p.ledgerOf(g).pending(), "the round is not complete")
+		require.True(t, p.stateOf(g).pending(), "the round is not complete")
 		require.Less(t, trips, 4)
 	}
 	require.Positive(t, trips)
 	require.Equal(t, []string{"{}"}, all[string](p, `SELECT labels::text FROM forge.jobs WHERE state = 'leased'`))
 }
 
-// TestMaintenanceStopsLeasing shows that a reason not to lease is asked for with every batch.
+// Every batch checks whether leasing is suspended.
 func TestMaintenanceStopsLeasing(t *testing.T) {
 	hold := "maintenance: NoScheduling"
 	p := newPlane(t, Config{BatchSize: 1, Hold: func() string { return hold }})
@@ -195,16 +192,16 @@ func TestMaintenanceStopsLeasing(t *testing.T) {
 	next, err := p.lease(t.Context(), g)
 	require.NoError(t, err)
 	require.Equal(t, p.cfg.Tick, next, "the loop does not spin over it")
-	p.expireNow(g) // what runs is looked after
+	p.expireNow(g) // Existing leases still expire.
 	hold = ""
 	require.Equal(t, 1, p.batch(g))
 }
 
-// Lease ids rise in the order of making, within an epoch and from epoch to epoch.
+// Lease ids increase in creation order, both within an epoch and across epochs.
 func TestLeaseIDsRise(t *testing.T) {
 	last := ""
 	for _, epoch := range []uint64{1, 2, 255, 256, 1 << 40} {
-		l := &ledger{epoch: epoch}
+		l := &epochState{epoch: epoch}
 		for range 3 {
 			for _, id := range l.ids(500) {
 				s := fmt.Sprintf("%x", id)
@@ -212,27 +209,27 @@ func TestLeaseIDsRise(t *testing.T) {
 				require.Equal(t, byte('8'), s[12], "the version")
 				last = s
 			}
-			l.lastID += 1<<30 - 100 // over the edge of its fields
+			l.lastID += 1<<30 - 100 // Cross the boundary between the two fields of the counter.
 		}
 	}
 }
 
-// A new epoch begins with nothing of the one before, on the same node too, and an
-// epoch that has passed takes nothing from the present one.
-func TestLedgerIsOfOneEpoch(t *testing.T) {
+// A new epoch starts with no state from the previous one, even on the same node, and an old epoch cannot change the
+// state of the current one.
+func TestEpochsDoNotShareState(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 2)
 	p.submit(2, nil)
 	first := p.lead()
 	require.Positive(t, p.batch(first))
-	old := p.ledgerOf(first)
+	old := p.stateOf(first)
 	second := p.lead()
-	present := p.ledgerOf(second)
+	present := p.stateOf(second)
 	require.NotSame(t, old, present)
 	require.EqualValues(t, second.Epoch(), present.epoch)
 	require.Empty(t, present.picks)
 	require.Zero(t, present.lastID)
 	require.False(t, present.known)
-	require.NotSame(t, present, p.ledgerOf(first))
-	require.Same(t, present, p.ledgerOf(second))
+	require.NotSame(t, present, p.stateOf(first))
+	require.Same(t, present, p.stateOf(second))
 }

@@ -1,4 +1,5 @@
-// Loops that fail: the role ends where PostgreSQL is away, although its epoch is as good as ever.
+// This file tests that the role is released when this node cannot reach PostgreSQL, even though its epoch is still
+// valid.
 
 package scheduler
 
@@ -14,9 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// A server that is away takes nothing from the epoch: each attempt is known to have
-// changed nothing. One that refuses a statement would do so on every node: the role stays.
-func TestRoleEndsWithoutPostgres(t *testing.T) {
+// An unreachable server does not invalidate the epoch, because each attempt is known to have changed nothing. A server
+// that rejects a statement would do so for every node, so in that case the role is kept.
+func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*plane)
 		stuck bool
@@ -24,7 +25,7 @@ func TestRoleEndsWithoutPostgres(t *testing.T) {
 		"a statement is refused": {func(p *plane) { p.exec(`REVOKE SELECT ON forge.jobs FROM PUBLIC, forgeyard_app`) }, false},
 		"no session is taken": {func(p *plane) {
 			p.database.Refuse(p)
-			// No session is used meanwhile, so that none is lost with a write, and the epoch with it.
+			// Use no session in the meantime, because losing one during a write would cost the epoch.
 			require.Eventually(p, func() bool { ok, since := p.store.Writable(); return !ok && since > loop.Outage }, soon, 10*time.Millisecond)
 		}, true},
 	} {

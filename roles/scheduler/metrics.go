@@ -1,4 +1,5 @@
-// The scheduler's metrics. They come from the role owner's memory, so a scrape makes no database query.
+// This file defines the scheduler's metrics. They are kept in the role owner's memory, so a scrape makes no database
+// query.
 
 package scheduler
 
@@ -9,10 +10,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// queuesShown limits the values of the queue label. Further queues are summed under otherQueues.
+// queuesShown limits the number of values of the queue label. Further queues are summed under otherQueues.
 const queuesShown = 100
 
-// otherQueues is the label of that sum. It is not a valid queue name.
+// otherQueues is the queue label for the sum of the remaining queues. It cannot collide with a real queue, because it
+// is not a valid name.
 const otherQueues = "(others)"
 
 // meter holds the scheduler's metrics. Only the daemon that owns the role has the queue statistics.
@@ -23,7 +25,7 @@ type meter struct {
 	durations   prometheus.Histogram
 	pruned      *prometheus.CounterVec
 
-	survey atomic.Pointer[owned]
+	survey atomic.Pointer[guardedSurvey]
 
 	depth, oldest, active *prometheus.Desc
 }
@@ -63,22 +65,22 @@ func (m *meter) expired(n int64) { m.expirations.Add(float64(n)) }
 // Collectors returns the scheduler's metrics. Register them once in a process.
 func (s *Scheduler) Collectors() []prometheus.Collector {
 	m := s.meter
-	return []prometheus.Collector{m.leases, m.expirations, m.sizes, m.durations, m.pruned, queueFigures{m}}
+	return []prometheus.Collector{m.leases, m.expirations, m.sizes, m.durations, m.pruned, queueCollector{m}}
 }
 
-// queueFigures exports the latest queue statistics.
-type queueFigures struct{ *meter }
+// queueCollector exports the latest queue statistics as metrics.
+type queueCollector struct{ *meter }
 
-func (f queueFigures) Describe(out chan<- *prometheus.Desc) {
+func (f queueCollector) Describe(out chan<- *prometheus.Desc) {
 	out <- f.depth
 	out <- f.oldest
 	out <- f.active
 }
 
-func (f queueFigures) Collect(out chan<- prometheus.Metric) {
+func (f queueCollector) Collect(out chan<- prometheus.Metric) {
 	s := f.survey.Load()
 	if s == nil || s.guard.CheckActive() != nil {
-		return // only the role's owner exports them
+		return // Only the role's owner exports these metrics.
 	}
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)

@@ -1,4 +1,4 @@
-// The daemon module: the SchedulerLeader and its routes.
+// This file packages the SchedulerLeader and its routes as a daemon module.
 
 package scheduler
 
@@ -9,14 +9,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// ModuleConfig is what the module uses besides its host.
+// ModuleConfig holds the module's settings, and the dependencies that module.Host does not provide.
 type ModuleConfig struct {
-	Tuning    Config // durations and limits; Store, Logger, Dispatched and Hold are filled in
+	// Tuning sets durations and limits. Module overwrites its Store, Logger, Dispatched and Hold.
+	Tuning    Config
 	Retention config.Retention
 	Authority Authority
 }
 
-// Module makes the role and connects its wake-ups.
+// Module returns the scheduler's module, and subscribes the scheduler to the events that wake it.
 func Module(host module.Host, cfg ModuleConfig) module.Module {
 	c := cfg.Tuning
 	c.Store, c.Logger = host.Store, host.Logger

@@ -1,4 +1,4 @@
-// Planning one lease batch: a pure function that assigns queued jobs to free agents.
+// This file plans one batch of leases. It is a pure function that assigns queued jobs to free agents.
 
 package scheduler
 
@@ -11,11 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// job is a queued job, as far as placing it needs.
+// job holds the fields of a queued job that are needed to place it.
 type job struct {
 	id       string
 	queue    string
-	labels   []string // an agent must carry all of them
+	labels   []string // an agent must have all of them
 	priority int
 	seq      int64
 	wants    []want
@@ -29,29 +29,29 @@ type agent struct {
 	doubted bool // its last lease expired unaccepted, so it is chosen last
 }
 
-// window is what a plan is made from: the head of each queue, and the free agents.
+// window is the input of a plan: the first jobs of each queue, and the free agents.
 type window struct {
 	jobs   []job
 	agents []agent
 	warmth warmth
 }
 
-// pick gives a job to an agent.
+// pick is the assignment of one job to one agent.
 type pick struct {
 	job, queue, agent string
 }
 
-// plan assigns at most limit jobs.
+// plan assigns at most limit jobs to agents.
 //
-// Queues take turns, one job each, starting with the queue that was served longest ago. So between two leases of a
-// queue whose first job could have been placed, every other queue gets at most one. A queue whose jobs fit no free
-// agent keeps its turn and does not block the others.
+// Queues are served round-robin, one job each, starting with the queue that was served least recently. So between two
+// leases of a queue whose first job could have been placed, every other queue gets at most one. A queue whose jobs fit
+// no free agent keeps its turn and does not block the others.
 //
 // Within a queue, the highest priority goes first, then the oldest job. A job that fits no free agent is skipped.
 //
 // Among the agents that have a job's labels, plan prefers the one with the fewest other labels that queued jobs need,
-// which keeps scarce agents free for those jobs. A trusted agent always counts as scarce. Ties go to the agent
-// with the job's caches and base (warmth.go), then to the most free capacity, then to the smaller id.
+// which keeps scarce agents free for those jobs. A trusted agent always counts as scarce. Ties go to the agent that has
+// the job's caches and repository (warmth.go), then to the one with the most free capacity, and then to the smaller id.
 func plan(w window, t turns, limit int) []pick {
 	pool := newPool(w)
 	ring := lines(w.jobs, pool)
@@ -60,7 +60,7 @@ func plan(w window, t turns, limit int) []pick {
 	})
 	var picks []pick
 	for len(ring) > 0 {
-		kept := ring[:0] // the queues that were served, which keep their order in the next round
+		kept := ring[:0] // the queues that were served in this round, in order
 		for _, l := range ring {
 			if len(picks) >= limit {
 				return picks
@@ -81,16 +81,16 @@ type line struct {
 	classes []*class
 }
 
-// class is the jobs of one queue that ask for the same labels, in order.
+// class holds, in order, the jobs of one queue that require the same labels.
 type class struct {
 	jobs    []job
 	options []option
 }
 
-// option is a kind of agents that a class may use.
+// option is a group of agents that the jobs of a class can run on.
 type option struct {
 	kind    *kind
-	surplus int // the kind's other labels that queued jobs need; lower is better
+	surplus int // how many of the agents' other labels queued jobs need; lower is better
 }
 
 func lines(jobs []job, p *pool) []*line {
@@ -114,23 +114,23 @@ func lines(jobs []job, p *pool) []*line {
 		c.jobs = append(c.jobs, j)
 	}
 	for _, c := range byClass {
-		slices.SortFunc(c.jobs, before)
+		slices.SortFunc(c.jobs, compareJobs)
 	}
 	return all
 }
 
-// before is the order within a queue, the same for every leader.
-func before(a, b job) int {
+// compareJobs defines the order of jobs within a queue. It is total, so every leader uses the same order.
+func compareJobs(a, b job) int {
 	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.seq, b.seq), strings.Compare(a.id, b.id))
 }
 
-// place takes the first job of the line that fits a free agent. Capacity only
-// shrinks within a plan, so a class that fits nowhere is not looked at again.
+// place assigns the first job of the queue that fits a free agent. Capacity only shrinks during a plan, so a class that
+// fits no agent is dropped.
 func (l *line) place(p *pool) (job, agent string, ok bool) {
 	for {
 		first := -1
 		for i, c := range l.classes {
-			if len(c.jobs) > 0 && (first < 0 || before(c.jobs[0], l.classes[first].jobs[0]) < 0) {
+			if len(c.jobs) > 0 && (first < 0 || compareJobs(c.jobs[0], l.classes[first].jobs[0]) < 0) {
 				first = i
 			}
 		}
@@ -161,15 +161,16 @@ func (c *class) best() *option {
 	return best
 }
 
-// pool is the free agents by kind.
+// pool holds the free agents, grouped by their labels.
 type pool struct {
-	kinds  []*kind
-	wanted map[string]bool // labels that some queued job asks for
-	warmth warmth
-	spoken map[holding]bool // what the plan has given to a job already
+	kinds   []*kind
+	wanted  map[string]bool // the labels that at least one queued job requires
+	warmth  warmth
+	claimed map[holding]bool // the cached assets that this plan has already assigned to a job
 }
 
-// kind is a group of agents with the same labels. agents holds those with capacity, the one with most first.
+// kind is a group of agents with the same labels. Its heap holds those that have free slots, with the most free one
+// first.
 type kind struct {
 	labels  []string
 	doubted bool
@@ -177,7 +178,7 @@ type kind struct {
 }
 
 func newPool(w window) *pool {
-	p := &pool{wanted: map[string]bool{}, warmth: w.warmth, spoken: map[holding]bool{}}
+	p := &pool{wanted: map[string]bool{}, warmth: w.warmth, claimed: map[holding]bool{}}
 	for _, j := range w.jobs {
 		for _, l := range j.labels {
 			p.wanted[l] = true
@@ -206,13 +207,14 @@ func newPool(w window) *pool {
 	return p
 }
 
-// aLot is the penalty of a doubted agent. It exceeds any surplus of labels.
-const aLot = 1 << 20
+// doubtedPenalty is added to the surplus of an agent that let its last lease expire unaccepted. It exceeds any real
+// surplus of labels.
+const doubtedPenalty = 1 << 20
 
 func (p *pool) options(labels []string) []option {
 	var out []option
 	for _, k := range p.kinds {
-		if !carries(k.labels, labels) || !model.Admits(k.labels, labels) {
+		if !hasLabels(k.labels, labels) || !model.Admits(k.labels, labels) {
 			continue
 		}
 		o := option{kind: k}
@@ -222,14 +224,14 @@ func (p *pool) options(labels []string) []option {
 			}
 		}
 		if k.doubted {
-			o.surplus += aLot
+			o.surplus += doubtedPenalty
 		}
 		out = append(out, o)
 	}
 	return out
 }
 
-// byFree is a heap; its order is total, so that a plan depends on nothing but its input.
+// byFree is a heap of agents by free slots. Ties are broken by id, so that a plan is deterministic.
 type byFree []agent
 
 func (byFree) roomier(a, b agent) bool { return a.free > b.free || a.free == b.free && a.id < b.id }
@@ -244,7 +246,7 @@ func (h *byFree) Pop() any {
 	return a
 }
 
-func carries(have, want []string) bool {
+func hasLabels(have, want []string) bool {
 	for _, w := range want {
 		if !slices.Contains(have, w) {
 			return false

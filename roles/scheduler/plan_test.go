@@ -1,4 +1,4 @@
-// The planner: its bounds and its fairness, over made-up queues.
+// This file tests the planner's limits and fairness with generated queues.
 
 package scheduler
 
@@ -15,9 +15,9 @@ func TestPlan(t *testing.T) {
 	for name, c := range map[string]struct {
 		jobs   []job
 		agents []agent
-		served []string // queues, in the order of their last leases
+		served []string // the queues, in the order of their last leases
 		limit  int
-		want   []string // job>agent
+		want   []string // each as "job>agent"
 	}{
 		"nothing":        {},
 		"no agent":       {jobs: []job{{id: "1"}}},
@@ -61,7 +61,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// world draws a window and turns.
+// world generates a random window and round-robin state.
 func world(t *rapid.T) (window, turns) {
 	label := rapid.SampledFrom([]string{"x", "y", "z"})
 	labels := rapid.SliceOfNDistinct(label, 0, 3, rapid.ID)
@@ -82,10 +82,9 @@ func world(t *rapid.T) (window, turns) {
 	return w, u
 }
 
-// TestPlanProperties replays a plan pick by pick: no job twice, no agent over
-// its capacity, labels respected; each pick is the first of its queue that
-// could be placed then, and no other queue with such a job was served longer
-// ago; at the end no job is left that fits a free agent.
+// This test replays a plan one pick at a time. No job is picked twice, no agent exceeds its capacity, and labels are
+// respected. Each pick is the first job of its queue that could be placed, and no other queue with such a job was
+// served less recently. At the end, no remaining job fits a free agent.
 func TestPlanProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w, u := world(t)
@@ -99,7 +98,7 @@ func TestPlanProperties(t *testing.T) {
 		}
 		fits := func(j job) bool {
 			for _, a := range w.agents {
-				if free[a.id] > 0 && carries(a.labels, j.labels) {
+				if free[a.id] > 0 && hasLabels(a.labels, j.labels) {
 					return true
 				}
 			}
@@ -118,14 +117,14 @@ func TestPlanProperties(t *testing.T) {
 					continue
 				}
 				if other.queue == j.queue {
-					require.LessOrEqual(t, before(j, other), 0, "%v overtook %v", j, other)
+					require.LessOrEqual(t, compareJobs(j, other), 0, "%v overtook %v", j, other)
 				} else {
 					require.False(t, u.last(other.queue) < u.last(j.queue), "queue %s was served although it was queue %s's turn", j.queue, other.queue)
 				}
 			}
 			for _, a := range w.agents {
 				if a.id == p.agent {
-					require.True(t, carries(a.labels, j.labels))
+					require.True(t, hasLabels(a.labels, j.labels))
 				}
 			}
 			free[p.agent]--
@@ -141,9 +140,8 @@ func TestPlanProperties(t *testing.T) {
 	})
 }
 
-// TestFairness is the stated bound: while a queue has a job that could be
-// placed, each other queue gets at most one lease before it is served, however
-// many jobs the others have, and whatever jobs are there that no agent can run.
+// While a queue has a job that could be placed, each other queue gets at most one lease before it is served. This holds
+// however many jobs the others have, and even if some jobs fit no agent.
 func TestFairness(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		flood := rapid.IntRange(1, 300).Draw(t, "flood")
@@ -170,7 +168,7 @@ func TestFairness(t *testing.T) {
 			}
 		}
 		u := newTurns()
-		since := map[string]map[string]int{} // queue that waits: leases of each other queue since it was served
+		since := map[string]map[string]int{} // for each waiting queue, the leases of each other queue since it was served
 		for {
 			w.agents = []agent{{id: "a", free: slots}}
 			picks := plan(w, u, batch)
@@ -206,8 +204,8 @@ func TestFairness(t *testing.T) {
 	})
 }
 
-// Turns depend on the last leases alone, so reading those again gives the same.
-func TestTurnsAreDerived(t *testing.T) {
+// The round-robin state depends only on the last leases, so reading them again gives the same state.
+func TestRoundRobinStateIsRebuiltFromRecentLeases(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(0, 3*turnsKept).Draw(t, "leases")
 		queues := rapid.IntRange(1, 3*turnsKept).Draw(t, "queues")

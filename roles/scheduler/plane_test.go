@@ -1,4 +1,5 @@
-// The fixture of these tests: a real database, a real coordination service on the standalone engine, one scheduler.
+// This file contains the test fixture: a real database, a real coordination service on the standalone backend, and one
+// scheduler.
 
 package scheduler
 
@@ -28,7 +29,7 @@ const soon = 30 * time.Second
 type plane struct {
 	testing.TB
 	database *pgtest.Database
-	super    *pgx.Conn // sees and does everything; plays the outside world
+	super    *pgx.Conn // a superuser connection, with which tests act as clients and agents
 	store    *store.Store
 	backend  *local.Backend
 	service  *cluster.Service
@@ -63,7 +64,7 @@ func newPlane(t testing.TB, cfg Config) *plane {
 	return p
 }
 
-// closeService plays the actor system while the service closes: what is revoked ends.
+// closeService closes the service, and reports each revoked epoch as stopped, as the actor system would.
 func (p *plane) closeService() {
 	ctx, cancel := context.WithTimeout(context.Background(), soon)
 	defer cancel()
@@ -82,7 +83,7 @@ func (p *plane) closeService() {
 	}
 }
 
-// endTrees reports that nothing of the epochs below works any more.
+// endTrees reports TreeEnded for the epochs below the given one.
 func (p *plane) endTrees(below fsm.Epoch) {
 	for e := fsm.Epoch(1); e < below; e++ {
 		p.service.Report(fsm.SchedulerLeader, e, cluster.TreeEnded, "", "")
@@ -130,13 +131,13 @@ func (p *plane) report(g cluster.RoleGuard, ev cluster.TreeEvent, want cluster.G
 	require.Eventually(p, func() bool { return g.State() == want }, soon, time.Millisecond)
 }
 
-// overtake moves the fence above every epoch of this cluster's, as another fleet member's would, without telling the guard.
+// overtake raises the fence above every epoch of this cluster without telling the guard, as another node would.
 func (p *plane) overtake(g cluster.RoleGuard) {
 	p.Helper()
 	p.exec(`SELECT coordination.raise_fence(1::smallint, $1, $2, 'another node', 'another process')`, int64(g.Generation()), int64(g.Epoch())+1)
 }
 
-// Writable is for the stores that embed a plane.
+// Writable lets the test stores that embed a plane implement Store.
 func (p *plane) Writable() (bool, time.Duration) { return p.store.Writable() }
 
 func (p *plane) exec(sql string, args ...any) int64 {
@@ -164,7 +165,7 @@ func all[T any](p *plane, sql string, args ...any) []T {
 	return v
 }
 
-// agent records an agent as a daemon would when it links.
+// agent registers an agent, as a daemon would when the agent connects.
 func (p *plane) agent(id string, slots int, labels ...string) {
 	p.Helper()
 	if labels == nil {
@@ -173,7 +174,7 @@ func (p *plane) agent(id string, slots int, labels ...string) {
 	p.exec(`INSERT INTO forge.agents (id, session, link, node, slots, labels) VALUES ($1, 'session-' || $1, 'link-' || $1, 'node', $2, $3)`, id, slots, labels)
 }
 
-// submit stores a run of n small jobs, changed one by one, and returns its id.
+// submit stores a run of n small jobs, each modified by change, and returns the run's id.
 func (p *plane) submit(n int, change func(i int, j *runner.JobSpec)) string {
 	p.Helper()
 	spec := runner.RunSpec{Name: "run"}
@@ -190,7 +191,7 @@ func (p *plane) submit(n int, change func(i int, j *runner.JobSpec)) string {
 	return id
 }
 
-// job stores one job of a run of its own submission, blocked when it needs others, and returns its id.
+// job stores one job of a run, and returns its id. The job is blocked if it has needs.
 func (p *plane) job(run, name, queue string, needs ...string) string {
 	p.Helper()
 	p.exec(`INSERT INTO forge.runs (id, name, request_digest, queue) VALUES ($1, 'run', decode(repeat('00', 32), 'hex'), $2) ON CONFLICT DO NOTHING`, run, queue)
@@ -203,16 +204,16 @@ func (p *plane) job(run, name, queue string, needs ...string) string {
 		        CASE WHEN cardinality($4::text[]) > 0 THEN 'blocked' ELSE 'queued' END) RETURNING id`, run, name, queue, needs)
 }
 
-// run is a valid run id.
+// run returns the n-th valid run id.
 func run(n int) string { return fmt.Sprintf("01R%023d", n) }
 
-// states are "name state" of every job, by id.
+// states returns "name state" for every job, ordered by id.
 func (p *plane) states() []string {
 	p.Helper()
 	return all[string](p, `SELECT name || ' ' || state FROM forge.jobs ORDER BY id`)
 }
 
-// batch makes one lease batch and requires it to be accepted.
+// batch runs one lease batch, which must succeed, and returns the number of leases.
 func (p *plane) batch(g cluster.RoleGuard) int {
 	p.Helper()
 	n, err := p.LeaseBatch(p.Context(), g)
@@ -220,16 +221,16 @@ func (p *plane) batch(g cluster.RoleGuard) int {
 	return n
 }
 
-// write makes the leases of a plan that was made elsewhere.
+// write creates the leases of a plan that the test has made.
 func (p *plane) write(g cluster.RoleGuard, picks []pick) (int, error) {
-	l := p.ledgerOf(g)
+	l := p.stateOf(g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.picks = picks
-	return p.trip(p.Context(), g, l)
+	return p.roundTrip(p.Context(), g, l)
 }
 
-// complete ends a lease as its agent would.
+// complete completes a lease, as its agent would.
 func (p *plane) complete(lease string) int64 {
 	p.Helper()
 	n := p.exec(`UPDATE forge.leases SET state = 'done', outcome = 'succeeded', ended_at = coordination.clock() WHERE id = $1::text::uuid AND state = 'active'`, lease)
@@ -237,14 +238,14 @@ func (p *plane) complete(lease string) int64 {
 	return n
 }
 
-// cancel asks for the end of a run as a client would.
+// cancel requests the cancellation of a run, as a client would.
 func (p *plane) cancel(run string) {
 	p.Helper()
 	p.exec(`UPDATE forge.jobs SET cancel_requested_at = coordination.clock() WHERE run_id = $1 AND finished_at IS NULL`, run)
 	p.exec(`UPDATE forge.leases l SET cancel_requested_at = coordination.clock() FROM forge.jobs j WHERE j.id = l.job_id AND j.run_id = $1 AND l.state = 'active'`, run)
 }
 
-// end expires a lease's time now.
+// end makes a lease overdue.
 func (p *plane) end(lease string) {
 	p.Helper()
 	require.EqualValues(p, 1, p.exec(`UPDATE forge.leases SET expires_at = coordination.clock() - interval '1 ms' WHERE id = $1::text::uuid`, lease))

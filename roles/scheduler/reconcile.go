@@ -1,4 +1,4 @@
-// What a new SchedulerLeader does before it leases anything.
+// This file contains the reconciliation that a new SchedulerLeader runs before it leases anything.
 
 package scheduler
 
@@ -12,14 +12,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// How voidSQL and restampSQL treat a dispatch that another transaction has locked.
+// These clauses select how voidSQL and restampSQL treat a dispatch that another transaction has locked.
 const (
-	awaitHeld = ``             // reconciliation waits, because no dispatch of an older epoch may remain
-	passHeld  = ` SKIP LOCKED` // the upkeep already holds locks on agents, so it skips the row and retries later
+	waitForLocks = ``             // reconciliation waits, because no dispatch of an older epoch may remain
+	skipLocked   = ` SKIP LOCKED` // housekeeping already holds locks on agents, so it skips the row and retries later
 )
 
-// restampSQL gives undelivered dispatches the current epoch, because agents that have seen this epoch refuse older
-// ones. Rows are locked in lease order. A daemon that reads a row meanwhile sends it again afterwards.
+// restampSQL gives undelivered dispatches the current epoch, because an agent that has seen this epoch refuses older
+// ones. Rows are locked in the order of their lease ids. A daemon that reads a row during the change sends it again
+// afterwards.
 func restampSQL(held string) string {
 	return `
 WITH stale AS (
@@ -30,7 +31,7 @@ UPDATE forge.dispatch d SET epoch = coordination.fenced_epoch(), generation = co
   FROM stale WHERE d.lease_id = stale.lease_id`
 }
 
-// voidSQL voids the open dispatches whose lease has ended, so that no daemon delivers them.
+// voidSQL voids the open dispatches whose lease is no longer active, so that no daemon delivers them.
 func voidSQL(held string) string {
 	return `
 WITH dead AS (
@@ -40,14 +41,14 @@ WITH dead AS (
 UPDATE forge.dispatch d SET state = 'void' FROM dead WHERE d.lease_id = dead.lease_id`
 }
 
-// scanSQL counts at most $2 queued jobs of each kind. A million queued jobs must not delay the first lease, even if
-// the planner has no statistics for the table yet.
+// scanSQL counts the work that a new leader finds. It counts at most $2 queued jobs of each kind, because a million
+// queued jobs must not delay the first lease, even if PostgreSQL has no statistics for the table yet.
 const scanSQL = `
 WITH RECURSIVE kind AS (
   (SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > ('', '{}'::text[])
     ORDER BY j.queue, j.labels LIMIT 1)
   UNION ALL
-` + leapSQL + `), counted AS (
+` + nextKindSQL + `), counted AS (
   SELECT c.n FROM (SELECT queue, labels FROM kind LIMIT $3) k CROSS JOIN LATERAL (
     SELECT count(*) AS n FROM (
       SELECT FROM forge.jobs j WHERE j.state = 'queued' AND j.queue = k.queue AND j.labels = k.labels
@@ -58,17 +59,17 @@ SELECT (SELECT coalesce(sum(n), 0)::bigint FROM counted), (SELECT count(*) = $3 
        (SELECT count(*) FROM forge.dispatch WHERE state = 'open'),
        (SELECT count(*) FROM forge.agents a WHERE ` + takesSQL + `)`
 
-// Scan is what reconciliation found.
+// Scan summarises what reconciliation found and changed.
 type Scan struct {
 	Eligible int           // queued jobs
-	More     bool          // there may be more: the count is bounded
+	More     bool          // whether the count of queued jobs hit its limit
 	Active   int           // active leases
-	Reserved int           // of these, reservations: a slot is held for a job that its agent has not accepted yet
-	Orders   int           // dispatches not yet delivered
+	Reserved int           // active leases that their agents have not accepted yet
+	Orders   int           // dispatches that have not been delivered yet
 	Agents   int           // agents that can take work now
 	Outage   time.Duration // the time without a scheduler, which was added to every active lease
 	Restamp  int           // dispatches that were given this epoch
-	Void     int           // dispatches whose lease had ended
+	Void     int           // dispatches that were voided because their lease was no longer active
 }
 
 // scanned is how many queued jobs of each kind reconciliation counts.
@@ -83,7 +84,8 @@ func (s Scan) String() string {
 		s.Eligible, more, s.Active, s.Reserved, s.Outage.Round(time.Millisecond), s.Orders, s.Restamp, s.Void, s.Agents)
 }
 
-// Reconcile runs with the fence raised and before any loop.
+// Reconcile calls Recover, wakes the loops and returns a summary. The actor system calls it after the fence is raised
+// and before any loop starts.
 func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	found, err := s.Recover(ctx, g)
 	if err != nil {
@@ -94,11 +96,12 @@ func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string,
 	return found.String(), nil
 }
 
-// Recover extends the active leases by the outage, voids or restamps the open dispatches, and counts eligible jobs,
-// active leases, open dispatches and agents. It is one fenced transaction, so a leader that dies here changes all or
-// nothing. It also reads the queues' turns and the first window, so the first batch is planned when it returns.
+// Recover extends the active leases by the time without a scheduler, voids or restamps the open dispatches, and counts
+// eligible jobs, active leases, open dispatches and agents. It is one fenced transaction, so a leader that dies here
+// changes either everything or nothing. It also reads the round-robin state and the first window, so the first batch is
+// planned when it returns.
 func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, error) {
-	l := s.ledgerOf(g)
+	l := s.stateOf(g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var r recovery
@@ -112,7 +115,7 @@ func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, err
 	return r.found, nil
 }
 
-// recovery is what the transaction of Recover reads and writes.
+// recovery holds the results of the transaction of Recover.
 type recovery struct {
 	clock             clock
 	found             Scan
@@ -120,24 +123,24 @@ type recovery struct {
 	turns             turns
 	warmth            warmth
 	window            window
-	next              place
+	next              windowCursor
 }
 
 func (s *Scheduler) queueRecovery(b *pgx.Batch, r *recovery) {
 	b.Queue(planOnceSQL)
 	s.queueClock(b, 0, &r.clock)
-	b.Queue(voidSQL(awaitHeld)).Exec(affected(&r.voided))
-	b.Queue(restampSQL(awaitHeld)).Exec(affected(&r.restamped))
+	b.Queue(voidSQL(waitForLocks)).Exec(affected(&r.voided))
+	b.Queue(restampSQL(waitForLocks)).Exec(affected(&r.restamped))
 	b.Queue(scanSQL, s.cfg.AgentTTL, int64(scanned), int64(classesRead)).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&r.found.Eligible, &r.found.More, &r.found.Active, &r.found.Reserved, &r.found.Orders, &r.found.Agents)
 	})
 	s.queueReady(b)
 	queueTurns(b, &r.turns, &r.warmth)
-	s.queueWindow(b, place{}, &r.window, &r.next)
+	s.queueWindow(b, windowCursor{}, &r.window, &r.next)
 }
 
-// Statements returns the SQL that an epoch runs up to its first lease, so that sessions can prepare it in advance
-// (store.Config.Warm).
+// Statements returns the SQL that an epoch runs up to its first lease, so that sessions can prepare it in advance. See
+// store.Config.Warm.
 func Statements() (sql []string) {
 	s, b := New(Config{}), &pgx.Batch{}
 	s.queueRecovery(b, &recovery{})

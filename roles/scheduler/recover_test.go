@@ -1,4 +1,4 @@
-// A new epoch: what it scans, gives back, re-stamps and ends.
+// This file tests what a new epoch scans, extends, restamps and expires.
 
 package scheduler
 
@@ -15,10 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// TestStatementsArePlanned: each statement of the first transaction and of the
-// first batch can be planned ahead as a warmed session does it, the whole of it,
-// in the schema as it is, by the user that runs it.
-func TestStatementsArePlanned(t *testing.T) {
+// Every statement of the first transaction and the first batch can be prepared in advance, with the current schema and
+// by the scheduler's database user.
+func TestWarmStatementsCanBePrepared(t *testing.T) {
 	p := newPlane(t, Config{})
 	c, err := pgx.Connect(t.Context(), p.database.App)
 	require.NoError(t, err)
@@ -34,8 +33,7 @@ func TestStatementsArePlanned(t *testing.T) {
 	}
 }
 
-// TestRecoveryScan shows that a new leader looks at everything it will work on.
-func TestRecoveryScan(t *testing.T) {
+func TestRecoverCountsJobsLeasesDispatchesAndAgents(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
 	p.agent("a", 2)
@@ -57,9 +55,9 @@ func TestRecoveryScan(t *testing.T) {
 	require.Contains(t, found.String(), "3 jobs queued, 2 leases active")
 }
 
-// TestOutageIsGivenBackExactly shows the arithmetic of the lease clock: a new
-// epoch adds exactly clock − tick to every active lease, once, and never less than nothing.
-func TestOutageIsGivenBackExactly(t *testing.T) {
+// A new epoch adds exactly the time since the last tick to every active lease. It does so once, and never adds a
+// negative amount.
+func TestLeasesAreExtendedByExactlyTheOutage(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 3)
@@ -72,7 +70,7 @@ func TestOutageIsGivenBackExactly(t *testing.T) {
 	}
 	start := time.Date(2026, 1, 1, 0, 1, 0, 0, time.UTC)
 	at := p.stopClock
-	p.exec(`SET session_replication_role = replica`) // plays the last tick of a leader that died
+	p.exec(`SET session_replication_role = replica`) // Simulate the last tick of a leader that has died.
 	p.exec(`UPDATE forge.tick SET at = '2026-01-01 00:00:00Z'`)
 	p.exec(`SET session_replication_role = origin`)
 
@@ -81,13 +79,13 @@ func TestOutageIsGivenBackExactly(t *testing.T) {
 		outage, sum time.Duration
 	}{
 		{"10.000001 s", 10*time.Second + time.Microsecond, 10*time.Second + time.Microsecond},
-		{"10.000001 s", 0, 10*time.Second + time.Microsecond}, // nothing passed: nothing is given twice
-		{"11 s", 999999 * time.Microsecond, 11 * time.Second}, // flapping: each gap once
-		{"10.5 s", 0, 11 * time.Second},                       // the clock went back a little
+		{"10.000001 s", 0, 10*time.Second + time.Microsecond}, // No time has passed, so nothing is added twice.
+		{"11 s", 999999 * time.Microsecond, 11 * time.Second}, // With repeated failovers, each gap is added once.
+		{"10.5 s", 0, 11 * time.Second},                       // The clock went back a little.
 		{"11 s", 500 * time.Millisecond, 11*time.Second + 500*time.Millisecond},
-		{"5 s", 0, 5 * time.Second},                       // it went back, and no lease has more time left than a new one
-		{"7 s", 2 * time.Second, 7 * time.Second},         // it is followed from there
-		{"1 h 7 s", time.Hour, time.Hour + 7*time.Second}, // a long outage ends nothing either
+		{"5 s", 0, 5 * time.Second},                       // The clock went back further, so leases are capped at a full TTL.
+		{"7 s", 2 * time.Second, 7 * time.Second},         // Later gaps are measured from the new time.
+		{"1 h 7 s", time.Hour, time.Hour + 7*time.Second}, // Even a long outage expires no lease.
 	} {
 		at(c.clock)
 		next := p.lead()
@@ -98,7 +96,7 @@ func TestOutageIsGivenBackExactly(t *testing.T) {
 		g = next
 	}
 
-	// Inside an epoch only a gap beyond three ticks is an outage, and the expiry loop counts it before it ends anything.
+	// Within an epoch, only a gap of more than three ticks is an outage, and it is added before any lease is expired.
 	at("1 h 10 s")
 	_, err := p.maintain(t.Context(), g)
 	require.NoError(t, err)
@@ -119,10 +117,9 @@ func (p *plane) stopClock(offset string) {
 		AS 'SELECT timestamptz ''2026-01-01 00:00:00Z'' + interval ''` + offset + `'''`)
 }
 
-// TestClockThatWentBack: PostgreSQL's clock goes back by an hour. Of two agents one
-// has died: it is seen no more, and what it held ends as soon as without the step;
-// what the other one holds goes on.
-func TestClockThatWentBack(t *testing.T) {
+// PostgreSQL's clock goes back by an hour, and one of two agents has died. The dead agent must be noticed, and its
+// lease must expire, as soon as they would without the clock step. The other agent's lease continues.
+func TestLeasesExpireOnTimeAfterTheClockGoesBack(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.stopClock("12 h")
 	g := p.lead()
@@ -130,7 +127,7 @@ func TestClockThatWentBack(t *testing.T) {
 	p.agent("lives", 1)
 	p.submit(3, nil)
 	require.Equal(t, 2, p.batch(g))
-	p.exec(`SET session_replication_role = replica`) // plays what completions and agents do
+	p.exec(`SET session_replication_role = replica`) // Write what completions and agents would write.
 	p.exec(`UPDATE forge.jobs SET state = 'backoff', not_before = coordination.clock() + interval '30 s' WHERE state = 'queued'`)
 	lives := one[string](p, `SELECT id::text FROM forge.leases WHERE agent_id = 'lives' AND state = 'active'`)
 	for second := range 61 {
@@ -144,9 +141,9 @@ func TestClockThatWentBack(t *testing.T) {
 	require.Zero(t, one[int](p, `SELECT count(*) FROM forge.jobs WHERE not_before > coordination.clock()`))
 }
 
-// TestClockThatWentBackCrossesNoHeartbeat: a heartbeat that has its lease, and is yet
-// to get its agent's row, is waited for and never crossed.
-func TestClockThatWentBackCrossesNoHeartbeat(t *testing.T) {
+// The correction of timestamps must not deadlock with a heartbeat that has locked its lease and is about to lock its
+// agent's row.
+func TestClockCorrectionDoesNotDeadlockWithAHeartbeat(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.stopClock("12 h")
 	g := p.lead()
@@ -180,7 +177,7 @@ func utc(at []time.Time) []time.Time {
 	return at
 }
 
-// A job whose end was asked for does not run again because its agent was lost first.
+// A job whose cancellation was requested must not run again just because its agent was lost first.
 func TestExpiryOfACancelledLeaseQueuesNothing(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -199,10 +196,10 @@ func TestExpiryOfACancelledLeaseQueuesNothing(t *testing.T) {
 	require.Zero(t, p.batch(g), "nothing is queued")
 }
 
-// TestExpiryRequeuesUntilTheLimit shows that a lease whose time is over ends,
-// its job is queued at its old place with the next attempt, and fails with the last one.
+// When a lease expires, its job returns to its old place in the queue for the next attempt. It fails when the last
+// attempt expires.
 func TestExpiryRequeuesUntilTheLimit(t *testing.T) {
-	p := newPlane(t, Config{Tick: time.Hour}) // no slowness of this machine is an outage
+	p := newPlane(t, Config{Tick: time.Hour}) // With this tick, a slow test machine is never taken for an outage.
 	g := p.lead()
 	p.agent("a", 1)
 	run := p.submit(2, func(i int, j *runner.JobSpec) { j.AttemptLimit = 2 })
@@ -235,9 +232,8 @@ func TestExpiryRequeuesUntilTheLimit(t *testing.T) {
 	require.ErrorContains(t, err, "jobs_attempt_limit")
 }
 
-// TestStaleDispatchReconciled shows what becomes of the orders of an epoch that
-// ended: delivered ones stay, open ones take the new epoch before the first new
-// lease, those whose lease has ended are void.
+// A new epoch leaves delivered dispatches alone, restamps the open ones before its first lease, and voids those whose
+// lease is no longer active.
 func TestStaleDispatchReconciled(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
@@ -246,7 +242,7 @@ func TestStaleDispatchReconciled(t *testing.T) {
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id ORDER BY j.seq`)
 	p.exec(`UPDATE forge.dispatch SET state = 'delivered', delivered_at = now() WHERE lease_id = $1::text::uuid`, leases[0])
-	p.complete(leases[2]) // by a resync, say: its order was never marked
+	p.complete(leases[2]) // For example after a resync, so its dispatch was never marked as delivered.
 
 	next := p.lead()
 	found, err := p.Recover(t.Context(), next)
@@ -260,16 +256,15 @@ func TestStaleDispatchReconciled(t *testing.T) {
 	require.Equal(t, "open "+epoch(next), order(1), "whoever sent it under the old epoch reads it again")
 	require.Equal(t, "void "+epoch(old), order(2))
 
-	// A daemon opens a delivered order again: the dispatch loop stamps it.
+	// A daemon reopens a delivered dispatch, and housekeeping must restamp it.
 	p.exec(`UPDATE forge.dispatch SET state = 'open' WHERE lease_id = $1::text::uuid`, leases[0])
 	_, err = p.maintain(t.Context(), next)
 	require.NoError(t, err)
 	require.Equal(t, "open "+epoch(next), order(0))
 }
 
-// TestQueueRebuiltEqual shows that a leader which starts in the middle serves
-// the rest in the order in which a leader that never failed would have.
-func TestQueueRebuiltEqual(t *testing.T) {
+// A leader that takes over halfway must lease the remaining jobs in the same order as a leader that never failed.
+func TestNewLeaderContinuesInTheSameOrder(t *testing.T) {
 	orders := make([][]string, 2)
 	for i, failovers := range []bool{false, true} {
 		p := newPlane(t, Config{BatchSize: 1, Tick: time.Hour})
@@ -285,7 +280,7 @@ func TestQueueRebuiltEqual(t *testing.T) {
 			require.Equal(t, 1, p.batch(g))
 			lease := all[string](p, activeLeases)[0]
 			orders[i] = append(orders[i], one[string](p, `SELECT j.name FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lease))
-			if n == 4 { // one goes back into the queue, to its old place
+			if n == 4 { // One job returns to its old place in the queue.
 				p.end(lease)
 				p.expireNow(g)
 				require.Equal(t, 1, p.batch(g))

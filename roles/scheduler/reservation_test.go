@@ -1,4 +1,4 @@
-// Reservations: the slot of an agent that a lease holds before it is accepted.
+// This file tests reservations. A lease reserves a slot of its agent even before the agent accepts it.
 
 package scheduler
 
@@ -11,10 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// TestReservationFenced: a slot is reserved under the current fence or not at
-// all; a reservation takes room from its first moment on, whoever leads, and
-// gives it back under the fence too.
-func TestReservationFenced(t *testing.T) {
+// A slot can be reserved and freed only under the current fence. A reservation counts against the agent's capacity
+// immediately, whichever node leads.
+func TestReservationsRequireTheCurrentFence(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 2)
@@ -32,7 +31,7 @@ func TestReservationFenced(t *testing.T) {
 	require.ErrorIs(t, err, cluster.ErrFenced)
 	require.Equal(t, 2, reserved(), "an old epoch frees nothing")
 	require.EqualValues(t, 1, p.upkeepNow(g).expired.leases)
-	p.exec(`UPDATE forge.agents SET unaccepted = 0`) // it is trusted with more than one again
+	p.exec(`UPDATE forge.agents SET unaccepted = 0`) // Let the agent take more than one lease again.
 	_, err = p.LeaseBatch(t.Context(), old)
 	require.ErrorIs(t, err, cluster.ErrFenced)
 	require.Equal(t, 1, reserved(), "nor does it reserve what is free")

@@ -1,4 +1,4 @@
-// Retention: deleting old rows, in limited batches with pauses in between.
+// This file deletes old rows, in limited batches with pauses in between.
 
 package scheduler
 
@@ -16,16 +16,31 @@ import (
 
 // Retention says how long finished rows are kept, and how fast they are deleted. Zero values take the defaults.
 type Retention struct {
-	Runs      time.Duration // 30 d after a run's last job ended; the run with its jobs, leases, logs and artifacts
-	Logs      time.Duration // as Runs; set it lower to delete a finished run's logs earlier
-	Artifacts time.Duration // as Runs; set it lower to delete a finished run's artifacts earlier
-	Dispatch  time.Duration // 1 h; delivered or void dispatches whose lease has ended
-	Outbox    time.Duration // 3 d; events
-	Facts     time.Duration // 30 d; facts that have left the cluster's view, kept so that their events are not emitted twice
-	Garbage   time.Duration // 30 d; garbage collection reports; the latest is always kept
-	Every     time.Duration // 1 min; between two passes
-	Pause     time.Duration // 200 ms; between two batches of a pass
-	Batch     int           // 1000; most rows of a table in one transaction, except that one run's jobs always go together
+	// Runs is how long a run is kept after its last job has finished, with its jobs, leases, logs and artifacts. The
+	// default is 30 days.
+	Runs time.Duration
+	// Logs is how long the logs of a finished run are kept. It defaults to Runs, which is also its maximum.
+	Logs time.Duration
+	// Artifacts is how long the artifacts of a finished run are kept. It defaults to Runs, which is also its maximum.
+	Artifacts time.Duration
+	// Dispatch is how long a delivered or void dispatch is kept, if its lease is no longer active. The default is 1
+	// hour.
+	Dispatch time.Duration
+	// Outbox is how long events are kept. The default is 3 days.
+	Outbox time.Duration
+	// Facts is how long the record of a cluster event is kept after it has left the view, so that the event is not
+	// emitted twice. The default is 30 days.
+	Facts time.Duration
+	// Garbage is how long the reports of garbage collection are kept. The latest one is never deleted. The default is
+	// 30 days.
+	Garbage time.Duration
+	// Every is the time between two passes. The default is 1 minute.
+	Every time.Duration
+	// Pause is the time between two batches of a pass. The default is 200 ms.
+	Pause time.Duration
+	// Batch is the maximum number of rows that one transaction deletes from a table, except that the jobs of one run
+	// are always deleted together. The default is 1000.
+	Batch int
 }
 
 func (r Retention) withDefaults() Retention {
@@ -53,7 +68,7 @@ func (r Retention) withDefaults() Retention {
 	return r
 }
 
-// removed counts rows by table.
+// removed counts the deleted rows of each table.
 type removed struct {
 	Runs      int64 `json:"runs"`
 	Jobs      int64 `json:"jobs"`
@@ -66,12 +81,13 @@ type removed struct {
 	Garbage   int64 `json:"collections"`
 }
 
-// look limits how many batches of rows a pass scans to get past rows that must stay. Run ids and lease ids increase
-// over time, so the oldest rows are at the start of their indexes.
-const look = 20
+// scanBatches limits how many batches of rows a pass scans in order to get past rows that must be kept. Run ids and
+// lease ids increase over time, so the oldest rows are at the start of their indexes.
+const scanBatches = 20
 
-// oldestSQL selects a table's first rows by key, which is the first column of order. It stops after a hundred rows
-// that are too young to delete; otherwise each pass would read more as the table grows. last is above every key.
+// oldestSQL returns a subquery that selects a table's first rows by key, which must be the first column of order. It
+// stops after a hundred rows that are too recent to delete, because otherwise each pass would read more as the table
+// grows. The value last must be greater than every key.
 func oldestSQL(table, key, order, columns, at, last string) string {
 	return fmt.Sprintf(`(SELECT %[4]s FROM forge.%[1]s WHERE %[2]s <= coalesce((
       SELECT %[2]s FROM (SELECT %[2]s, %[5]s FROM forge.%[1]s ORDER BY %[3]s LIMIT $3::bigint) head
@@ -83,8 +99,9 @@ const (
 	lastLease = "ffffffff-ffff-ffff-ffff-ffffffffffff"
 )
 
-// oldRunsSQL selects whole runs to delete, oldest first: as many as have at most $2 jobs in total, but at least one. A
-// run that is unfinished or finished recently keeps all its rows. Rows that refer to a job are deleted before it.
+// oldRunsSQL selects whole runs to delete, oldest first. It takes as many as have at most $2 jobs in total, but at
+// least one. A run that is unfinished or finished recently keeps all of its rows. Rows that refer to a job are deleted
+// before the job.
 var oldRunsSQL = `
 SELECT id FROM (
   SELECT r.id, row_number() OVER (ORDER BY r.id) AS nth, sum(ended.jobs) OVER (ORDER BY r.id) AS jobs
@@ -113,8 +130,8 @@ DELETE FROM forge.outbox o USING (
    WHERE old) old
  WHERE o.xid = old.xid AND o.seq = old.seq`
 
-// oldFactsSQL measures age from the newest seen_at and not from now. So the facts of the last recorded view are kept,
-// however long ago it was recorded.
+// oldFactsSQL deletes old records of cluster events. It measures their age from the newest seen_at and not from the
+// current time, so the records of the last recorded view are always kept.
 const oldFactsSQL = `
 DELETE FROM coordination.events e USING (
   SELECT id FROM coordination.events WHERE seen_at < (SELECT max(seen_at) FROM coordination.events) - $1::interval ORDER BY seen_at LIMIT $2::bigint) old
@@ -139,8 +156,9 @@ DELETE FROM forge.%[1]s c USING (
  WHERE c.lease_id = old.lease_id AND c.%[2]s = old.%[2]s`, table, part, oldestSQL(table, "lease_id", "lease_id, "+part, "lease_id, at, "+part, "at", lastLease))
 }
 
-// oldSmallLogsSQL deletes the old logs that are whole in their lease's output tail, among the $2 leases after $3. The
-// leases stay, so it returns the id to go on from, or nothing once it has reached the young ones.
+// oldSmallLogsSQL deletes old logs that are stored entirely in their lease's output_tail. It examines the $2 leases
+// after the id $3. The leases themselves are kept, so it returns the id from which to continue, or "" once it has
+// reached recent leases.
 const oldSmallLogsSQL = `
 WITH page AS MATERIALIZED (
   SELECT id, job_id, leased_at < coordination.clock() - $1::interval AS old FROM forge.leases
@@ -150,15 +168,15 @@ WITH page AS MATERIALIZED (
      AND NOT EXISTS (SELECT FROM forge.jobs x WHERE x.run_id = j.run_id AND x.finished_at IS NULL))
 SELECT CASE WHEN count(*) = $2::bigint AND bool_or(old) THEN max(id::text COLLATE "C") ELSE '' END FROM page`
 
-// prune is the retention loop's step. It deletes one batch from each table, and runs again after Pause if a batch was
-// full.
+// prune is the step of the retention loop. It deletes one batch from each table, and runs again after Pause if a batch
+// was full.
 func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	r := s.cfg.Retention
 	var runs []string
 	var sum removed
 	err := s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`SELECT removed FROM forge.retention`).QueryRow(func(row pgx.Row) error { return row.Scan(&sum) })
-		b.Queue(oldRunsSQL, r.Runs, r.Batch, look*r.Batch).Query(func(rows pgx.Rows) (err error) {
+		b.Queue(oldRunsSQL, r.Runs, r.Batch, scanBatches*r.Batch).Query(func(rows pgx.Rows) (err error) {
 			runs, err = pgx.CollectRows(rows, pgx.RowTo[string])
 			return err
 		})
@@ -169,30 +187,30 @@ func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Durati
 	var n removed
 	var logs, kept int64
 	var lease string
-	if len(runs) > 0 { // logs first, because they have by far the most rows
-		chunks := int64(look * r.Batch)
+	if len(runs) > 0 { // Delete the logs first, because they have by far the most rows.
+		chunks := int64(scanBatches * r.Batch)
 		err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) { b.Queue(chunksSQL, runs, chunks).Exec(add(&n.LogChunks)) })
 		if err != nil {
 			return 0, fmt.Errorf("prune logs: %w", err)
 		}
 		if n.LogChunks == chunks {
-			return r.Pause, s.note(ctx, g, sum, n, false)
+			return r.Pause, s.recordPruned(ctx, g, sum, n, false)
 		}
 	}
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		if len(runs) > 0 {
 			queuePrunedRuns(b, runs, &n)
 		}
-		b.Queue(oldDispatchSQL, r.Dispatch, r.Batch, look*r.Batch).Exec(add(&n.Dispatch))
+		b.Queue(oldDispatchSQL, r.Dispatch, r.Batch, scanBatches*r.Batch).Exec(add(&n.Dispatch))
 		b.Queue(oldOutboxSQL, r.Outbox, r.Batch).Exec(affected(&n.Outbox))
 		b.Queue(oldFactsSQL, r.Facts, r.Batch).Exec(affected(&n.Facts))
 		b.Queue(oldGarbageSQL, r.Garbage, r.Batch).Exec(affected(&n.Garbage))
 		if r.Logs < r.Runs {
-			b.Queue(oldContentSQL("log_chunks", "start"), r.Logs, r.Batch, look*r.Batch).Exec(affected(&logs))
+			b.Queue(oldContentSQL("log_chunks", "start"), r.Logs, r.Batch, scanBatches*r.Batch).Exec(affected(&logs))
 			b.Queue(oldSmallLogsSQL, r.Logs, r.Batch, *s.pruned.Load()).QueryRow(func(row pgx.Row) error { return row.Scan(&lease) })
 		}
 		if r.Artifacts < r.Runs {
-			b.Queue(oldContentSQL("artifacts", "name"), r.Artifacts, r.Batch, look*r.Batch).Exec(affected(&kept))
+			b.Queue(oldContentSQL("artifacts", "name"), r.Artifacts, r.Batch, scanBatches*r.Batch).Exec(affected(&kept))
 		}
 	})
 	if err != nil {
@@ -203,9 +221,9 @@ func (s *Scheduler) prune(ctx context.Context, g cluster.RoleGuard) (time.Durati
 	again := len(runs) > 0 || lease != "" || slices.Contains([]int64{n.Dispatch, n.Outbox, n.Facts, n.Garbage, logs, kept}, full)
 	n.LogChunks, n.Artifacts = n.LogChunks+logs, n.Artifacts+kept
 	if again {
-		return r.Pause, s.note(ctx, g, sum, n, false)
+		return r.Pause, s.recordPruned(ctx, g, sum, n, false)
 	}
-	return r.Every, s.note(ctx, g, sum, n, true)
+	return r.Every, s.recordPruned(ctx, g, sum, n, true)
 }
 
 const chunksSQL = `
@@ -233,8 +251,9 @@ func add(sum *int64) func(pgconn.CommandTag) error {
 	}
 }
 
-// note adds a batch to the stored totals, which any daemon reports with the garbage collection status.
-func (s *Scheduler) note(ctx context.Context, g cluster.RoleGuard, sum, n removed, done bool) error {
+// recordPruned adds the counts of a batch to the stored totals, which every daemon reports in the status of garbage
+// collection.
+func (s *Scheduler) recordPruned(ctx context.Context, g cluster.RoleGuard, sum, n removed, done bool) error {
 	for _, c := range []struct {
 		sum   *int64
 		n     int64

@@ -1,4 +1,4 @@
-// What retention removes, what it keeps, and what it tells of it.
+// This file tests what retention deletes, what it keeps, and what it reports.
 
 package scheduler
 
@@ -9,9 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRetention shows what goes and what stays: runs that ended long ago go with
-// everything of theirs, in bounded batches; a run with one job that has not ended
-// keeps all, and so does one that ended of late; orders and events have ages of their own.
+// Runs that finished long ago are deleted with all of their rows, in limited batches. A run that has an unfinished job
+// or finished recently keeps everything. Dispatches and events have their own retention periods.
 func TestRetention(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour, Retention: Retention{Batch: 2, Artifacts: time.Hour}})
 	g := p.lead()
@@ -76,7 +75,8 @@ func TestRetention(t *testing.T) {
 	require.Equal(t, removed{Runs: 2, Jobs: 3, Leases: 3, Dispatch: 5, Outbox: 12, LogChunks: 3, Artifacts: 4, Facts: 5, Garbage: 3}, n)
 }
 
-// TestRetentionOfSmallLogs: a log that is whole in its lease's row goes as early as any other, however many leases precede it.
+// A log that is stored entirely in its lease's row is deleted as early as any other log, however many leases precede
+// it.
 func TestRetentionOfSmallLogs(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour, Retention: Retention{Batch: 2, Logs: time.Hour}})
 	g := p.lead()

@@ -1,4 +1,5 @@
-// HTTP routes: why the jobs of a run wait, and what waits in the queues. Any daemon serves them.
+// This file serves the HTTP routes that explain why a run's jobs wait and that count the queues. Any daemon can serve
+// them.
 
 package scheduler
 
@@ -13,27 +14,27 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Database is what the routes need of roles/store: they only read.
+// Database is the part of roles/store that the routes need. They only read.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
 const apiVersion = "forgeyard.dev/v1"
 
-// Routes returns the read-only routes of the scheduler. authority may be nil
-// in a process that knows nothing of roles.
+// Routes returns the scheduler's read-only routes. The authority may be nil in a process that does not take part in
+// coordination.
 func Routes(db Database, authority Authority) []access.Route {
 	if authority == nil {
 		authority = unknownAuthority{}
 	}
-	board := &board{db: db, now: time.Now}
+	surveyCache := &surveyCache{db: db, now: time.Now}
 	return []access.Route{
 		{
 			Method: http.MethodGet, Pattern: "/v1/runs/{id}/why", Permission: access.RunRead, Handler: whyHandler(db, authority),
 			Doc: &access.Doc{Summary: "Why a run's jobs wait", Response: access.JSONOf[WhyDocument]()},
 		},
 		{
-			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(board),
+			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(surveyCache),
 			Doc: &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[QueuesDocument]()},
 		},
 	}
@@ -56,7 +57,7 @@ func whyHandler(db Database, authority Authority) http.HandlerFunc {
 	}
 }
 
-func queuesHandler(b *board) http.HandlerFunc {
+func queuesHandler(b *surveyCache) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		found, err := b.read(r.Context())
 		if err != nil {
@@ -67,18 +68,18 @@ func queuesHandler(b *board) http.HandlerFunc {
 	}
 }
 
-// board caches the queue statistics for surveyShare times the query's duration, and for at least a second. So many
-// polling clients cost no more than one.
-type board struct {
+// surveyCache caches the queue statistics for surveyShare times the query's duration, and for at least a second. Many
+// polling clients therefore cost no more than one.
+type surveyCache struct {
 	db  Database
 	now func() time.Time
 
-	mu    sync.Mutex // one survey at a time
+	mu    sync.Mutex // held while the query runs
 	last  Survey
-	fresh time.Time // when last expires
+	fresh time.Time // when the cached result expires
 }
 
-func (b *board) read(ctx context.Context) (Survey, error) {
+func (b *surveyCache) read(ctx context.Context) (Survey, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	began := b.now()

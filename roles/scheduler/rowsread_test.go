@@ -1,4 +1,4 @@
-// Periodic work reads no more rows as finished jobs pile up.
+// This file tests that periodic work does not read more rows as finished jobs accumulate.
 
 package scheduler
 
@@ -46,8 +46,9 @@ func TestFinishedJobsAreNotReadAgain(t *testing.T) {
 	}
 	counted := &countingStore{Store: p.store}
 	s := New(Config{Store: counted})
-	for name, step := range map[string]func(context.Context, cluster.RoleGuard) (time.Duration, error){"upkeep": s.keep, "survey": s.survey, "retention": s.prune} {
-		// Retention reads one batch of events. The first pass marks what is dead, unless a snapshot of another session can still see it.
+	for name, step := range map[string]func(context.Context, cluster.RoleGuard) (time.Duration, error){"upkeep": s.upkeepStep, "survey": s.survey, "retention": s.prune} {
+		// Retention reads one batch of events. Its first pass marks dead index entries, unless another session's
+		// snapshot can still see them.
 		require.Eventually(t, func() bool {
 			counted.read = 0
 			_, err := step(t.Context(), g)

@@ -1,4 +1,4 @@
-// The SchedulerLeader role: its configuration and its loops.
+// This file defines the scheduler's configuration and its loops.
 
 package scheduler
 
@@ -17,30 +17,41 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// Store is what the scheduler needs of roles/store: every statement that writes or decides is fenced.
+// Store is the part of roles/store that the scheduler needs. Every statement that writes or that leads to a decision
+// goes through Fenced.
 type Store interface {
 	RaiseFence(ctx context.Context, g cluster.RoleGuard) error
 	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
-	Writable() (ok bool, since time.Duration) // whether this node can write to PostgreSQL, and for how long that has held
-	Database                                  // for unfenced reads that decide nothing
+	// Writable reports whether this node can write to PostgreSQL, and for how long that has been so.
+	Writable() (ok bool, since time.Duration)
+	// Database serves the unfenced reads, on which no decision depends.
+	Database
 }
 
 // Config holds the scheduler's dependencies and tuning. Zero durations and sizes take the defaults.
 type Config struct {
-	Store      Store
-	Dispatched func()        // called after a commit that created or restamped dispatches; may be nil
-	Hold       func() string // why leasing is suspended (maintenance), or "" if it is not; may be nil
-	Logger     *slog.Logger
+	Store Store
+	// Dispatched is called after a commit that created or restamped dispatches. It may be nil.
+	Dispatched func()
+	// Hold returns the reason why leasing is suspended, such as maintenance, or "" if it is not. It may be nil.
+	Hold   func() string
+	Logger *slog.Logger
 
-	LeaseTTL  time.Duration // 60 s; the lifetime of a new lease
-	AgentTTL  time.Duration // 30 s; an agent that is silent for longer gets no lease
-	Tick      time.Duration // 1 s; how often the lease clock advances and the upkeep runs without a wake-up
-	Survey    time.Duration // 15 s; how often the queues are counted for the metrics
-	BatchSize int           // 256; most leases made, and most rows of any other kind moved, in one transaction
+	// LeaseTTL is the lifetime of a new lease. The default is 60 s.
+	LeaseTTL time.Duration
+	// AgentTTL is how long an agent may be silent and still get leases. The default is 30 s.
+	AgentTTL time.Duration
+	// Tick is how often the lease clock advances and housekeeping runs without a wake-up. The default is 1 s.
+	Tick time.Duration
+	// Survey is how often the queues are counted for the metrics. The default is 15 s.
+	Survey time.Duration
+	// BatchSize is the maximum number of leases that one transaction creates, and of rows of any other kind that it
+	// changes. The default is 256.
+	BatchSize int
 	Retention Retention
 }
 
-// defaultAgentTTL is three heartbeats of an agent.
+// defaultAgentTTL equals three heartbeat intervals of an agent.
 const defaultAgentTTL = 30 * time.Second
 
 func (c Config) withDefaults() Config {
@@ -70,45 +81,45 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Scheduler keeps every fact about jobs in PostgreSQL. Between transactions it holds only a plan, which the next
-// transaction verifies and each epoch rebuilds.
+// Scheduler leases jobs to agents. All state of the jobs is in PostgreSQL. Between transactions the Scheduler holds
+// only a plan, which the next transaction verifies and each epoch rebuilds.
 type Scheduler struct {
 	cfg    Config
-	leases *loop.Wake // there may be something to lease
-	upkeep *loop.Wake // there may be something to end or to settle
+	leases *loop.Wake // wakes the lease loop
+	upkeep *loop.Wake // wakes the housekeeping loop
 	meter  *meter
-	pruned atomic.Pointer[string] // the lease after which retention looks for small logs next; "": from the first
+	pruned atomic.Pointer[string] // the lease id after which retention continues its search for small logs; "" for the start
 
-	mu     sync.Mutex
-	ledger *ledger // of the latest epoch
+	mu         sync.Mutex
+	epochState *epochState // the state of the latest epoch
 }
 
-// New makes a scheduler; its loops run only under a guard.
+// New returns a scheduler. Its loops run only while the actor system runs the role that Spec returns.
 func New(cfg Config) *Scheduler {
 	s := &Scheduler{cfg: cfg.withDefaults(), leases: loop.NewWake(), upkeep: loop.NewWake(), meter: newMeter()}
 	s.pruned.Store(new(""))
 	return s
 }
 
-// Wake signals that jobs were submitted, ended or cancelled, or that agents became free. It never blocks, and has no
-// effect on a daemon that does not own the role.
+// Wake signals that jobs were submitted, finished or cancelled, or that agents have become free. It never blocks, and
+// has no effect on a daemon that does not own the role.
 func (s *Scheduler) Wake() {
 	s.leases.Notify()
 	s.upkeep.Notify()
 }
 
-// Spec describes the role to the actor system.
+// Spec returns the role's description for the actor system.
 func (s *Scheduler) Spec() actors.RoleSpec {
 	return actors.RoleSpec{
 		Role:      fsm.SchedulerLeader,
 		Raise:     s.cfg.Store.RaiseFence,
 		Reconcile: s.Reconcile,
 		Loops: []actors.Loop{
-			// Only the lease loop starts at once. The others repeat what reconciliation has just done, or are not
+			// Only the lease loop starts immediately. The others repeat what reconciliation has just done, or are not
 			// urgent, and would compete with the first leases for the database.
 			s.loop("lease", s.leases, 0, s.lease),
-			// However often a busy fleet wakes it, the upkeep runs at most ten times a tick.
-			s.loop("upkeep", s.upkeep, s.cfg.Tick/10, s.keep),
+			// Housekeeping runs at most ten times per tick, however often a busy fleet wakes it.
+			s.loop("upkeep", s.upkeep, s.cfg.Tick/10, s.upkeepStep),
 			s.loop("survey", nil, s.cfg.Tick/2, s.survey),
 			s.loop("retention", nil, s.cfg.Tick, s.prune),
 		},

@@ -1,4 +1,4 @@
-// Settling: moving jobs without a lease to queued, skipped or cancelled.
+// This file moves jobs that have no lease to the states queued, skipped and cancelled.
 
 package scheduler
 
@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// readySQL queues the jobs whose needs have all succeeded, and dueSQL those whose retry backoff is over. Neither waits
-// for a lock, so they can share a transaction with leaseSQL.
+// readySQL queues the jobs whose needs have all succeeded, and dueSQL queues those whose retry backoff has elapsed.
+// Neither waits for a lock, so they can share a transaction with leaseSQL.
 const readySQL = `
 UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock()
  WHERE j.state IS NOT DISTINCT FROM 'blocked' AND j.id = ANY (ARRAY(
@@ -26,10 +26,10 @@ func (s *Scheduler) queueReady(b *pgx.Batch) {
 	b.Queue(dueSQL, s.cfg.BatchSize)
 }
 
-// dependentsSQL continues a statement whose CTE "cause" holds locked jobs that may end without success. It tries to
-// lock their dependents, and its CTE "free" keeps the jobs for which it got them all. A job must end in the same
-// statement that updates its dependents, so a job with a locked dependent is left for a later round. The upkeep thus
-// never waits for a job's lock, in whatever order other transactions take them.
+// dependentsSQL continues a statement whose CTE "cause" holds locked jobs that may finish without success. It tries to
+// lock their dependents, and its CTE "free" lists the jobs for which it could lock them all. A job must finish in the
+// same statement that updates its dependents, so a job with a locked dependent is left for a later round. Housekeeping
+// thus never waits for a job's lock, in whatever order other transactions take them.
 const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id AS cause, d.id FROM cause c JOIN forge.jobs d ON d.run_id = c.run_id AND c.name = ANY (d.needs)
    WHERE c.needed AND d.state = 'blocked' AND d.unmet >= 0 AND d.reuses IS NULL AND d.cancel_requested_at IS NULL), held AS MATERIALIZED (
@@ -38,17 +38,17 @@ const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id FROM cause c
    WHERE NOT EXISTS (SELECT FROM hit LEFT JOIN held ON held.id = hit.id WHERE hit.cause = c.id AND held.id IS NULL))`
 
-// doomSQL continues a statement that has the CTEs of dependentsSQL, and a CTE "ended" with the new states of the free
+// updateDependentsSQL continues a statement that has the CTEs of dependentsSQL, and a CTE "ended" with the new states of the free
 // jobs. It updates their dependents. A dependent never runs (unmet = -1) if a need did not succeed, unless the need
 // was allowed to fail or the dependent has a condition.
-const doomSQL = `, doomed AS (
+const updateDependentsSQL = `, doomed AS (
   UPDATE forge.jobs d SET unmet = CASE WHEN d.unmet < 0 OR NOT h.ok AND d.condition IS NULL THEN -1 ELSE d.unmet - h.n END
     FROM (SELECT hit.id, count(*)::integer AS n, bool_and(ended.state = 'succeeded' OR ended.state = 'failed' AND ended.allow_failure) AS ok
             FROM hit JOIN ended ON ended.id = hit.cause WHERE ended.state <> 'queued' GROUP BY hit.id) h
    WHERE d.id = h.id AND d.state IS NOT DISTINCT FROM 'blocked')`
 
-// cancelSQL ends the cancelled jobs that have no lease. Their dependents are marked to be skipped, except those that
-// are being cancelled too.
+// cancelSQL finishes the jobs that have no lease and whose cancellation was requested. Their dependents are marked to
+// be skipped, unless they are being cancelled too.
 const cancelSQL = `
 WITH cause AS MATERIALIZED (
   SELECT id, run_id, name, needed FROM forge.jobs
@@ -57,7 +57,7 @@ WITH cause AS MATERIALIZED (
   UPDATE forge.jobs j SET state = 'cancelled', finished_at = coordination.clock(), not_before = NULL,
          reason = CASE WHEN j.reason = '' THEN 'cancelled before it was leased' ELSE j.reason END
     FROM free WHERE j.id = free.id AND j.state IN ('blocked', 'queued', 'backoff')
-  RETURNING j.id, j.state, j.allow_failure)` + doomSQL + `
+  RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
 // skipSQL skips the jobs that need a job which can never succeed, and marks their dependents in turn. Each round
@@ -73,10 +73,10 @@ WITH cause AS MATERIALIZED (
             ORDER BY n.seq LIMIT 1),
            'needs a job that did not succeed')
     FROM free WHERE j.id = free.id AND j.state = 'blocked'
-  RETURNING j.id, j.state, j.allow_failure)` + doomSQL + `
+  RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
-// queueSettled adds cancelSQL and skipSQL to the batch, and counts the jobs that they end.
+// queueSettled adds cancelSQL and skipSQL to the batch, and counts the jobs that they finish.
 func (s *Scheduler) queueSettled(b *pgx.Batch, cancelled, skipped *int64) {
 	b.Queue(cancelSQL, s.cfg.BatchSize).QueryRow(func(row pgx.Row) error { return row.Scan(cancelled) })
 	b.Queue(skipSQL, s.cfg.BatchSize).QueryRow(func(row pgx.Row) error { return row.Scan(skipped) })

@@ -1,4 +1,5 @@
-// Jobs that nobody has leased: released, repeated, skipped and cancelled; and agents that accept nothing.
+// This file tests how jobs without a lease are queued, retried, skipped and cancelled, and how agents that accept no
+// leases are treated.
 
 package scheduler
 
@@ -11,22 +12,22 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-func (p *plane) upkeepNow(g cluster.RoleGuard) kept {
+func (p *plane) upkeepNow(g cluster.RoleGuard) upkeepResult {
 	p.Helper()
 	k, err := p.maintain(p.Context(), g)
 	require.NoError(p, err)
 	return k
 }
 
-// leaseOf is the active lease of a job.
+// leaseOf returns the id of a job's active lease.
 func (p *plane) leaseOf(name string) string {
 	p.Helper()
 	return one[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.name = $1 AND l.state = 'active'`, name)
 }
 
-// TestNeeds shows that a job is leased by the very batch that finds its needs
-// succeeded, and that one whose needs cannot succeed is skipped, and what needs it too.
-func TestNeeds(t *testing.T) {
+// A job is leased by the same batch that finds that its needs have succeeded. A job whose needs cannot succeed is
+// skipped, and so are its dependents.
+func TestJobIsLeasedOrSkippedOnceItsNeedsFinish(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 9)
@@ -35,15 +36,15 @@ func TestNeeds(t *testing.T) {
 	}
 	require.Equal(t, 2, p.batch(g), "what is blocked is not leased")
 	p.complete(p.leaseOf("1"))
-	p.exec(`UPDATE forge.jobs SET unmet = unmet - 1 WHERE '1' = ANY (needs)`) // in the completion's transaction
+	p.exec(`UPDATE forge.jobs SET unmet = unmet - 1 WHERE '1' = ANY (needs)`) // The transaction of a completion does this.
 	require.True(t, p.upkeepNow(g).work, "the upkeep wakes the lease loop")
 	require.Equal(t, 1, p.batch(g))
 	require.Equal(t, []string{"1 succeeded", "2 leased", "3 blocked", "4 blocked", "5 leased"}, p.states())
 
-	// Its last attempt is lost: 3 will never run, and so 4.
+	// The last attempt of job 2 is lost, so job 3 never runs, and neither does job 4.
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1 WHERE name = '2'`)
 	p.end(p.leaseOf("2"))
-	next, err := p.keep(t.Context(), g)
+	next, err := p.upkeepStep(t.Context(), g)
 	require.NoError(t, err)
 	require.Zero(t, next, "what needs an ended job is looked for at once")
 	require.Equal(t, []string{"1 succeeded", "2 failed", "3 blocked", "4 blocked", "5 leased"}, p.states())
@@ -55,9 +56,9 @@ func TestNeeds(t *testing.T) {
 	require.Zero(t, p.upkeepNow(g).skipped)
 }
 
-// TestCancelOfWhatNobodyLeased shows that a cancelled job is never leased again,
-// in whatever state it waited, and that what needs it is skipped unless it is cancelled too.
-func TestCancelOfWhatNobodyLeased(t *testing.T) {
+// A cancelled job is never leased again, in whichever state it was waiting. Its dependents are skipped, unless they are
+// cancelled too.
+func TestCancelledJobIsNeverLeased(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	for _, j := range [][]string{{"1"}, {"2", "1"}, {"3"}, {"4", "3"}, {"5"}} {
@@ -79,7 +80,7 @@ func TestCancelOfWhatNobodyLeased(t *testing.T) {
 	require.Zero(t, p.upkeepNow(g).cancelled)
 }
 
-// fail ends the lease of a job as a daemon does when the attempt is to be repeated.
+// fail completes a job's lease as a daemon does when the attempt is to be retried.
 func (p *plane) fail(name string, wait time.Duration) {
 	p.Helper()
 	lease := p.leaseOf(name)
@@ -87,8 +88,7 @@ func (p *plane) fail(name string, wait time.Duration) {
 	p.exec(`UPDATE forge.jobs SET state = 'backoff', failures = failures + 1, not_before = coordination.clock() + $2 WHERE name = $1`, name, wait)
 }
 
-// TestBackoff shows that a failed attempt is repeated when its time has come,
-// and that the upkeep knows when that is.
+// A failed attempt is retried when its backoff has elapsed, and housekeeping knows when that is.
 func TestBackoff(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -101,7 +101,7 @@ func TestBackoff(t *testing.T) {
 	due := k.due
 	require.InDelta(t, time.Minute, due, float64(30*time.Second))
 	require.False(t, k.work, "its time has not come")
-	next, err := p.keep(t.Context(), g)
+	next, err := p.upkeepStep(t.Context(), g)
 	require.NoError(t, err)
 	require.LessOrEqual(t, next, due, "the loop is there in time, not after a tick of an hour")
 
@@ -114,10 +114,9 @@ func TestBackoff(t *testing.T) {
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND queued_at > (SELECT min(leased_at) FROM forge.leases) FROM forge.jobs`))
 }
 
-// TestUpkeepWakesForAllThatIsLeasable shows, for every state a job can wait in,
-// that a batch finds something to do exactly when the upkeep wakes the lease loop:
-// else a job of a fleet where nothing else happens waits for the loop's slowest poll.
-func TestUpkeepWakesForAllThatIsLeasable(t *testing.T) {
+// For every state that a job can wait in, housekeeping must wake the lease loop exactly when a batch has something to
+// do. Otherwise a job in an idle fleet would wait for the loop's slow poll.
+func TestUpkeepWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 9)
@@ -150,7 +149,7 @@ func TestUpkeepWakesForAllThatIsLeasable(t *testing.T) {
 		case <-p.leases.C():
 		default:
 		}
-		_, err := p.keep(t.Context(), g)
+		_, err := p.upkeepStep(t.Context(), g)
 		require.NoError(t, err)
 		rung := false
 		select {
@@ -163,9 +162,8 @@ func TestUpkeepWakesForAllThatIsLeasable(t *testing.T) {
 	}
 }
 
-// TestQuarantine shows that an agent which is heard of, but accepts nothing, is
-// trusted with one lease at a time and quarantined after three rounds; one that
-// is not heard of, or accepts in between, is not.
+// An agent that sends heartbeats but accepts no leases gets one lease at a time, and is quarantined after three rounds.
+// This does not happen to an agent that is silent, or that accepts a lease in between.
 func TestQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -189,7 +187,7 @@ func TestQuarantine(t *testing.T) {
 	require.Equal(t, []int{1, 0}, unaccepted(), "two leases of one round count once")
 	require.Equal(t, 3, round(), "one lease at a time")
 	require.Equal(t, []int{2, 0}, unaccepted())
-	p.exec(`UPDATE forge.agents SET unaccepted = 0 WHERE id = 'dead loop'`) // it accepted
+	p.exec(`UPDATE forge.agents SET unaccepted = 0 WHERE id = 'dead loop'`) // Simulate that the agent accepted a lease.
 	for range 3 {
 		require.Positive(t, round())
 	}
@@ -203,10 +201,9 @@ func TestQuarantine(t *testing.T) {
 	require.Equal(t, []string{"dead loop"}, all[string](p, `SELECT DISTINCT agent_id FROM forge.leases WHERE state = 'active'`))
 }
 
-// TestOneOutageIsOneRound: leases that were offered while an agent could not be
-// reached are one round, however many rounds of expiry end them; and where the
-// agent was not heard of since, they are none, though its link is still recorded.
-func TestOneOutageIsOneRound(t *testing.T) {
+// Leases that were offered while an agent was unreachable count as one round, even if they expire at different times.
+// They do not count at all if the agent has been silent since, although its connection is still recorded.
+func TestAgentOutageCountsOnceTowardsQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 4)

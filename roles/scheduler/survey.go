@@ -1,5 +1,5 @@
-// Queue statistics: how many jobs wait, for which labels, and for how long. They serve monitoring and autoscaling
-// only.
+// This file computes the survey, which is the statistics of the queues: how many jobs wait, for which labels, and for
+// how long. It is used only for monitoring and autoscaling.
 
 package scheduler
 
@@ -43,7 +43,7 @@ SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch
 
 const activeSQL = `SELECT count(*) FROM forge.leases WHERE state = 'active'`
 
-// queueSurvey adds the survey to the batch. out is complete after the transaction.
+// queueSurvey adds the survey's queries to the batch. They have filled in out when the batch has run.
 func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 	b.Queue(surveySQL, agentTTL, Listed).Query(func(rows pgx.Rows) error {
 		*out = Survey{Queues: []QueueDepth{}, Labels: []LabelDepth{}}
@@ -58,7 +58,7 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 				return err
 			}
 			rest.OldestWait = runner.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
-			if what == "queue" { // every job is in exactly one queue row
+			if what == "queue" { // Every job is counted in exactly one queue row.
 				out.Depth += rest.Depth
 				out.OldestWait = max(out.OldestWait, rest.OldestWait)
 			}
@@ -81,20 +81,20 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 // surveyShare limits the cost of surveys: the pause after one is at least this many times its duration.
 const surveyShare = 50
 
-// owned is a survey with the guard of its epoch. It is exported only while that guard is active.
-type owned struct {
+// guardedSurvey is a survey with the guard of its epoch. It is exported as metrics only while that guard is active.
+type guardedSurvey struct {
 	Survey
 	guard cluster.RoleGuard
 }
 
-// survey is the survey loop's step. It is not fenced, and a failure only leaves the metrics stale. An epoch must not
-// end because a long queue is slow to count.
+// survey is the step of the survey loop. It is not fenced, and a failure only leaves the metrics stale, because the
+// role must not lose its epoch when a long queue is slow to count.
 func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	began := time.Now()
 	var found Survey
 	err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueSurvey(b, s.cfg.AgentTTL, &found) })
 	if err == nil {
-		s.meter.survey.Store(&owned{Survey: found, guard: g})
+		s.meter.survey.Store(&guardedSurvey{Survey: found, guard: g})
 	} else {
 		err = fmt.Errorf("count the queues: %w", err)
 	}

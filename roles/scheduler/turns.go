@@ -1,20 +1,21 @@
-// Fairness between queues, derived only from the most recent leases.
+// This file tracks the round-robin order of the queues, which is derived only from the most recent leases.
 
 package scheduler
 
-// turnsKept is how many recent leases count. A queue with none among them is treated as never served.
+// turnsKept is the number of recent leases that determine the order. A queue with none among them is treated as never
+// served.
 const turnsKept = 4096
 
 // turns records when each queue was last served, counted in leases. It depends only on the last turnsKept leases in
 // creation order, so a new leader can rebuild it exactly.
 type turns struct {
-	made   uint64 // leases
+	made   uint64 // the number of leases so far
 	lastOf map[string]uint64
 }
 
 func newTurns() turns { return turns{lastOf: map[string]uint64{}} }
 
-// last returns the number of the queue's latest lease; 0 if that is not among the last turnsKept.
+// last returns the sequence number of the queue's latest lease, or 0 if that is not among the last turnsKept.
 func (t turns) last(queue string) uint64 {
 	n, ok := t.lastOf[queue]
 	if !ok || t.made-n >= turnsKept {
@@ -23,7 +24,7 @@ func (t turns) last(queue string) uint64 {
 	return n
 }
 
-// served notes a lease.
+// served records that a job of the queue was leased.
 func (t *turns) served(queue string) {
 	t.made++
 	t.lastOf[queue] = t.made

@@ -1,4 +1,4 @@
-// The upkeep: periodic housekeeping, in one fenced round trip each tick.
+// This file contains housekeeping, which runs in the loop named "upkeep" and takes one fenced round trip per tick.
 
 package scheduler
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// outlookSQL is the upkeep's last statement. It returns whether the lease loop has any job to lease or to queue, the
-// time until the next retry is due, and whether any gate has work.
+// outlookSQL is the last statement of housekeeping. It returns whether the lease loop has any job to lease or to queue,
+// the time until the next retry is due, and whether any gate has work.
 const outlookSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now) -- one for all: a time between two would be in neither
 SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0)
@@ -21,40 +21,40 @@ SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT 
        coalesce((SELECT min(not_before) FROM forge.jobs WHERE state = 'backoff' AND not_before > (SELECT now FROM moment))
          - (SELECT now FROM moment), interval '1 h'), ` + gatedSQL
 
-// kept is what one round of upkeep found.
-type kept struct {
+// upkeepResult is the result of one round of housekeeping.
+type upkeepResult struct {
 	clock              clock
 	expired            expired
-	cancelled, skipped int64 // jobs
-	void, restamped    int64 // dispatches
-	work               bool  // something may be leasable
-	gated              bool  // a gate has work
+	cancelled, skipped int64 // numbers of jobs
+	void, restamped    int64 // numbers of dispatches
+	work               bool  // whether a job may be ready to lease
+	gated              bool  // whether a gate has work
 	due                time.Duration
 }
 
-// maintain advances the lease clock, settles jobs that will not run, ends expired leases, and voids or restamps
-// dispatches. Restamping is needed here too: a daemon reopens a dispatch when its agent never learned that it may
-// start, and that dispatch may have an older epoch. The transaction is fenced, so it also makes an idle scheduler
-// notice a lost fence.
+// maintain runs one round of housekeeping. It advances the lease clock, finishes jobs that will not run, expires
+// leases, and voids or restamps dispatches. Restamping is needed here too: a daemon reopens a dispatch if its agent
+// never learned that it may start, and that dispatch may have an older epoch. The transaction is fenced, so it also
+// makes an idle scheduler notice that another epoch has taken over.
 //
 // The lock order everywhere is leases, jobs, dispatches, agents. Only the lease clock waits for locks, on leases,
-// before anything else is held. Every later statement skips locked rows and leaves them for the next round, so the
-// upkeep cannot deadlock.
-func (s *Scheduler) maintain(ctx context.Context, g cluster.RoleGuard) (k kept, err error) {
+// before anything else is held. Every later statement skips locked rows and leaves them for the next round, so
+// housekeeping cannot deadlock.
+func (s *Scheduler) maintain(ctx context.Context, g cluster.RoleGuard) (k upkeepResult, err error) {
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		s.queueClock(b, s.outage(), &k.clock)
 		s.queueSettled(b, &k.cancelled, &k.skipped)
 		s.queueExpiry(b, &k.expired)
-		b.Queue(voidSQL(passHeld)).Exec(affected(&k.void))
-		b.Queue(restampSQL(passHeld)).Exec(affected(&k.restamped))
+		b.Queue(voidSQL(skipLocked)).Exec(affected(&k.void))
+		b.Queue(restampSQL(skipLocked)).Exec(affected(&k.restamped))
 		b.Queue(aheadSQL)
 		b.Queue(outlookSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&k.work, &k.due, &k.gated) })
 	})
 	return k, err
 }
 
-// keep is the loop's step.
-func (s *Scheduler) keep(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
+// upkeepStep is the step of the housekeeping loop.
+func (s *Scheduler) upkeepStep(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	k, err := s.maintain(ctx, g)
 	if err != nil {
 		return 0, fmt.Errorf("upkeep: %w", err)
@@ -88,7 +88,7 @@ func (s *Scheduler) keep(ctx context.Context, g cluster.RoleGuard) (time.Duratio
 	}
 	full := int64(s.cfg.BatchSize)
 	if opened || k.expired.leases > 0 || k.cancelled == full || k.skipped > 0 {
-		return 0, nil // run again at once: more rows may be due, or dependents must now be skipped
+		return 0, nil // Run again immediately, because more rows may be due, or dependents must now be skipped.
 	}
 	return max(time.Millisecond, min(s.cfg.Tick, k.due)), nil
 }

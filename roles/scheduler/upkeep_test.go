@@ -1,4 +1,4 @@
-// What upkeep waits for while it holds which locks.
+// This file tests that housekeeping does not wait for locks while it holds others.
 
 package scheduler
 
@@ -13,17 +13,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestUpkeepWaitsForNoOrder: a daemon holds orders while it waits for the row of
-// their agent. Upkeep, which locks agents, leaves such an order for its next
-// round; a new leader waits for it.
-func TestUpkeepWaitsForNoOrder(t *testing.T) {
+// A daemon holds locks on dispatches while it waits for their agent's row. Housekeeping locks agents, so it must leave
+// such a dispatch for its next round. A new leader's reconciliation does wait for it.
+func TestUpkeepSkipsLockedDispatches(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 3)
 	p.submit(3, func(_ int, j *runner.JobSpec) { j.AttemptLimit = 1 })
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, activeLeases)
-	g := p.lead() // its reconciliation is still to come: what is open is stale
+	g := p.lead() // This epoch has not reconciled yet, so the open dispatches are stale.
 	p.complete(leases[0])
 	p.end(leases[1])
 	states := func() (s []string) {
@@ -59,11 +58,10 @@ func TestUpkeepWaitsForNoOrder(t *testing.T) {
 	require.Equal(t, []string{"void " + epoch(old), "void " + epoch(old), "open " + epoch(g)}, states())
 }
 
-// TestUpkeepWaitsForNoJob: completions lock the dependents of what they end in id
-// order, and upkeep ends jobs of several kinds and runs in one transaction, in an order
-// that no id gives. It leaves a job of which, or of whose dependents, somebody
-// holds the row, and ends it a round later; the others it ends now.
-func TestUpkeepWaitsForNoJob(t *testing.T) {
+// Completions lock the dependents of their jobs in id order, whereas housekeeping finishes jobs of several kinds and
+// runs in one transaction, in no such order. It must therefore skip a job if its row or a dependent's row is locked,
+// and finish it in a later round. It finishes the other jobs immediately.
+func TestUpkeepSkipsLockedJobs(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 3)
@@ -73,7 +71,8 @@ func TestUpkeepWaitsForNoJob(t *testing.T) {
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1`)
 	require.Equal(t, 3, p.batch(g))
 	lost, alone := p.leaseOf("11"), p.leaseOf("21")
-	// What ends has the higher id, what it dooms the lower one: a completion that held 02 would wait for 22 while upkeep did the reverse.
+	// The finishing job has a higher id than its dependent. A completion that held 02 would wait for 22, while
+	// housekeeping did the reverse.
 	p.job(run(2), "22", "default")
 	p.job(run(2), "02", "default", "22")
 	p.job(run(3), "23", "default", "31")
@@ -105,7 +104,7 @@ func TestUpkeepWaitsForNoJob(t *testing.T) {
 		"01 blocked", "02 blocked", "03 blocked", "11 leased", "21 failed", "22 queued", "23 blocked", "24 cancelled", "31 leased",
 	}, p.states())
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, lost))
-	lock("NOWAIT", "11", "22", "23") // nothing of it is left behind
+	lock("NOWAIT", "11", "22", "23") // Housekeeping has left no lock behind.
 	_, err = tx.Exec(t.Context(), `SELECT FROM forge.agents FOR NO KEY UPDATE NOWAIT`)
 	require.NoError(t, err)
 	require.NoError(t, tx.Commit(t.Context()))

@@ -1,5 +1,6 @@
-// Which agents are likely to hold a job's caches and its repository's base: those that were last given such a job.
-// It is only a preference among free agents. A wrong guess costs time, and never holds a job back.
+// This file guesses which agents have a job's caches and a base copy of its repository, from the jobs that they were
+// last given. The guess is only a preference among free agents. A wrong guess costs time, but never delays the lease of
+// a job.
 
 package scheduler
 
@@ -9,20 +10,23 @@ import (
 	"strings"
 )
 
-// keepsSQL lists what an agent keeps of the job j: the scope of its caches, the scope that it may copy, its image, its
-// caches and its repository. It is NULL for a job that has none. The names are those of roles/runner/model.
+// keepsSQL lists what an agent keeps after running the job j: the scope of its caches, the scope that it may copy from,
+// its image, its caches and its repository. It is NULL for a job that has none of these. The names of the variables are
+// defined in roles/runner/model.
 const keepsSQL = `CASE WHEN j.env ?| '{=caches,FORGEYARD_REPO}' THEN ARRAY[coalesce(j.env->>'=cache-scope', ''), coalesce(j.env->>'=cache-fallback', ''),
        coalesce(j.env->>'=image', ''), coalesce(j.env->>'=caches', ''), coalesce(j.env->>'FORGEYARD_REPO', '')] END`
 
-// asset is one thing that an agent keeps for later jobs: a cache, or with only a scope, the base of a repository.
+// asset is something that an agent keeps for later jobs. It is a cache or, if only scope is set, the base copy of a
+// repository.
 type asset struct{ scope, image, path string }
 
-// worth is what it gains a job to find an asset. A cache saves minutes, and a base a download.
+// worth is the relative benefit for a job of finding an asset on its agent. A cache saves minutes, and a base copy
+// saves a download.
 type worth int
 
 const (
 	worthOfBase worth = 1
-	worthOfCopy worth = 2 // the default branch's cache
+	worthOfCopy worth = 2 // a cache of the default branch, which the job can copy
 	worthOfOwn  worth = 4
 )
 
@@ -31,7 +35,7 @@ type want struct {
 	worth worth
 }
 
-// wantsOf reads the array of keepsSQL.
+// wantsOf converts the array from keepsSQL into the assets that the job can use.
 func wantsOf(keeps []string) (wants []want) {
 	if len(keeps) == 0 {
 		return nil
@@ -51,11 +55,12 @@ func wantsOf(keeps []string) (wants []want) {
 }
 
 const (
-	holdersKept = 8    // agents for each asset
-	assetsKept  = 8192 // at least, and at most twice as many
+	holdersKept = 8    // the number of agents that are remembered for each asset
+	assetsKept  = 8192 // the minimum number of assets that are remembered; the maximum is twice that
 )
 
-// warmth remembers the latest agents of each asset, newest first. A new leader rebuilds it from the latest leases.
+// warmth records, for each asset, the agents that most recently used it, newest first. A new leader rebuilds it from
+// the latest leases.
 type warmth struct{ recent, older map[asset][]string }
 
 func (w *warmth) holders(a asset) []string {
@@ -65,10 +70,10 @@ func (w *warmth) holders(a asset) []string {
 	return w.older[a]
 }
 
-// leased notes that an agent was given a job.
+// leased records that an agent was given a job that uses these assets.
 func (w *warmth) leased(agent string, wants []want) {
 	for _, x := range wants {
-		if x.worth == worthOfCopy { // the job leaves nothing in that scope
+		if x.worth == worthOfCopy { // The job only reads from that scope.
 			continue
 		}
 		agents := slices.DeleteFunc(slices.Clone(w.holders(x.asset)), func(id string) bool { return id == agent })
@@ -79,17 +84,18 @@ func (w *warmth) leased(agent string, wants []want) {
 	}
 }
 
-// holding is an asset on an agent.
+// holding identifies the copy of an asset on one agent.
 type holding struct {
 	asset
 	agent string
 }
 
-// takeWarm uses a slot of the agent that holds most of what the job wants, among those that are no scarcer than the
-// kind best. Otherwise it takes the freest agent of best.
+// takeWarm takes a slot for the job, and returns its agent. Among the agents whose label surplus equals that of best,
+// it picks the one that has most of the job's assets. If none has any, it picks the agent of best with the most free
+// slots.
 //
-// A job has its cache to itself, so a plan counts each one once, and further jobs spread. A base alone does not draw a
-// job to an agent with at most half of the room of another.
+// A running job has exclusive use of its cache, so a plan counts each cache once, and further jobs are spread over
+// other agents. A base copy alone is not a reason to pick an agent that has at most half as many free slots as another.
 func (p *pool) takeWarm(j job, c *class, best *option) string {
 	if len(j.wants) == 0 {
 		return best.kind.takeAt(0)
@@ -97,7 +103,7 @@ func (p *pool) takeWarm(j job, c *class, best *option) string {
 	worths := map[string]worth{}
 	for _, x := range j.wants {
 		for _, id := range p.warmth.holders(x.asset) {
-			if !p.spoken[holding{x.asset, id}] {
+			if !p.claimed[holding{x.asset, id}] {
 				worths[id] += x.worth
 			}
 		}
@@ -120,13 +126,13 @@ func (p *pool) takeWarm(j job, c *class, best *option) string {
 	id := in.takeAt(at)
 	for _, x := range j.wants {
 		if x.worth != worthOfCopy {
-			p.spoken[holding{x.asset, id}] = true
+			p.claimed[holding{x.asset, id}] = true
 		}
 	}
 	return id
 }
 
-// takeAt uses one slot of the agent at a place of the heap.
+// takeAt takes one slot of the agent at index i of the heap, and returns the agent's id.
 func (k *kind) takeAt(i int) string {
 	id := k.agents[i].id
 	if k.agents[i].free--; k.agents[i].free > 0 {

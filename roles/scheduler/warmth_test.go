@@ -1,4 +1,4 @@
-// A job goes to a free agent that has its caches or its base, and waits for none.
+// This file tests that a job prefers a free agent that has its caches or its repository, but never waits for one.
 
 package scheduler
 

@@ -1,4 +1,5 @@
-// Why a job waits: a pure function of the job, its needs, the agents and the queue.
+// This file explains why a job waits. The explanation is a pure function of the job, its needs, the agents and the
+// queue.
 
 package scheduler
 
@@ -17,16 +18,16 @@ type Authority interface {
 	Scheduler() RoleState
 }
 
-// Bounds of an answer.
+// These constants limit the size and the cost of an explanation.
 const (
-	AheadShown  = 1000 // jobs ahead are counted up to here
-	kindsAhead  = 64   // most other kinds of jobs that this count covers
+	AheadShown  = 1000 // the maximum count of the jobs that are ahead in the queue
+	kindsAhead  = 64   // the maximum number of other kinds of job that this count covers
 	agentsShown = 5    // agents named in a reason
 	needsShown  = 8    // needs named in a message
-	jobsShown   = 200  // most jobs explained; the rest wait for the same reasons, or for these jobs
+	jobsShown   = 200  // jobs explained; the rest wait for the same reasons, or for these jobs
 )
 
-// waiting is a job that has not ended, as read.
+// waiting holds the columns of an unfinished job.
 type waiting struct {
 	name, state string
 	labels      []string
@@ -35,39 +36,39 @@ type waiting struct {
 	notBefore   *time.Time
 	cancel      bool
 	ahead       int
-	more        bool   // there may be more ahead
-	leasedTo    string // the agent of its active lease
+	more        bool   // whether more jobs than ahead may come first
+	leasedTo    string // the agent of its active lease, if any
 	accepted    bool
-	held        bool   // by its run's concurrency group
-	reuses      string // the run whose result it gets
+	held        bool   // whether its run's concurrency group holds it back
+	reuses      string // the run whose result it reuses, if any
 }
 
-// host is an agent, as read.
-type host struct {
+// agentRow holds the columns of an agent.
+type agentRow struct {
 	id          string
 	labels      []string
 	slots, held int
-	away        bool // no link, or not heard of for too long
+	away        bool // whether it is disconnected or has been silent for too long
 	draining    bool
 	quarantined bool
-	reason      string // of the quarantine
+	reason      string // the reason for the quarantine
 	doubted     bool
 }
 
-// situation is everything an explanation is made from.
+// situation is the input of an explanation.
 type situation struct {
-	jobs   []waiting         // that have not ended, in the order of the run
-	states map[string]string // of every job of the run, by name
-	hosts  []host
-	queues int // other queues with waiting jobs
+	jobs   []waiting         // the unfinished jobs, in the order of the run
+	states map[string]string // the state of every job of the run, by name
+	agents []agentRow
+	queues int // the number of other queues with waiting jobs
 	role   RoleState
 	group  groupPlace
 }
 
 // groupPlace is a run's place in its concurrency group.
 type groupPlace struct {
-	name, holder string // holder: the run that has the turn; "" if none has
-	ahead        int    // runs, the holder included
+	name, holder string // holder is the run that has the turn, if any
+	ahead        int    // the number of runs that come first, including the holder
 }
 
 func (g groupPlace) message() string {
@@ -77,7 +78,7 @@ func (g groupPlace) message() string {
 	return fmt.Sprintf("run %s has the turn in the concurrency group %s; runs that come first: %d", g.holder, g.name, g.ahead)
 }
 
-// explain says for each job of the run that has not ended why it does not run.
+// explain returns, for each unfinished job of the run, the reasons why it is not running.
 func explain(s situation) []JobWhy {
 	out := make([]JobWhy, 0, len(s.jobs))
 	for _, j := range s.jobs {
@@ -162,12 +163,12 @@ func (s situation) needsMessage(j waiting) string {
 	return "it needs " + strings.Join(names, ", ")
 }
 
-// placement returns the reason why no agent can take the job: none has its labels, or none of those has room. It
-// returns false if one can.
+// placement returns the reason why no agent can take the job, which is either that none has its labels or that none of
+// those has a free slot. It returns false if an agent can take it.
 func (s situation) placement(j waiting) (Reason, bool) {
 	var fitting, others []AgentFit
 	pool, trusted := model.PoolOf(j.labels), 0 // trusted counts the agents that refuse the job only because they are trusted
-	for _, h := range s.hosts {
+	for _, h := range s.agents {
 		f := h.fit(j.labels)
 		switch {
 		case model.PoolOf(h.labels) != pool:
@@ -175,20 +176,20 @@ func (s situation) placement(j waiting) (Reason, bool) {
 			trusted++
 		case len(f.Missing) > 0:
 			others = append(others, f)
-		case f.State == hostFree:
+		case f.State == agentFree:
 			return Reason{}, false
 		default:
 			fitting = append(fitting, f)
 		}
 	}
 	if len(fitting) > 0 {
-		slices.SortStableFunc(fitting, func(a, b AgentFit) int { return cmp.Compare(hostRank(a.State), hostRank(b.State)) })
+		slices.SortStableFunc(fitting, func(a, b AgentFit) int { return cmp.Compare(agentRank(a.State), agentRank(b.State)) })
 		counts := map[string]int{}
 		for _, f := range fitting {
 			counts[f.State]++
 		}
 		var parts []string
-		for _, state := range hostStates() {
+		for _, state := range agentStates() {
 			if n := counts[state]; n > 0 {
 				parts = append(parts, fmt.Sprintf("%d %s", n, state))
 			}
@@ -200,7 +201,7 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		return Reason{Code: WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)], Message: message + strings.Join(parts, ", ")}, true
 	}
 	r := Reason{Code: WaitsForLabels}
-	if len(s.hosts) == 0 {
+	if len(s.agents) == 0 {
 		r.Code, r.Message = WaitsForCapacity, "the fleet has no agents"
 		return r, true
 	}
@@ -216,7 +217,7 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		return r, true
 	}
 	slices.SortStableFunc(others, func(a, b AgentFit) int {
-		return cmp.Or(cmp.Compare(len(a.Missing), len(b.Missing)), cmp.Compare(hostRank(a.State), hostRank(b.State)))
+		return cmp.Or(cmp.Compare(len(a.Missing), len(b.Missing)), cmp.Compare(agentRank(a.State), agentRank(b.State)))
 	})
 	r.Agents = others[:min(len(others), agentsShown)]
 	r.Message = fmt.Sprintf("no agent carries %s; the closest, %s, lacks %s",
@@ -236,23 +237,23 @@ func (s situation) placement(j waiting) (Reason, bool) {
 	return r, true
 }
 
-// The states of an agent, from most to least likely to take a job.
+// These are the states of an agent, from most to least likely to take a job.
 const (
-	hostFree        = "free"
-	hostBusy        = "busy"
-	hostDraining    = "draining"
-	hostQuarantined = "quarantined"
-	hostAway        = "away"
+	agentFree        = "free"
+	agentBusy        = "busy"
+	agentDraining    = "draining"
+	agentQuarantined = "quarantined"
+	agentAway        = "away"
 )
 
-func hostStates() []string {
-	return []string{hostFree, hostBusy, hostDraining, hostQuarantined, hostAway}
+func agentStates() []string {
+	return []string{agentFree, agentBusy, agentDraining, agentQuarantined, agentAway}
 }
 
-func hostRank(state string) int { return slices.Index(hostStates(), state) }
+func agentRank(state string) int { return slices.Index(agentStates(), state) }
 
-func (h host) fit(labels []string) AgentFit {
-	f := AgentFit{Agent: h.id, State: hostFree, Slots: h.slots, Held: h.held}
+func (h agentRow) fit(labels []string) AgentFit {
+	f := AgentFit{Agent: h.id, State: agentFree, Slots: h.slots, Held: h.held}
 	for _, l := range labels {
 		if !slices.Contains(h.labels, l) {
 			f.Missing = append(f.Missing, l)
@@ -260,15 +261,15 @@ func (h host) fit(labels []string) AgentFit {
 	}
 	switch {
 	case h.quarantined:
-		f.State, f.Detail = hostQuarantined, h.reason
+		f.State, f.Detail = agentQuarantined, h.reason
 	case h.away:
-		f.State, f.Detail = hostAway, "no daemon has heard of it lately"
+		f.State, f.Detail = agentAway, "no daemon has heard of it lately"
 	case h.draining:
-		f.State, f.Detail = hostDraining, "it takes nothing new"
+		f.State, f.Detail = agentDraining, "it takes nothing new"
 	case h.doubted && h.held > 0:
-		f.State, f.Detail = hostBusy, "it let its last lease expire unaccepted, and gets one at a time"
+		f.State, f.Detail = agentBusy, "it let its last lease expire unaccepted, and gets one at a time"
 	case h.held >= h.slots:
-		f.State, f.Detail = hostBusy, fmt.Sprintf("%d of %d slots in use", h.held, h.slots)
+		f.State, f.Detail = agentBusy, fmt.Sprintf("%d of %d slots in use", h.held, h.slots)
 	}
 	return f
 }

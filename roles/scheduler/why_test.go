@@ -1,4 +1,4 @@
-// Why jobs wait: each reason from a made-up situation, and all of it from a real queue.
+// This file tests the explanations of why jobs wait, with constructed situations and with a real queue.
 
 package scheduler
 
@@ -12,49 +12,49 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWhy names each reason once, and what a person would ask next.
-func TestWhy(t *testing.T) {
+// This test covers each reason once, with the details that a user needs in order to act on it.
+func TestWhyGivesEachReasonForWaiting(t *testing.T) {
 	later := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	active := RoleState{Active: true, Owner: "node-a"}
-	free := host{id: "free", labels: []string{"linux"}, slots: 2, held: 1}
-	full := host{id: "full", labels: []string{"linux"}, slots: 2, held: 2}
+	free := agentRow{id: "free", labels: []string{"linux"}, slots: 2, held: 1}
+	full := agentRow{id: "full", labels: []string{"linux"}, slots: 2, held: 2}
 	for name, c := range map[string]struct {
 		job    waiting
-		hosts  []host
+		agents []agentRow
 		states map[string]string
 		queues int
 		role   RoleState
 		want   []ReasonCode
-		says   string // in the first message
+		says   string // text that the first message must contain
 	}{
-		"its turn":     {job: waiting{state: "queued", ahead: 3}, hosts: []host{full, free}, queues: 2, role: active, want: []ReasonCode{WaitsForTurn}, says: "come first: 3; other queues that take turns with it: 2"},
-		"a long queue": {job: waiting{state: "queued", ahead: AheadShown, more: true}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForTurn}, says: "come first: 1000 or more;"},
+		"its turn":     {job: waiting{state: "queued", ahead: 3}, agents: []agentRow{full, free}, queues: 2, role: active, want: []ReasonCode{WaitsForTurn}, says: "come first: 3; other queues that take turns with it: 2"},
+		"a long queue": {job: waiting{state: "queued", ahead: AheadShown, more: true}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForTurn}, says: "come first: 1000 or more;"},
 		"no label": {
-			job: waiting{state: "queued", labels: []string{"gpu", "linux"}}, hosts: []host{{id: "bare", slots: 1}, free}, role: active,
+			job: waiting{state: "queued", labels: []string{"gpu", "linux"}}, agents: []agentRow{{id: "bare", slots: 1}, free}, role: active,
 			want: []ReasonCode{WaitsForLabels}, says: "no agent carries gpu, linux; the closest, free, lacks gpu",
 		},
 		"no capacity": {
 			job: waiting{state: "queued", labels: []string{"linux"}}, role: active,
-			hosts: []host{
+			agents: []agentRow{
 				{id: "away", labels: []string{"linux"}, slots: 1, away: true}, {id: "q", labels: []string{"linux"}, slots: 1, quarantined: true, reason: "broken disk"},
 				{id: "d", labels: []string{"linux"}, slots: 1, draining: true}, {id: "probation", labels: []string{"linux"}, slots: 9, held: 1, doubted: true}, full, {id: "other", slots: 9},
 			},
 			want: []ReasonCode{WaitsForCapacity}, says: "2 busy, 1 draining, 1 quarantined, 1 away",
 		},
 		"no agents":      {job: waiting{state: "queued"}, role: active, want: []ReasonCode{WaitsForCapacity}, says: "the fleet has no agents"},
-		"no scheduler":   {job: waiting{state: "queued"}, hosts: []host{free}, role: RoleState{Reason: "no quorum: 1 of 3 voters answer"}, want: []ReasonCode{WaitsForScheduler}, says: "nobody schedules: no quorum"},
-		"no idea":        {job: waiting{state: "queued"}, hosts: []host{free}, want: []ReasonCode{WaitsForScheduler}, says: "the reason is not known"},
-		"needs":          {job: waiting{state: "blocked", needs: []string{"a", "b", "c"}, unmet: 2}, states: map[string]string{"a": "succeeded", "b": "leased", "c": "blocked"}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it needs b (leased), c (blocked)"},
-		"needs met":      {job: waiting{state: "blocked", needs: []string{"a"}}, states: map[string]string{"a": "succeeded"}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "about to queue it"},
-		"hopeless":       {job: waiting{state: "blocked", needs: []string{"a"}, unmet: -1}, states: map[string]string{"a": "failed"}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it will be skipped, for it needs a (failed)"},
-		"backoff":        {job: waiting{state: "backoff", notBefore: &later}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForBackoff}, says: "repeated later"},
-		"cancel":         {job: waiting{state: "queued", cancel: true}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForCancel}, says: "its end was asked for"},
-		"not accepted":   {job: waiting{state: "leased", leasedTo: "free"}, hosts: []host{free}, role: active, want: []ReasonCode{WaitsForAgent}, says: "agent free has not accepted it yet"},
-		"runs":           {job: waiting{state: "leased", leasedTo: "free", accepted: true}, hosts: []host{free}, want: []ReasonCode{}},
-		"several causes": {job: waiting{state: "blocked", needs: []string{"a"}, unmet: 1, cancel: true, labels: []string{"gpu"}}, states: map[string]string{"a": "queued"}, hosts: []host{free}, want: []ReasonCode{WaitsForCancel, WaitsForNeeds, WaitsForScheduler, WaitsForLabels}, says: "asked for"},
+		"no scheduler":   {job: waiting{state: "queued"}, agents: []agentRow{free}, role: RoleState{Reason: "no quorum: 1 of 3 voters answer"}, want: []ReasonCode{WaitsForScheduler}, says: "nobody schedules: no quorum"},
+		"no idea":        {job: waiting{state: "queued"}, agents: []agentRow{free}, want: []ReasonCode{WaitsForScheduler}, says: "the reason is not known"},
+		"needs":          {job: waiting{state: "blocked", needs: []string{"a", "b", "c"}, unmet: 2}, states: map[string]string{"a": "succeeded", "b": "leased", "c": "blocked"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it needs b (leased), c (blocked)"},
+		"needs met":      {job: waiting{state: "blocked", needs: []string{"a"}}, states: map[string]string{"a": "succeeded"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "about to queue it"},
+		"hopeless":       {job: waiting{state: "blocked", needs: []string{"a"}, unmet: -1}, states: map[string]string{"a": "failed"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it will be skipped, for it needs a (failed)"},
+		"backoff":        {job: waiting{state: "backoff", notBefore: &later}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForBackoff}, says: "repeated later"},
+		"cancel":         {job: waiting{state: "queued", cancel: true}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForCancel}, says: "its end was asked for"},
+		"not accepted":   {job: waiting{state: "leased", leasedTo: "free"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForAgent}, says: "agent free has not accepted it yet"},
+		"runs":           {job: waiting{state: "leased", leasedTo: "free", accepted: true}, agents: []agentRow{free}, want: []ReasonCode{}},
+		"several causes": {job: waiting{state: "blocked", needs: []string{"a"}, unmet: 1, cancel: true, labels: []string{"gpu"}}, states: map[string]string{"a": "queued"}, agents: []agentRow{free}, want: []ReasonCode{WaitsForCancel, WaitsForNeeds, WaitsForScheduler, WaitsForLabels}, says: "asked for"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := explain(situation{jobs: []waiting{c.job}, states: c.states, hosts: c.hosts, queues: c.queues, role: c.role})
+			got := explain(situation{jobs: []waiting{c.job}, states: c.states, agents: c.agents, queues: c.queues, role: c.role})
 			codes := []ReasonCode{}
 			for _, r := range got[0].Reasons {
 				codes = append(codes, r.Code)
@@ -84,7 +84,6 @@ type authority RoleState
 
 func (a authority) Scheduler() RoleState { return RoleState(a) }
 
-// TestWhyAndQueuesOverHTTP reads both documents from a real queue.
 func TestWhyAndQueuesOverHTTP(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()

@@ -1,4 +1,4 @@
-// Reading why jobs wait, in one snapshot.
+// This file reads the data that is needed to explain why a run's jobs wait.
 
 package scheduler
 
@@ -95,7 +95,7 @@ func Why(ctx context.Context, db Database, role RoleState, run string) (WhyDocum
 			return err
 		})
 		b.Queue(whyAgentsSQL, defaultAgentTTL).Query(func(rows pgx.Rows) (err error) {
-			s.hosts, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h host, err error) {
+			s.agents, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h agentRow, err error) {
 				return h, row.Scan(&h.id, &h.labels, &h.slots, &h.held, &h.away, &h.draining, &h.quarantined, &h.reason, &h.doubted)
 			})
 			return err

@@ -1,4 +1,5 @@
-// Reading the input of the next plan in one statement: the first jobs of each queue, and the free agents.
+// This file reads the window, which is the input of the next plan, in one statement. It consists of the first jobs of
+// each queue and the free agents.
 
 package scheduler
 
@@ -6,21 +7,21 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// The limits of one window. They also limit the scheduler's memory.
+// These constants limit one window, and with it the scheduler's memory.
 const (
-	classesRead = 1024 // most kinds of jobs read, where a kind is (queue, labels); the next window continues after them
-	classDepth  = 64   // jobs read of each kind when many are waiting
+	classesRead = 1024 // the maximum number of kinds of job; the next window continues after them
+	classDepth  = 64   // the number of jobs that are read of each kind when many kinds are waiting
 )
 
-// takesSQL is true if agent a takes work: it is connected, was seen recently, and is not draining, stopping or
+// takesSQL is true if the agent a accepts work: it is connected, was seen recently, and is not draining, stopping or
 // quarantined.
 const takesSQL = `a.link IS NOT NULL AND a.last_seen > (SELECT coordination.clock()) - $1::interval
    AND a.drain_requested_at IS NULL AND NOT a.closing AND a.quarantined_at IS NULL`
 
-// freeSQL selects the agents that take work, with their free capacity: slots minus active leases. An agent whose last
-// lease expired unaccepted has only one slot, until it accepts a lease.
+// freeSQL selects the agents that accept work, with their free capacity, which is their slots minus their active
+// leases. An agent whose last lease expired unaccepted has only one slot until it accepts a lease.
 //
-// BETWEEN and ORDER BY force the planner to use the index by agent. With "=" it may use the other index of active
+// BETWEEN and ORDER BY force the query planner to use the index by agent. With "=" it may use the other index of active
 // leases, and then reads all of them once for each agent.
 const freeSQL = `
 SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_id
@@ -30,8 +31,8 @@ SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_i
    SELECT FROM forge.leases l WHERE l.agent_id BETWEEN a.id AND a.id AND l.state = 'active' ORDER BY l.agent_id, l.id) own) held
  WHERE ` + takesSQL + ` AND a.slots > held.n`
 
-// leapSQL is the recursive part of the CTE "kind": one step of a skip scan, to the next kind of queued jobs.
-const leapSQL = `  SELECT n.queue, n.labels FROM kind k CROSS JOIN LATERAL (
+// nextKindSQL is the recursive part of the CTE "kind": one step of a skip scan, to the next kind of queued jobs.
+const nextKindSQL = `  SELECT n.queue, n.labels FROM kind k CROSS JOIN LATERAL (
     SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > (k.queue, k.labels)
      ORDER BY j.queue, j.labels LIMIT 1) n`
 
@@ -46,7 +47,7 @@ WITH RECURSIVE free AS MATERIALIZED (` + freeSQL + `), shape AS MATERIALIZED (
     WHERE EXISTS (SELECT FROM shape) AND j.state = 'queued' AND (j.queue, j.labels) > ($3::text, $4::text[])
     ORDER BY j.queue, j.labels LIMIT 1)
   UNION ALL
-` + leapSQL + `), seen AS MATERIALIZED (
+` + nextKindSQL + `), seen AS MATERIALIZED (
   SELECT queue, labels FROM kind LIMIT $5::bigint), able AS MATERIALIZED (
   SELECT k.queue, k.labels, sum(shape.free) AS room FROM seen k JOIN shape ON forge.fits(k.labels, shape.labels) GROUP BY k.queue, k.labels), depth AS (
   SELECT greatest($6::bigint, least($2::bigint, 4 * $2::bigint / greatest(1, count(*)))) AS n FROM able), head AS (
@@ -63,29 +64,29 @@ UNION ALL
 (SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint
   ORDER BY queue DESC, labels DESC LIMIT 1)`
 
-// place is the kind after which a window starts. The zero value is before all kinds.
-type place struct {
+// windowCursor is the kind of job after which a window starts. The zero value is before all kinds.
+type windowCursor struct {
 	queue  string
 	labels []string
 }
 
-func (p place) start() bool { return p.queue == "" }
+func (p windowCursor) start() bool { return p.queue == "" }
 
 // queueWindow adds windowSQL to the batch. It reads the free agents and at most BatchSize jobs, plus the first job of
 // each further queue. w and next are set when the batch has run.
-func (s *Scheduler) queueWindow(b *pgx.Batch, from place, w *window, next *place) {
+func (s *Scheduler) queueWindow(b *pgx.Batch, from windowCursor, w *window, next *windowCursor) {
 	if from.labels == nil {
 		from.labels = []string{}
 	}
 	b.Queue(windowSQL, s.cfg.AgentTTL, s.cfg.BatchSize, from.queue, from.labels, classesRead, classDepth).Query(func(rows pgx.Rows) error {
-		*w, *next = window{}, place{}
+		*w, *next = window{}, windowCursor{}
 		var kind, id, queue string
 		var labels, keeps []string
 		var n int
 		var seq int64
 		var doubted bool
 		for rows.Next() {
-			labels = nil // the previous row's slice is still in use
+			labels = nil // The previous row's slice is still in use.
 			if err := rows.Scan(&kind, &id, &queue, &labels, &n, &seq, &doubted, &keeps); err != nil {
 				return err
 			}
@@ -95,7 +96,7 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from place, w *window, next *place
 			case "job":
 				w.jobs = append(w.jobs, job{id: id, queue: queue, labels: labels, priority: n, seq: seq, wants: wantsOf(keeps)})
 			case "more":
-				*next = place{queue: queue, labels: labels}
+				*next = windowCursor{queue: queue, labels: labels}
 			}
 		}
 		return rows.Err()

@@ -1,4 +1,4 @@
-// Scheduler, daemons and agents together.
+// This file tests the scheduler together with daemons and agents.
 
 package scheduler
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/journal"
 )
 
-// leading runs the role under the next epoch as the actor system would, until stop or the end of the epoch.
+// leading runs the role under the next epoch, as the actor system would, until stop is called or the epoch is revoked.
 func (p *plane) leading() (g cluster.RoleGuard, stop func()) {
 	p.Helper()
 	g = p.lead()
@@ -27,7 +27,7 @@ func (p *plane) leading() (g cluster.RoleGuard, stop func()) {
 	ctx, cancel := context.WithCancel(g.Context())
 	var loops sync.WaitGroup
 	for _, l := range p.Spec().Loops {
-		loops.Go(func() { _ = l.Run(ctx, g) }) // the guard's end is the only error here
+		loops.Go(func() { _ = l.Run(ctx, g) }) // The only possible error is the revocation of the guard.
 	}
 	return g, func() { cancel(); loops.Wait() }
 }
@@ -84,9 +84,8 @@ func (p *plane) daemon(net *runnertest.Network, addr string) *runner.Sessions {
 	return s
 }
 
-// TestEveryJobStartsOnce runs 1,000 jobs over four agents and two daemons while
-// the scheduler's epoch changes twice and one daemon goes away: every job ends,
-// each (job, attempt) was started once, and no job needed a second attempt.
+// This test runs 1,000 jobs on four agents and two daemons, while the scheduler's epoch changes twice and one daemon
+// stops. Every job must finish, and must be started exactly once.
 func TestEveryJobStartsOnce(t *testing.T) {
 	p := newPlane(t, Config{Tick: 50 * time.Millisecond})
 	net := runnertest.NewNetwork()
@@ -101,7 +100,7 @@ func TestEveryJobStartsOnce(t *testing.T) {
 		return func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) >= n }
 	}
 	require.Eventually(t, done(jobs/5), soon, 5*time.Millisecond)
-	_, stopNext := p.leading() // revokes the first epoch under load
+	_, stopNext := p.leading() // This revokes the first epoch under load.
 	stop()
 	require.Eventually(t, done(2*jobs/5), soon, 5*time.Millisecond)
 	net.Stop("d1")
@@ -120,8 +119,7 @@ func TestEveryJobStartsOnce(t *testing.T) {
 	require.Greater(t, one[int](p, `SELECT count(DISTINCT epoch) FROM forge.leases`), 1, "more than one epoch leased")
 }
 
-// TestDispatchIdempotent replays every order after a failover: what has
-// started is not started again.
+// This test replays every dispatch after a failover. An attempt that has started must not be started again.
 func TestDispatchIdempotent(t *testing.T) {
 	p := newPlane(t, Config{Tick: 20 * time.Millisecond})
 	net := runnertest.NewNetwork()
@@ -134,12 +132,12 @@ func TestDispatchIdempotent(t *testing.T) {
 	finished := func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) == 20 }
 	require.Eventually(t, finished, soon, 5*time.Millisecond)
 	stop()
-	// The agent repeats a result until it is acknowledged. A repeat that arrived later would complete the first attempt
-	// again, so wait for all acknowledgements, and stop the daemon with whatever is still on its way.
+	// The agent repeats a result until it is acknowledged, and a late repeat would complete the first attempt again. So
+	// wait for all acknowledgements, and then stop the daemon to drop the messages that are still in flight.
 	require.Eventually(t, func() bool { return len(p.entries(dirs, runner.EntryClose)) == 20 }, soon, 5*time.Millisecond)
 	net.Stop("d1")
 
-	// As if no delivery and no completion had been recorded.
+	// Reset the rows as if no delivery and no completion had been recorded.
 	for _, table := range []string{"jobs", "leases", "dispatch"} {
 		p.exec(`ALTER TABLE forge.` + table + ` DISABLE TRIGGER USER`)
 	}
