@@ -66,7 +66,7 @@ func (d *deafSessions) Session(ctx context.Context) (*pgx.Conn, error) {
 // misses its own word, listens on a new session, and wakes everyone, for
 // anything may have been missed.
 func TestFieldFaultPgConnection(t *testing.T) {
-	t.Run("FB-064", func(t *testing.T) {
+	t.Run("half-open session", func(t *testing.T) {
 		p := newPlane(t)
 		bus, db := events.NewBus(), &deafSessions{dsn: p.db.Direct}
 		woken := make(chan struct{}, 100)

@@ -16,7 +16,7 @@ import (
 // which is the first; the other answers with the same run.
 func TestFieldFaultDoubleRun(t *testing.T) {
 	t.Parallel()
-	t.Run("FB-074", func(t *testing.T) {
+	t.Run("one key on two daemons", func(t *testing.T) {
 		p := newPlane(t)
 		spec := runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{{Name: "j", Argv: []string{"true"}}}}
 		const pairs = 50

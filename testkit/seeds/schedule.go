@@ -1,4 +1,4 @@
-// Package seeds runs a fleet of real daemons in virtual time under faults that a seed draws, and judges what it did (H1).
+// Package seeds runs a fleet of real daemons in virtual time, injects faults that are drawn from a seed, and checks the result.
 //
 // schedule.go draws the faults, nemesis.go carries them out, traffic.go keeps
 // the fleet busy, verdict.go judges, keep.go leaves the story of a failed run; run.go
