@@ -68,18 +68,14 @@ func TestGrowAndShrinkWithProcesses(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// runbook returns the first block of commands under a heading of docs/operations.md.
-func runbook(t *testing.T, heading string) (commands [][]string) {
+// runbook returns the commands of the first code block under a heading of docs/operations.md, with its variables expanded.
+func runbook(t *testing.T, heading string, vars map[string]string) (commands [][]string) {
 	text, err := os.ReadFile("../../../docs/operations.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(text), "\n## "+heading+"\n")
+	_, section, found := strings.Cut(string(text), "# "+heading+"\n")
 	require.True(t, found, heading)
-	for line := range strings.Lines(regexp.MustCompile(`(?m)(^    forgeyard .*\n)+`).FindString(section)) {
-		words := regexp.MustCompile(`"[^"]*"|\S+`).FindAllString(line, -1)[1:]
-		for i := range words {
-			words[i] = strings.Trim(words[i], `"`)
-		}
-		commands = append(commands, words)
+	for line := range strings.Lines(regexp.MustCompile(`(?m)(^forgeyard .*\n)+`).FindString(section)) {
+		commands = append(commands, strings.Fields(os.Expand(line, func(name string) string { return vars[name] }))[1:])
 	}
 	require.NotEmpty(t, commands, heading)
 	return commands
@@ -94,14 +90,16 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 	o.expect(cli.ExitRefused, "add --confirm node-c", "cluster", "remove", "node-c", "--force", "--yes")
 	o.expect(cli.ExitDenied, "FY-AUTH-020", "cluster", "remove", "node-c", "--force", "--confirm", "node-c", "--endpoint", w.Nodes()[0].Endpoint())
 
-	// The new machine takes over the addresses of the lost one.
+	// The new machine takes over the name and the addresses of the lost one.
 	config, err := os.ReadFile(filepath.Join(w.Dir(), "node-c", "forgeyard.ron"))
 	require.NoError(t, err)
-	renamed := strings.NewReplacer("node-c/tls/node-c", "node-new/identity/node", "node-c/tls", "node-new/identity", "node-c/data", "node-new/data", `"node-c"`, `"node-new"`)
+	renamed := strings.NewReplacer("node-c/tls/node-c", "node-new/identity/node", "node-c/tls", "node-new/identity", "node-c/data", "node-new/data")
 	require.NoError(t, os.Mkdir(filepath.Join(w.Dir(), "node-new"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(w.Dir(), "node-new", "forgeyard.ron"), []byte(renamed.Replace(string(config))), 0o600))
-	for _, args := range runbook(t, "Replace a lost node by hand") {
+	vars := map[string]string{"NODE": "node-c", "CONFIG": "node-new/forgeyard.ron", "PKI": "pki", "NEW": "node-new/identity"}
+	for _, args := range runbook(t, "The same steps by hand", vars) {
 		switch {
+		case args[1] == "reset": // The manual says to skip this step on a new machine.
 		case args[0] == "daemon":
 			p, err := fleet.StartProcess("node-new", o.exe, args, nil, w.Dir(), filepath.Join(w.Dir(), "node-new", "daemon.log"))
 			require.NoError(t, err)
@@ -113,8 +111,8 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 		}
 	}
 	o.requireHealthyVoters(3)
-	o.expect(0, "disk failed", "audit", "list", "-o", "json")
-	o.expect(0, "transferred leadership to node-new", "cluster", "transfer-leader", "node-new", "--yes")
+	o.expect(0, `"replaced"`, "audit", "list", "-o", "json")
+	o.expect(0, "transferred leadership to node-c", "cluster", "transfer-leader", "node-c", "--yes")
 	o.expect(0, "replaced", "run", "exec", "--", "echo", "replaced")
 }
 

@@ -185,7 +185,7 @@ func replace(l *lab) {
 	l.boot(14)
 	l.root(14, "useradd --system --user-group forgeyard") // with another id than the store's owner
 	l.refuses("forgeyard fleet apply", "10.0.0.13")
-	l.run(l.manual("operations", "Replace a lost machine", "sh"))
+	l.run(l.manual("operations", "Replace a node", "sh"))
 	l.await(healthy)
 	_, image := l.process(14, daemonUnit)
 	require.Equal(l.t, strings.Fields(l.run("sha256sum new/forgeyard"))[0], image)

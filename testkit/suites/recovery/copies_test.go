@@ -63,7 +63,7 @@ func TestRestoredDirectoryDoesNotVote(t *testing.T) {
 	require.NoError(t, b.Resume(s.ctx()))
 	s.workOn(c)
 	s.await("a quorum", func() bool { _, code := s.try("cluster remove $NODE --force --dry-run"); return code == 0 })
-	s.follow("Replace a damaged or outdated node")
+	s.replaceSteps(1, 1)
 	s.rejoin(c)
 	s.awaitVoters(3)
 }

@@ -114,26 +114,42 @@ func (s *site) refused(code, line string) string {
 	return out
 }
 
-// follow runs the commands under a heading of the manual.
+// commands returns the commands under a heading of a page of the manual, without the word "forgeyard".
+func (s *site) commands(page, heading string) (lines []string) {
+	s.t.Helper()
+	text, err := os.ReadFile("../../../docs/" + page)
+	require.NoError(s.t, err)
+	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, match := range regexp.MustCompile(`(?m)^forgeyard (.*)$`).FindAllStringSubmatch(section, -1) {
+		lines = append(lines, match[1])
+	}
+	require.NotEmpty(s.t, lines, heading)
+	return lines
+}
+
+// follow runs the commands under a heading of docs/recovery.md.
 func (s *site) follow(heading string) (out string) {
 	s.t.Helper()
-	page, err := os.ReadFile("../../../docs/recovery.md")
-	require.NoError(s.t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	commands := regexp.MustCompile(`(?m)^forgeyard (.*)$`).FindAllStringSubmatch(section, -1)
-	require.NotEmpty(s.t, commands, heading)
-	for _, c := range commands {
-		out += s.run(c[1])
+	for _, line := range s.commands("recovery.md", heading) {
+		out += s.run(line)
 	}
 	s.t.Log(out)
 	return out
 }
 
+// replaceSteps runs the manual's steps for replacing a node, from first to last. They are numbered from 1.
+func (s *site) replaceSteps(first, last int) {
+	s.t.Helper()
+	for _, line := range s.commands("operations.md", "The same steps by hand")[first-1 : last] {
+		s.t.Log(s.run(line))
+	}
+}
+
 // rejoin follows the manual until n is a voter again.
 func (s *site) rejoin(n *fleet.Node) {
 	s.workOn(n)
-	s.follow("Join again")
+	s.replaceSteps(2, 4)
 	for _, ext := range []string{".crt", ".key"} {
 		content, err := os.ReadFile(filepath.Join(s.vars["NEW"], "node"+ext))
 		require.NoError(s.t, err)
