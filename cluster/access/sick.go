@@ -4,8 +4,8 @@ package access
 
 import "net/http"
 
-// AlternativeHeader, with the value "true", says that the client has another daemon to try. A sick daemon declines such a
-// request with ErrSick, and serves all others.
+// AlternativeHeader is "true" if the client has another daemon to try. A sick daemon declines such a request
+// with ErrSick, and serves all others.
 const AlternativeHeader = "Forgeyard-Has-Alternative"
 
 // ErrSick (FY-API-014): the daemon has done nothing with the request, because another daemon would serve it faster.

@@ -1,5 +1,4 @@
 // Package diagnosis has the documents that explain a cluster's state: doctor's report, why, what-if and history.
-
 package diagnosis
 
 import (

@@ -1,7 +1,6 @@
 // Package model has the documents of the routes that administer a cluster.
 //
 // This file: changes of members, maintenance and certificates.
-
 package model
 
 import (

@@ -451,5 +451,5 @@ func refused(resp *http.Response, answer []byte) error {
 	return &Error{Status: resp.StatusCode, Problem: doc.Error}
 }
 
-// Text, given as the out of a call, takes an answer that is no JSON.
+// Text receives a response that is not JSON, if it is passed as the out argument of a call.
 type Text []byte

@@ -40,6 +40,6 @@ func NewPrestarted(p Process) *Prestarted { return executor.NewPrestarted(p) }
 // Supervise forwards to [supervisor.Supervise].
 func Supervise() error { return supervisor.Supervise() }
 
-// SuperviseAtInit, as the last argument of Process.Supervisor, makes a program that imports this package
-// a supervisor before most of its packages are initialized. Its main function does not run.
+// SuperviseAtInit is the last argument of Process.Supervisor that turns a program that imports this package
+// into a supervisor before most of its packages are initialized. Its main function does not run.
 const SuperviseAtInit = supervisor.AtInit

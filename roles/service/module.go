@@ -1,5 +1,5 @@
-// The daemon's side of services: the routes, the hosts' links, and the loops for rollouts, tasks and certificates.
-
+// Package service rolls releases out to hosts. This package is the daemon's side: the routes, the hosts' links, and the
+// loops for rollouts, tasks and certificates. DESIGN.md describes both sides.
 package service
 
 import (

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// ErrAdminInUse: a living daemon answers on the socket.
+// ErrAdminInUse means that a running daemon already answers on the socket.
 var ErrAdminInUse = errors.New("administration socket: another daemon answers")
 
 // ListenAdmin listens on a unix socket with mode 0600. A socket that a dead

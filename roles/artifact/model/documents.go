@@ -1,5 +1,4 @@
 // Package model has what clients of the artifact store need: digests, and the documents of garbage collection.
-
 package model
 
 import (

@@ -1,7 +1,6 @@
 // Package model has the documents of the routes of deployments.
 //
 // This file: requests and answers.
-
 package model
 
 import (

@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// AtInit, as the last argument of a program that links this package, makes it a supervisor while Go
-// still initializes packages; main never runs. Initializing the daemon's and the CLI's packages
+// AtInit is the last argument that turns a program that links this package into a supervisor, while Go
+// still initializes packages. Its main function never runs. Initializing the daemon's and the CLI's packages
 // would be most of what starting a supervisor costs.
 const AtInit = childmode.SuperviseArgument
 

@@ -22,11 +22,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// ContainAtInit, as the last argument, makes a program the first process of a container; see AtInit.
+// ContainAtInit is the last argument that makes a program the first process of a container; see AtInit.
 const ContainAtInit = childmode.ContainArgument
 
-// ExecAtInit, as the first argument of a container's first process, makes it forbid new privileges and then become the
-// command in the further arguments.
+// ExecAtInit is the first argument that makes a container's first process forbid new privileges, and then execute the
+// command in the remaining arguments.
 const ExecAtInit = childmode.ExecArgument
 
 // ContainedDir is where a container has the folder with these two files.

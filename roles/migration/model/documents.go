@@ -1,5 +1,4 @@
 // Package model has the documents of the routes of migrations.
-
 package model
 
 import (

@@ -1,5 +1,4 @@
 // Package model has the documents of the scheduler's routes: queues, and why jobs wait.
-
 package model
 
 import (

@@ -53,7 +53,7 @@ func (s sealedLog) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// ErrStoredUnmarked: the entries were stored, but writing the tail mark failed.
+// ErrStoredUnmarked means that the entries were stored, but writing the tail mark failed.
 var ErrStoredUnmarked = errors.New("the log was written, and its mark was not")
 
 func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {

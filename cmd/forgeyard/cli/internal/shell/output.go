@@ -88,11 +88,13 @@ func (p *Painter) text(format string, args ...any) string {
 	return fmt.Sprintf(format, args...)
 }
 
-// The three colours; the words always say the same, so that colour is never the only carrier.
+// Good returns s in green. As with Warn and Bad, the text must be clear without its colour.
 func (p *Painter) Good(s string) Cell { return Cell{s, "32"} }
 
+// Warn returns s in yellow.
 func (p *Painter) Warn(s string) Cell { return Cell{s, "33"} }
 
+// Bad returns s in red.
 func (p *Painter) Bad(s string) Cell { return Cell{s, "31"} }
 
 // Cell is a text with a colour; plain text has none.
