@@ -1,7 +1,9 @@
-// Backpressure on the socket's reader, so that packets of a distant peer are not dropped after they have arrived.
+// This file applies backpressure to the socket's reader, so that a distant peer's packets are not dropped after they
+// have arrived.
 //
-// quic-go queues at most 256 packets for a connection, which a fast transfer fills in a few milliseconds. The sender takes
-// each overflow for congestion, and shrinks its window. The reader therefore leaves further packets in the kernel's buffer.
+// quic-go queues at most 256 packets for a connection, which a fast transfer fills in a few milliseconds. The sender
+// mistakes each overflow for congestion, and shrinks its window. The reader therefore pauses, and leaves further
+// packets in the kernel's buffer.
 
 package transport
 
@@ -14,24 +16,27 @@ import (
 )
 
 const (
-	// The reader pauses when more than backlogHigh packets of one peer are unprocessed, until backlogLow are left.
+	// The reader pauses when more than backlogHigh packets of one peer are unprocessed, and resumes when backlogLow are
+	// left.
 	backlogHigh = 224
 	backlogLow  = 128
 	backlogPoll = 200 * time.Microsecond
-	// backlogPatience limits one pause. Packets that QUIC discards, such as duplicates, never count as processed.
-	backlogPatience = 50 * time.Millisecond
-	// backlogRest is the time without pauses after one has run out, so that invalid packets cannot slow the socket down much.
-	backlogRest = 250 * time.Millisecond
+	// backlogMaxPause limits the length of one pause. It is needed because packets that QUIC discards, such as
+	// duplicates, never count as processed.
+	backlogMaxPause = 50 * time.Millisecond
+	// backlogCooldown is how long the reader does not pause again after a pause has timed out, so that invalid packets
+	// cannot slow the socket down much.
+	backlogCooldown = 250 * time.Millisecond
 )
 
-// backlog estimates how many packets of each peer have been read but not processed. The zero value is ready.
+// backlog estimates how many packets of each peer have been read but not processed. The zero value is ready to use.
 type backlog struct {
 	mu    sync.Mutex
 	peers map[netip.AddrPort]*peerBacklog
 
 	// Only the socket's reader uses these fields.
-	full      []*peerBacklog
-	restUntil time.Time
+	full          []*peerBacklog
+	cooldownUntil time.Time
 }
 
 type peerBacklog struct {
@@ -52,7 +57,8 @@ func backlogKey(addr net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// track adds a connection until the returned function is called. processed returns the number of packets that it has handled.
+// track registers a connection until the returned function is called. The processed function returns the number of
+// packets that the connection has handled.
 func (b *backlog) track(remote net.Addr, distant bool, processed func() uint64) (stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -89,7 +95,7 @@ func (b *backlog) add(from net.Addr) {
 	}
 }
 
-// wait returns when the connections have room for more packets.
+// wait blocks until the connections have room for more packets.
 func (b *backlog) wait() {
 	for _, peer := range b.full {
 		if b.pending(peer) > backlogHigh && !b.drain(peer) {
@@ -101,15 +107,15 @@ func (b *backlog) wait() {
 	b.full = b.full[:0]
 }
 
-// drain reports whether the peer's backlog has fallen to backlogLow in time.
+// drain waits until the peer's backlog has fallen to backlogLow, and reports whether that happened in time.
 func (b *backlog) drain(peer *peerBacklog) bool {
 	began := time.Now()
-	if began.Before(b.restUntil) {
+	if began.Before(b.cooldownUntil) {
 		return false
 	}
 	for b.pending(peer) > backlogLow {
-		if time.Since(began) >= backlogPatience {
-			b.restUntil = time.Now().Add(backlogRest)
+		if time.Since(began) >= backlogMaxPause {
+			b.cooldownUntil = time.Now().Add(backlogCooldown)
 			return false
 		}
 		time.Sleep(backlogPoll)
@@ -117,7 +123,8 @@ func (b *backlog) drain(peer *peerBacklog) bool {
 	return true
 }
 
-// pending updates the estimate for a peer. It is 0 for a nearby peer, whose window recovers at once from a loss.
+// pending updates and returns the estimate for a peer. It is always 0 for a nearby peer, whose congestion window
+// recovers from a loss immediately.
 func (b *backlog) pending(peer *peerBacklog) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

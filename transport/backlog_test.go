@@ -1,4 +1,4 @@
-// When the socket's reader pauses, in virtual time.
+// This file tests, in virtual time, when the socket's reader pauses.
 
 package transport
 
@@ -34,7 +34,7 @@ func TestReaderPausesOnlyForTheBacklogOfADistantPeer(t *testing.T) {
 
 		time.AfterFunc(5*time.Millisecond, func() { processed.Store(backlogHigh) })
 		require.InDelta(t, 5*time.Millisecond, pauseAfter(distant, 1), float64(backlogPoll))
-		require.Equal(t, backlogPatience, pauseAfter(distant, 10_000), "packets that are never processed cost one pause")
+		require.Equal(t, backlogMaxPause, pauseAfter(distant, 10_000), "packets that are never processed cost one pause")
 
 		stopDistant()
 		stopNearby()

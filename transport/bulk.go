@@ -1,7 +1,7 @@
-// Bulk connections: files for a distant peer travel on a second, short-lived connection.
+// This file implements bulk connections. Files for a distant peer are sent on a second, short-lived connection.
 //
-// quic-go leaves slow start for good at a connection's first loss or rise in delay. Its window then grows by at most one
-// packet in each round trip, which over a long distance takes minutes. A new connection begins with slow start again.
+// quic-go permanently leaves slow start at a connection's first loss or rise in delay. Its window then grows by at most
+// one packet per round trip, which over a long distance takes minutes. A new connection begins with slow start again.
 
 package transport
 
@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// distantRoundTrip is the round trip from which a peer counts as distant.
+	// distantRoundTrip is the round-trip time from which a peer counts as distant.
 	distantRoundTrip = 3 * time.Millisecond
 	// bulkLinger is how long an unused bulk connection stays open, to deliver its last bytes and to carry the next file.
 	bulkLinger = 2 * time.Second
 )
 
-// OpenBulkStreamAddr is OpenStreamAddr for a stream that may carry many megabytes. The caller must close the stream.
+// OpenBulkStreamAddr is like OpenStreamAddr, for a stream that may carry many megabytes. The caller must close the
+// stream.
 func (e *Endpoint) OpenBulkStreamAddr(ctx context.Context, addr string, fam Family) (*Stream, Peer, error) {
 	return e.openStream(ctx, fam, func(ctx context.Context) (*conn, error) {
 		ordinary, err := e.connAddr(ctx, addr)
@@ -28,7 +29,7 @@ func (e *Endpoint) OpenBulkStreamAddr(ctx context.Context, addr string, fam Fami
 		if bulk, err := e.dial(ctx, dialKey{addr: addr, bulk: true}); err == nil {
 			return bulk, nil
 		}
-		return ordinary, nil // the peer may have no room for another connection
+		return ordinary, nil // The peer may have reached its limit of connections.
 	})
 }
 

@@ -1,4 +1,4 @@
-// Call: requests to a peer, and the opening of streams.
+// This file makes calls to a peer, and opens streams.
 
 package transport
 
@@ -11,10 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Call asks a node. req and resp are CBOR; a nil resp ignores the answer. A
-// handler's error comes back as *WireError, everything else as *Error, whose
-// OutcomeUnknown tells whether the handler may have run. Without a deadline
-// ctx is bounded by DefaultCallTimeout.
+// Call sends a request to a node and waits for the reply. The request and the reply are encoded as CBOR; if resp is
+// nil, the reply is ignored. If ctx has no deadline, DefaultCallTimeout applies.
+//
+// An error from the handler is returned as a *WireError. Any other error is an *Error, whose OutcomeUnknown reports
+// whether the handler may have run.
 func (e *Endpoint) Call(ctx context.Context, to fsm.NodeID, fam Family, method string, req, resp any) error {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -25,8 +26,8 @@ func (e *Endpoint) Call(ctx context.Context, to fsm.NodeID, fam Family, method s
 	return e.call(ctx, c, fam, method, req, resp)
 }
 
-// CallAddr asks whichever node of this cluster answers at an address (a
-// joiner, an agent). The peer is zero when there was no connection.
+// CallAddr is like Call, but addresses whichever node of this cluster listens at addr. Joining nodes and agents use it.
+// The returned peer is zero if no connection was made.
 func (e *Endpoint) CallAddr(ctx context.Context, addr string, fam Family, method string, req, resp any) (Peer, error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
@@ -37,14 +38,14 @@ func (e *Endpoint) CallAddr(ctx context.Context, addr string, fam Family, method
 	return c.peer, e.call(ctx, c, fam, method, req, resp)
 }
 
-// OpenStream opens a stream to a node; it returns when the node has admitted
-// it. A connection that turns out to be dead is replaced once.
+// OpenStream opens a stream to a node, and returns once the node has admitted it. If the existing connection turns out
+// to be dead, it retries once on a new one.
 func (e *Endpoint) OpenStream(ctx context.Context, to fsm.NodeID, fam Family) (*Stream, error) {
 	s, _, err := e.openStream(ctx, fam, func(ctx context.Context) (*conn, error) { return e.connTo(ctx, to) })
 	return s, err
 }
 
-// OpenStreamAddr opens a stream to whichever node of this cluster answers at an address.
+// OpenStreamAddr is like OpenStream, but addresses whichever node of this cluster listens at addr.
 func (e *Endpoint) OpenStreamAddr(ctx context.Context, addr string, fam Family) (*Stream, Peer, error) {
 	return e.openStream(ctx, fam, func(ctx context.Context) (*conn, error) { return e.connAddr(ctx, addr) })
 }
@@ -61,23 +62,23 @@ func (e *Endpoint) openStream(ctx context.Context, fam Family, connect func(cont
 		if err == nil {
 			return s, c.peer, nil
 		}
-		// Nothing but the opening was sent, so trying again on a new connection is safe.
-		if endsConnection(err) { // the streams of a connection hear of its end a moment before it counts as dead
+		// Only the opening frame was sent, so it is safe to retry on a new connection.
+		if isConnectionError(err) { // A stream fails a moment before its connection is marked as dead, so wait for that.
 			select {
 			case <-c.qc.Context().Done():
 			case <-ctx.Done():
 			}
 		}
-		var told *Error
-		if try > 0 || c.alive() || errors.As(err, &told) && told.Final() {
+		var remote *Error
+		if try > 0 || c.alive() || errors.As(err, &remote) && remote.Final() {
 			return nil, c.peer, err
 		}
 	}
 }
 
 func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, error) {
-	// With the time in it the first packet is large enough for a restarted peer
-	// to answer that it does not know the connection; to tiny ones it is silent.
+	// Including the timeout makes the first packet large enough for a restarted peer to reply with a stateless reset.
+	// It ignores smaller packets.
 	deadline, _ := ctx.Deadline()
 	out, err := e.encodeOpening(c, fam, opening{Timeout: time.Until(deadline)})
 	if err != nil {
@@ -98,7 +99,7 @@ func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, er
 	return s, nil
 }
 
-// encodeOpening is the first frame of a stream or call.
+// encodeOpening returns the first frame of a stream or call.
 func (e *Endpoint) encodeOpening(c *conn, fam Family, o opening) ([]byte, error) {
 	if !fam.open(e.cfg.Identity.Subject().Kind, c.peer.Subject.Kind) {
 		return nil, CodeWrongFamily.Because("family %s with a peer of kind %s", fam, c.peer.Subject.Kind)
@@ -110,7 +111,7 @@ func (e *Endpoint) encodeOpening(c *conn, fam Family, o opening) ([]byte, error)
 	return appendFrame(nil, fam, b)
 }
 
-// newOutgoing opens a QUIC stream. The peer sees nothing before the first write.
+// newOutgoing opens a QUIC stream. The peer does not see it before the first write.
 func newOutgoing(ctx context.Context, c *conn, fam Family) (*Stream, error) {
 	qs, err := c.qc.OpenStreamSync(ctx)
 	if err != nil {
@@ -137,15 +138,15 @@ func (e *Endpoint) call(ctx context.Context, c *conn, fam Family, method string,
 	if out, err = appendFrame(out, fam, body); err != nil {
 		return err
 	}
-	s := c.kept.take(fam)
+	s := c.idleStreams.take(fam)
 	if s == nil {
 		if s, err = newOutgoing(ctx, c, fam); err != nil {
 			return err
 		}
 	}
 	b, again, err := e.exchange(ctx, s, out)
-	if !again || !c.kept.put(s) {
-		s.Close() // an abandoned half would hold a place in the peer's limit
+	if !again || !c.idleStreams.put(s) {
+		s.Close() // A half-open stream would count against the peer's limit.
 	}
 	if err != nil {
 		return err
@@ -153,23 +154,23 @@ func (e *Endpoint) call(ctx context.Context, c *conn, fam Family, method string,
 	return e.codec.decode(b, resp)
 }
 
-// exchange sends a request and reads its answer; again tells that the stream can carry another call.
+// exchange sends a request and reads its reply. It reports in again whether the stream can carry another call.
 func (e *Endpoint) exchange(ctx context.Context, s *Stream, request []byte) (answer []byte, again bool, err error) {
-	// A peer that answers early, or refuses, stops listening before everything
-	// is written. Then its answer says more than the failed write.
+	// A peer that replies early, or refuses the call, stops reading before the whole request is written. Its reply is
+	// then more informative than the write error.
 	sendErr := s.write(ctx, request)
 	answer, again, err = e.readAnswer(ctx, s)
 	switch {
-	case err == nil, definite(err):
+	case err == nil, outcomeKnown(err):
 		return answer, again && sendErr == nil, err
 	case sendErr != nil:
 		err = sendErr
 	}
-	return nil, false, unknown(s.c.reason(err))
+	return nil, false, withUnknownOutcome(s.c.reason(err))
 }
 
-// readAnswer reads the answer of a call or of a stream's opening. again tells
-// that the peer waits for another call on the stream.
+// readAnswer reads the reply to a call or to the opening of a stream. It reports in again whether the peer accepts
+// another call on the stream.
 func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, again bool, err error) {
 	b, err := s.ReadFrame(ctx)
 	if err == io.EOF || err == nil && len(b) == 0 { //nolint:errorlint // the bare end of the stream
@@ -198,9 +199,9 @@ func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, ag
 	return nil, false, CodeMalformed.Because("answer status %d", b[0])
 }
 
-// definite reports whether an error proves that the outcome is known: the
-// handler answered, or the peer refused the stream before its handler.
-func definite(err error) bool {
+// outcomeKnown reports whether an error proves the outcome of a call. That is the case if the handler replied, or if
+// the peer refused the call before running the handler.
+func outcomeKnown(err error) bool {
 	var w *WireError
 	if errors.As(err, &w) {
 		return true
@@ -216,8 +217,8 @@ func definite(err error) bool {
 	return false
 }
 
-// unknown marks an error that came after the request was sent.
-func unknown(err error) error {
+// withUnknownOutcome sets OutcomeUnknown on an error that occurred after the request was sent.
+func withUnknownOutcome(err error) error {
 	var e *Error
 	if !errors.As(err, &e) {
 		return &Error{Code: CodeNetwork, OutcomeUnknown: true, Err: err}
@@ -227,7 +228,7 @@ func unknown(err error) error {
 	return &marked
 }
 
-// reason prefers the reason for which the connection ended to the stream's view of it.
+// reason returns the reason why the connection was closed, if it was. Otherwise it returns the stream's error.
 func (c *conn) reason(err error) error {
 	if c.alive() {
 		return err

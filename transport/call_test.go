@@ -1,4 +1,4 @@
-// Calls and streams between healthy peers.
+// This file tests calls and streams between healthy peers.
 
 package transport_test
 
@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 type ask struct{ A, B int }
 
-// codedError is an error with a wire form, as package cluster has them.
+// codedError is an error with a WireFields method, like those of package cluster.
 type codedError struct{}
 
 func (codedError) Error() string { return "coded" }
@@ -61,8 +61,8 @@ func TestCallCarriesAnswersAndErrors(t *testing.T) {
 	require.False(t, own.OutcomeUnknown)
 }
 
-// A method that strangers may call takes small bodies only.
-func TestHandlerWithASmallBound(t *testing.T) {
+// A method that non-members may call accepts only small bodies.
+func TestHandleUpToRefusesALargeBody(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
 	knows(a, b)

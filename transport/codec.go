@@ -1,11 +1,11 @@
-// Codec: CBOR with strict limits for everything but the Raft family's own frames.
+// This file encodes messages as CBOR with strict limits. Only the Raft family uses its own encoding.
 
 package transport
 
 import "github.com/fxamacker/cbor/v2"
 
-// codec encodes deterministically and decodes within bounds. Unknown fields
-// are ignored, so that a newer build may add some.
+// codec encodes deterministically, and decodes with limits on size and nesting. It ignores unknown fields, so that a
+// newer build may add some.
 type codec struct {
 	enc cbor.EncMode
 	dec cbor.DecMode
@@ -30,7 +30,7 @@ func newCodec() (*codec, error) {
 	return &codec{enc: enc, dec: dec}, nil
 }
 
-// encode gives the CBOR form; nil encodes as nothing.
+// encode returns the CBOR encoding of v. A nil v is encoded as zero bytes.
 func (c *codec) encode(v any) ([]byte, error) {
 	if v == nil {
 		return nil, nil
@@ -38,7 +38,7 @@ func (c *codec) encode(v any) ([]byte, error) {
 	return c.enc.Marshal(v)
 }
 
-// decode reads into v; a nil v ignores the bytes.
+// decode decodes b into v. If v is nil, it ignores b.
 func (c *codec) decode(b []byte, v any) error {
 	if v == nil {
 		return nil

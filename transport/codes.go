@@ -1,4 +1,5 @@
-// Codes: why a connection, stream or call ended. They travel as QUIC application error codes, so both sides know.
+// This file defines the codes with which a connection, stream or call is closed. They are sent as QUIC application
+// error codes, so both sides learn the reason.
 
 package transport
 
@@ -8,16 +9,17 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Code is a reason. The numbers are wire numbers: never reuse one.
+// Code is the reason for a failure or for closing a connection. The numbers are part of the protocol, and must never be
+// reused.
 type Code uint32
 
-// The reasons. CodeOK and CodeShutdown are ordinary ends, CodeNetwork and
-// CodeTimeout arise on this side, the others are somebody's refusal.
+// CodeOK and CodeShutdown are normal closes, and CodeNetwork, CodeTimeout and CodeUnknownPeer are local failures. Every
+// other code is a refusal by one of the two sides.
 const (
 	CodeOK          Code = 0
-	CodeShutdown    Code = 0x01 // the peer's process stops
+	CodeShutdown    Code = 0x01 // the peer's process is stopping
 	CodeNetwork     Code = 0x02 // the connection broke or could not be made
-	CodeTimeout     Code = 0x03 // the caller's deadline passed, or it gave up
+	CodeTimeout     Code = 0x03 // the caller's context expired or was cancelled
 	CodeUnknownPeer Code = 0x04 // no address is known for the node
 
 	CodeNoCertificate Code = 0x10
@@ -26,7 +28,7 @@ const (
 	CodeWrongCluster  Code = 0x13
 	CodeWrongKind     Code = 0x14
 	CodeIDMismatch    Code = 0x15
-	CodeBadName       Code = 0x16 // not exactly one URI SAN
+	CodeBadName       Code = 0x16 // the certificate does not have exactly one URI SAN
 	CodeWrongPurpose  Code = 0x17
 	CodeRevoked       Code = 0x18
 
@@ -34,11 +36,11 @@ const (
 	CodeProtocol   Code = 0x21
 	CodeNotMember  Code = 0x22
 	CodeRemoved    Code = 0x23
-	CodeRefused    Code = 0x24 // the admission policy refused, its message says why
-	CodeStarting   Code = 0x25 // what would serve this is not there yet
-	CodeDuplicate  Code = 0x26 // an earlier process with the same node id still answers
+	CodeRefused    Code = 0x24 // the admission policy refused; the message says why
+	CodeStarting   Code = 0x25 // the peer is starting, and cannot serve this yet
+	CodeDuplicate  Code = 0x26 // an earlier process with the same node id is still running
 
-	CodeBusy          Code = 0x30 // a bound on connections was reached
+	CodeBusy          Code = 0x30 // a limit on connections was reached
 	CodeMalformed     Code = 0x31
 	CodeTooLarge      Code = 0x32
 	CodeUnknownFamily Code = 0x33
@@ -47,15 +49,16 @@ const (
 	CodeNoHandler     Code = 0x36
 )
 
-// codeFact is what is known of a reason: its code for people, the kind of
-// coordination error it becomes, its text and the next step.
+// codeFact describes a Code: its FY- error code, its message and hint, and the kind of coordination error that it
+// becomes.
 type codeFact struct {
 	fy, text, hint string
 	kind           uint8
-	final          bool // trying the same again cannot help
+	final          bool // whether a retry is pointless
 }
 
-// Kinds of cluster.Kind that the transport produces; that package owns them.
+// These are the values of cluster.Kind that the transport produces. They are repeated here because this package must
+// not import cluster.
 const (
 	kindMembershipConflict  = 4
 	kindJoinRejected        = 5
@@ -137,7 +140,7 @@ func (c Code) fact() codeFact {
 // closes reports whether an admission refusal for this reason also closes the connection.
 func (c Code) closes() bool { return c == CodeRemoved }
 
-// certCode translates a judgement of package pki.
+// certCode returns the Code for a verification error from package pki.
 func certCode(e *pki.Error) Code {
 	for _, c := range []Code{
 		CodeNoCertificate, CodeAuthority, CodeExpired, CodeWrongCluster, CodeWrongKind, CodeIDMismatch, CodeBadName, CodeWrongPurpose, CodeRevoked,

@@ -1,4 +1,4 @@
-// The condition of a daemon, by which agents and hosts choose between daemons.
+// This file reports a daemon's condition, which agents and hosts use to choose between daemons.
 
 package transport
 
@@ -7,17 +7,17 @@ import (
 	"errors"
 )
 
-// Fitness says how well a daemon can serve agents and hosts. Lower is better. The numbers are wire numbers.
+// Fitness says how well a daemon can serve agents and hosts. Lower is better. The numbers are part of the protocol.
 type Fitness uint8
 
-// The levels of fitness.
+// These are the levels of fitness.
 const (
 	Fit     Fitness = 0
-	Sick    Fitness = 1 // it serves, but much more slowly than the other daemons
-	Unready Fitness = 2 // it cannot serve
+	Sick    Fitness = 1 // the daemon works, but much more slowly than the others
+	Unready Fitness = 2 // the daemon cannot serve requests
 )
 
-// Condition is what a daemon says of itself.
+// Condition is a daemon's own assessment of its fitness.
 type Condition struct {
 	Fitness Fitness `cbor:"1,keyasint,omitempty"`
 	Cause   string  `cbor:"2,keyasint,omitempty"`
@@ -25,14 +25,15 @@ type Condition struct {
 
 const methodCondition = "condition"
 
-// ServeCondition answers the agents and hosts that call AskCondition.
+// ServeCondition registers the handler for AskCondition, which agents and hosts call.
 func (e *Endpoint) ServeCondition(current func(context.Context) Condition) {
 	for _, fam := range []Family{FamilyAgent, FamilyHost} {
 		e.HandleUpTo(fam, methodCondition, maxOpening, func(ctx context.Context, _ Peer, _ []byte) (any, error) { return current(ctx), nil })
 	}
 }
 
-// AskCondition asks the daemon at addr. A daemon of a release that does not know the question counts as fit.
+// AskCondition returns the condition of the daemon at addr. A daemon of a release that does not support this call
+// counts as fit.
 func (e *Endpoint) AskCondition(ctx context.Context, addr string, fam Family) (Condition, error) {
 	var c Condition
 	_, err := e.CallAddr(ctx, addr, fam, methodCondition, nil, &c)

@@ -1,4 +1,5 @@
-// Conn: the life of one connection: judged, greeted, registered, served, and closed when its certificate ends.
+// This file contains the lifecycle of a connection. It is authenticated, exchanges hellos, is registered and served,
+// and is closed when its certificate expires.
 
 package transport
 
@@ -13,42 +14,42 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// conn is a connection whose peer is known.
+// conn is a connection whose peer has been authenticated.
 type conn struct {
-	e        *Endpoint
-	qc       *quic.Conn
-	peer     Peer
-	dialled  string    // the address it was made to; empty for an incoming one
-	notAfter time.Time // end of the peer's certificate
-	kept     kept
-	verified pki.Revision // under which the peer was last verified; recheckLoop owns it after registration
+	e           *Endpoint
+	qc          *quic.Conn
+	peer        Peer
+	dialled     string    // the address that was dialled; empty for an incoming connection
+	notAfter    time.Time // when the peer's certificate expires
+	idleStreams idleStreams
+	verified    pki.Revision // the revision at which the peer was last verified; only recheckLoop uses it after registration
 
-	bulk          *bulkUse    // nil unless this side has dialled it as a bulk connection
-	probeAnswered atomic.Bool // a probe of checkPath has returned
+	bulk          *bulkUse    // nil unless this side dialled it as a bulk connection
+	probeAnswered atomic.Bool // set when a probe of checkPath has come back
 }
 
 func (c *conn) alive() bool { return c.qc.Context().Err() == nil }
 
-// close ends the connection for a reason that both sides learn.
+// close closes the connection, and sends the reason to the peer.
 func (c *conn) close(err *Error) {
-	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // it always returns nil
+	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // It always returns nil.
 }
 
-// accept greets incoming connections until the endpoint closes.
+// accept accepts incoming connections until the endpoint is closed.
 func (e *Endpoint) accept() {
 	for {
 		qc, err := e.ln.Accept(e.ctx)
 		if err != nil {
 			return
 		}
-		if !e.tasks.Go(func() { e.welcome(qc) }) {
+		if !e.tasks.Go(func() { e.handleIncoming(qc) }) {
 			return
 		}
 	}
 }
 
-// welcome judges an incoming connection, answers its hello and serves it.
-func (e *Endpoint) welcome(qc *quic.Conn) {
+// handleIncoming authenticates an incoming connection, answers its hello and serves it.
+func (e *Endpoint) handleIncoming(qc *quic.Conn) {
 	v := visitOf(qc)
 	defer v.leave()
 	c, err := e.answerHello(qc)
@@ -62,14 +63,14 @@ func (e *Endpoint) welcome(qc *quic.Conn) {
 		return
 	}
 	v.leave()
-	e.live(c)
+	e.run(c)
 }
 
 func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	ctx, cancel := context.WithTimeout(e.ctx, e.limits.Handshake)
 	defer cancel()
 	revision := e.cfg.Identity.Revision()
-	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsClient, Kind: e.acceptedKind(qc)})
+	peer, until, refused := e.authenticate(qc, pki.Expect{Purpose: pki.AsClient, Kind: e.acceptedKind(qc)})
 	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, verified: revision}
 	if refused != nil {
 		return c, refused
@@ -99,7 +100,7 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	if err := e.checkDuplicate(ctx, c); err != nil {
 		return c, err
 	}
-	// Registered before the answer: the peer may use the connection at once.
+	// Register the connection before replying, because the peer may use it immediately.
 	if err := e.register(c); err != nil {
 		return c, err
 	}
@@ -110,14 +111,14 @@ func (e *Endpoint) answerHello(qc *quic.Conn) (*conn, *Error) {
 	return c, nil
 }
 
-// greet judges a dialled connection, says hello, and registers it when the hello is answered.
+// greet authenticates a dialled connection and sends the hello. It registers the connection once the peer has replied.
 func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, *Error) {
 	revision := e.cfg.Identity.Revision()
-	peer, until, refused := e.judge(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: k.id})
+	peer, until, refused := e.authenticate(qc, pki.Expect{Purpose: pki.AsServer, Kind: pki.KindNode, ID: k.id})
 	c := &conn{e: e, qc: qc, peer: peer, notAfter: until, dialled: k.addr, verified: revision}
 	qs, err := qc.OpenStreamSync(ctx)
 	if err != nil {
-		return c, first(refused, asError(err))
+		return c, preferRefusal(refused, asError(err))
 	}
 	s := newStream(c, qs, familyHello)
 	defer s.Close()
@@ -127,10 +128,10 @@ func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, 
 		say = greeting{Refused: &refusal{Code: refused.Code, Message: refused.Message}}
 	}
 	if err := e.write(ctx, s, say); err != nil {
-		return c, first(refused, asError(e.closeReason(ctx, qc, err)))
+		return c, preferRefusal(refused, asError(e.closeReason(ctx, qc, err)))
 	}
 	if refused != nil {
-		// The peer closes when it has read why; whatever it answers is not for us.
+		// The peer closes the connection when it has read the refusal. Any reply from it is ignored.
 		select {
 		case <-qc.Context().Done():
 		case <-ctx.Done():
@@ -156,8 +157,8 @@ func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, 
 	return c, nil
 }
 
-// closeReason waits for the reason for which the peer closes the connection:
-// the end of the stream, which tells nothing, may arrive a moment earlier.
+// closeReason waits for the reason with which the peer closes the connection. The stream's error carries no reason, and
+// may arrive a moment earlier.
 func (e *Endpoint) closeReason(ctx context.Context, qc *quic.Conn, err error) error {
 	var own *Error
 	if err != io.EOF && !(errors.As(err, &own) && own.Remote) { //nolint:errorlint // the bare end of the stream
@@ -179,15 +180,15 @@ func (e *Endpoint) write(ctx context.Context, s *Stream, v any) error {
 	return s.WriteFrame(ctx, b)
 }
 
-// first prefers this side's own refusal to what happened while it was told.
-func first(refused, err *Error) *Error {
+// preferRefusal returns this side's refusal, if there is one, in preference to an error that occurred while sending it.
+func preferRefusal(refused, err *Error) *Error {
 	if refused != nil {
 		return refused
 	}
 	return err
 }
 
-// register makes the connection usable and ends those of the peer's earlier processes.
+// register makes the connection available for calls, and closes the connections of the peer's earlier processes.
 func (e *Endpoint) register(c *conn) *Error {
 	dead, err := e.peers.add(c)
 	if err != nil {
@@ -199,11 +200,10 @@ func (e *Endpoint) register(c *conn) *Error {
 	return nil
 }
 
-// live serves a registered connection until it ends.
-func (e *Endpoint) live(c *conn) {
+// run serves a registered connection until it is closed.
+func (e *Endpoint) run(c *conn) {
 	defer e.peers.remove(c)
-	// An open connection keeps the certificate of its handshake, so the end of
-	// that certificate must end the connection.
+	// An open connection keeps the certificate from its handshake, so it must be closed when that certificate expires.
 	expiry := time.NewTimer(c.notAfter.Sub(e.cfg.Now()))
 	defer expiry.Stop()
 	if !e.tasks.Go(func() { e.serve(c) }) {
@@ -216,7 +216,7 @@ func (e *Endpoint) live(c *conn) {
 			e.tasks.Go(c.checkPath)
 		}
 	}
-	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // the reader of Raft's socket never pauses
+	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // The reader of Raft's socket must never pause.
 		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
 		defer untrack()
 	}
@@ -237,7 +237,7 @@ func (e *Endpoint) live(c *conn) {
 	}
 }
 
-// serve handles the peer's streams until the connection ends.
+// serve handles the peer's streams until the connection is closed.
 func (e *Endpoint) serve(c *conn) {
 	for {
 		qs, err := c.qc.AcceptStream(e.ctx)
@@ -255,5 +255,5 @@ func asError(err error) *Error {
 	if errors.As(classify(err), &out) {
 		return out
 	}
-	return &Error{Code: CodeMalformed, Err: err} // the bare end of a stream where a frame was due
+	return &Error{Code: CodeMalformed, Err: err} // The stream was closed where a frame was expected.
 }

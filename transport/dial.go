@@ -1,4 +1,4 @@
-// Dial: one attempt per peer at a time, shared by all who wait for it, with back-off between attempts.
+// This file dials peers. All callers share one attempt per peer, and failed attempts are followed by a backoff.
 
 package transport
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// dialer remembers the attempts under way and how the last ones ended.
+// dialer tracks the attempts in progress, and the failures of earlier ones.
 type dialer struct {
 	mu       sync.Mutex
 	max      time.Duration
@@ -25,7 +25,7 @@ type dialer struct {
 	names    lookup.Cache
 }
 
-// dialKey is what an attempt aims at: an address and, when known, the node that must be there.
+// dialKey is the target of an attempt: an address and, if known, the node that must answer there.
 type dialKey struct {
 	addr, id string
 	bulk     bool
@@ -39,11 +39,11 @@ type attempt struct {
 
 type failure struct {
 	n    int
-	next time.Time // no attempt before
+	next time.Time // the earliest time for the next attempt
 	err  *Error
 }
 
-// maxFailures bounds the remembered failures; they are only about politeness.
+// maxFailures limits the number of remembered failures. Forgetting one only shortens a backoff.
 const maxFailures = 1024
 
 func (d *dialer) init(l Limits) {
@@ -51,7 +51,8 @@ func (d *dialer) init(l Limits) {
 	d.running, d.failures = map[dialKey]*attempt{}, map[dialKey]failure{}
 }
 
-// connTo returns a live connection to a node that was not removed, also not during the dial.
+// connTo returns a live connection to a node. It fails if the node has been banned, even if that happens during the
+// dial.
 func (e *Endpoint) connTo(ctx context.Context, n fsm.NodeID) (c *conn, err error) {
 	if _, removed := e.removed.Load(n); !removed {
 		c, err = e.reach(ctx, n)
@@ -62,7 +63,7 @@ func (e *Endpoint) connTo(ctx context.Context, n fsm.NodeID) (c *conn, err error
 	return c, err
 }
 
-// reach returns a live connection to a node, making one if needed.
+// reach returns a live connection to a node, and dials it if necessary.
 func (e *Endpoint) reach(ctx context.Context, n fsm.NodeID) (*conn, error) {
 	if c := e.peers.get(peerKey{pki.KindNode, n.String()}); c != nil {
 		return c, nil
@@ -74,7 +75,7 @@ func (e *Endpoint) reach(ctx context.Context, n fsm.NodeID) (*conn, error) {
 	return e.dial(ctx, dialKey{addr: addr, id: n.String()})
 }
 
-// connAddr returns a live connection that was made to an address, making one if needed.
+// connAddr returns a live connection to an address, and dials it if necessary.
 func (e *Endpoint) connAddr(ctx context.Context, addr string) (*conn, error) {
 	if c := e.peers.dialled(addr, false); c != nil {
 		return c, nil
@@ -82,7 +83,7 @@ func (e *Endpoint) connAddr(ctx context.Context, addr string) (*conn, error) {
 	return e.dial(ctx, dialKey{addr: addr})
 }
 
-// connected returns a live connection that makes an attempt needless, or nil.
+// connected returns an existing live connection to the target, or nil.
 func (e *Endpoint) connected(k dialKey) *conn {
 	if k.id == "" {
 		return e.peers.dialled(k.addr, k.bulk)
@@ -99,8 +100,8 @@ func (e *Endpoint) resolve(n fsm.NodeID) (string, bool) {
 	return e.peers.lastEndpoint(n)
 }
 
-// dial joins the attempt under way or begins one after the back-off. When ctx
-// ends first, the attempt goes on for those who come later.
+// dial waits for the attempt in progress, or starts one when the backoff has elapsed. If ctx is done first, the attempt
+// continues for later callers.
 func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	for {
 		a, wait, last := e.dials.join(k, e)
@@ -132,15 +133,15 @@ func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	}
 }
 
-// join returns the attempt for k, or how long to wait before there may be one.
-// Both are zero when the endpoint is closed.
+// join returns the attempt for k, or else the time to wait before one may start. Both are zero if the endpoint is
+// closed.
 func (d *dialer) join(k dialKey, e *Endpoint) (a *attempt, wait time.Duration, last *Error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if a := d.running[k]; a != nil {
 		return a, 0, nil
 	}
-	if c := e.connected(k); c != nil { // since the caller looked
+	if c := e.connected(k); c != nil { // It was established after the caller checked.
 		a = &attempt{done: make(chan struct{}), c: c}
 		close(a.done)
 		return a, 0, nil
@@ -170,25 +171,25 @@ func (d *dialer) finish(k dialKey, a *attempt) {
 		}
 		f := d.failures[k]
 		pause := backoff.Delay(f.n, backoffFirst, d.max)
-		pause = pause/2 + rand.N(pause/2+1) // so that many peers do not come back in step
+		pause = pause/2 + rand.N(pause/2+1) // Add jitter, so that many peers do not retry at the same time.
 		d.failures[k] = failure{n: f.n + 1, next: time.Now().Add(pause), err: a.err}
 	}
 	close(a.done)
 }
 
-// failed is how many attempts in a row have failed.
+// failed returns the number of consecutive failed attempts.
 func (d *dialer) failed(k dialKey) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.failures[k].n
 }
 
-// attempt makes one connection and then serves it.
+// attempt establishes one connection, and then serves it.
 func (e *Endpoint) attempt(k dialKey, a *attempt) {
 	a.c, a.err = e.connect(k)
 	e.dials.finish(k, a)
 	if a.err == nil {
-		e.live(a.c)
+		e.run(a.c)
 	}
 }
 
@@ -211,9 +212,9 @@ func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
 	return c, nil
 }
 
-// resolveAddr turns host:port into an address; only a name costs a lookup. Of a
-// name's addresses each attempt takes the next: the first may be of a family or
-// an interface on which nobody answers.
+// resolveAddr converts host:port into an address, and looks the host up only if it is a name. Each attempt uses the
+// next of a name's addresses, because the first may belong to an address family or an interface on which the peer does
+// not listen.
 func (d *dialer) resolveAddr(ctx context.Context, s string, attempt int) (net.Addr, error) {
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return net.UDPAddrFromAddrPort(ap), nil

@@ -1,4 +1,4 @@
-// The order in which the addresses of a name are tried.
+// This file tests the order in which the addresses of a name are tried.
 
 package transport
 

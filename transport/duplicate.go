@@ -1,4 +1,5 @@
-// Duplicates: of two processes with one node id, the later is refused while the earlier answers.
+// This file handles two processes with the same node id. The later one is refused for as long as the earlier one
+// responds.
 
 package transport
 
@@ -8,13 +9,14 @@ import (
 	"time"
 )
 
-// incumbentPatience is how long the earlier process has to answer.
-const incumbentPatience = 300 * time.Millisecond
+// incumbentTimeout is how long the earlier process has to respond.
+const incumbentTimeout = 300 * time.Millisecond
 
-// methodAlive has no handler: every build refuses it, and a refusal shows life as well as an answer.
+// methodAlive has no handler in any build. The resulting refusal proves that the process is alive just as well as a
+// reply would.
 const methodAlive = "alive"
 
-// checkDuplicate refuses an incoming connection while the node's incumbent process answers on another one.
+// checkDuplicate refuses an incoming connection if the node's current process still responds on another connection.
 func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	node := c.peer.Node()
 	if e.cfg.Incumbent == nil || node.IsZero() {
@@ -25,15 +27,15 @@ func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	case earlier == nil, earlier.peer.Hello.Incarnation == c.peer.Hello.Incarnation:
 		return nil
 	case earlier.peer.Remote.String() == c.peer.Remote.String():
-		return nil // a restart: two processes do not share a socket
+		return nil // This is a restart, because two processes cannot share a socket.
 	case earlier.peer.Hello.Incarnation != e.cfg.Incumbent(node):
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, incumbentPatience)
+	ctx, cancel := context.WithTimeout(ctx, incumbentTimeout)
 	defer cancel()
-	var told *Error
+	var remote *Error
 	err := e.call(ctx, earlier, FamilyControl, methodAlive, nil, nil)
-	if errors.As(err, &told) && told.Remote && told.Code == CodeNoHandler {
+	if errors.As(err, &remote) && remote.Remote && remote.Code == CodeNoHandler {
 		return CodeDuplicate.Because("node %s already runs at %s", node, earlier.peer.Remote)
 	}
 	return nil

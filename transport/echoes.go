@@ -1,10 +1,11 @@
-// Echoes: an endpoint tells whoever asks which process holds its port; that is no secret, and proves life alone.
+// This file answers echo probes, which ask which process holds the port. The answer is not secret, and proves only that
+// the process is alive.
 
 package transport
 
 import "github.com/forgeyard/forgeyard/transport/echo"
 
-// answerEchoes answers the packets of the port that are not QUIC's, until Close.
+// answerEchoes answers the non-QUIC packets that arrive on the port, until the endpoint is closed.
 func (e *Endpoint) answerEchoes() {
 	buf := make([]byte, 128)
 	for {
@@ -13,7 +14,7 @@ func (e *Endpoint) answerEchoes() {
 			return
 		}
 		if answer, ok := echo.Answer(buf[:n], e.cfg.Hello().Incarnation); ok {
-			_, _ = e.tr.WriteTo(answer, from) // a lost answer is silence, which proves nothing
+			_, _ = e.tr.WriteTo(answer, from) // A lost answer is harmless, because the prober concludes nothing from silence.
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Endpoint: one UDP socket, one identity, every message family.
+// This file defines Endpoint, which carries every message family over one UDP socket with one identity.
 
 package transport
 
@@ -19,16 +19,17 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Peer is who is at the other end of a connection: certificate first, its own word second.
+// Peer describes the other end of a connection. Subject is proved by its certificate, whereas Hello is only what the
+// peer claims.
 type Peer struct {
 	Subject     pki.Subject
 	Certificate [32]byte // SHA-256 of the certificate
 	Hello       Hello
 	Remote      net.Addr
-	Expires     time.Time // of the certificate
+	Expires     time.Time // when the certificate expires
 }
 
-// Node is the peer's node id; zero unless it is a node.
+// Node returns the peer's node id, or zero if the peer is not a node.
 func (p Peer) Node() fsm.NodeID {
 	id, _ := p.Subject.NodeID()
 	return id
@@ -36,33 +37,33 @@ func (p Peer) Node() fsm.NodeID {
 
 // Config describes an endpoint.
 type Config struct {
-	Conn     net.PacketConn // the endpoint's from Listen on: Close closes it
+	// Conn is the socket. Once Listen has succeeded, the endpoint owns it and closes it.
+	Conn     net.PacketConn
 	Identity *pki.Identity
-	// Accept is the only kind of peer that may connect to this socket; empty for
-	// a socket that only dials.
+	// Accept is the only kind of peer that may connect to this socket. It is empty for a socket that only dials.
 	Accept pki.Kind
 	// AcceptHosts lets hosts connect as well. Each kind can still use only its own family.
 	AcceptHosts bool
-	// Hello is what this side says of itself now.
+	// Hello returns this side's current description of itself.
 	Hello func() Hello
-	// Admit decides whether a peer may use a family, on every incoming call and
-	// stream; method is empty for streams. Family and kind of the peer already
-	// fit. An *Error keeps its reason; CodeRemoved also closes the connection.
-	// Needed unless Accept is empty.
+	// Admit decides whether a peer may use a family. It is called for every incoming call and stream, after the peer's
+	// kind has been checked against the family. For a stream, method is empty. If it returns an *Error, the peer
+	// receives that code, and CodeRemoved also closes the connection. Admit is required unless Accept is empty.
 	Admit func(p Peer, fam Family, method string) error
-	// Rejected hears why this side refused a peer, or a peer this side. It must not block.
+	// Rejected is called when this side refuses a peer, or a peer refuses this side. It must not block.
 	Rejected func(remote net.Addr, peer pki.Subject, err *Error)
-	// Incumbent names the process that holds a node id. While that one answers, connections of other processes with
-	// the id are refused. Nil: the later process always wins.
+	// Incumbent returns the process that currently holds a node id. While that process responds, connections from other
+	// processes with the same id are refused. If Incumbent is nil, the later process always wins.
 	Incumbent func(fsm.NodeID) fsm.IncarnationID
-	// Echo answers whoever asks the port which process holds it (transport/echo).
+	// Echo makes the endpoint answer the probes of package transport/echo.
 	Echo   bool
 	Limits Limits
 	Logger *slog.Logger
-	Now    func() time.Time // for the validity of certificates
+	// Now is used to check the validity of certificates. It defaults to time.Now.
+	Now func() time.Time
 }
 
-// Endpoint dials and accepts over one socket. All methods are safe for concurrent use.
+// Endpoint dials and accepts connections on one socket. All of its methods are safe for concurrent use.
 type Endpoint struct {
 	cfg    Config
 	limits Limits
@@ -70,10 +71,10 @@ type Endpoint struct {
 	log    *slog.Logger
 
 	tr   *quic.Transport
-	ln   *quic.Listener // nil when the socket only dials
+	ln   *quic.Listener // nil if the socket only dials
 	quic *quic.Config
 
-	ctx    context.Context // ends when Close begins
+	ctx    context.Context // cancelled when Close begins
 	cancel context.CancelFunc
 	tasks  tasks.Group
 	closed sync.Once
@@ -84,14 +85,14 @@ type Endpoint struct {
 	backlog  backlog
 	refusals refusalLog
 	routes   routes
-	removed  sync.Map // of fsm.NodeID: the nodes given to BanNode
+	removed  sync.Map // the set of fsm.NodeIDs that were passed to BanNode
 	resolver atomic.Pointer[func(fsm.NodeID) (string, bool)]
 }
 
-// alpn names the protocol in the TLS handshake; a public client does not know it.
+// alpn is the protocol name in the TLS handshake. General-purpose clients do not offer it, so their handshakes fail.
 const alpn = "forgeyard/1"
 
-// Listen starts an endpoint on cfg.Conn. On an error the socket stays the caller's.
+// Listen starts an endpoint on cfg.Conn. If it fails, the caller must still close the socket.
 func Listen(cfg Config) (*Endpoint, error) {
 	if cfg.Conn == nil || cfg.Identity == nil || cfg.Hello == nil {
 		return nil, errors.New("transport: Conn, Identity and Hello are needed")
@@ -121,22 +122,22 @@ func Listen(cfg Config) (*Endpoint, error) {
 
 			InitialPacketSize:       packetSize,
 			DisablePathMTUDiscovery: true,
-			EnableDatagrams:         true, // for checkPath
+			EnableDatagrams:         true, // needed by checkPath
 		},
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.peers.init(limits)
 	e.dials.init(limits)
 	e.routes.init()
-	// The key outlives the process, so that a peer of the previous one is told
-	// at once. Each socket has its own: one must not reset the other's connections.
+	// The key stays the same across restarts, so that a peer of the previous process is reset immediately. Each socket
+	// has its own key, because one socket must not reset the other's connections.
 	key := quic.StatelessResetKey(cfg.Identity.ResetKey("accept " + string(cfg.Accept)))
 	e.tr = &quic.Transport{
 		Conn:               quiet(cfg.Conn, &e.backlog),
 		ConnectionIDLength: 8,
 		StatelessResetKey:  &key,
 		ConnContext:        e.enter,
-		// Under pressure a source must prove its address before it costs a handshake.
+		// Under load, a client must prove its address before it may start a handshake.
 		VerifySourceAddress: func(net.Addr) bool { return e.gate.count() > limits.Handshakes/2 },
 	}
 	if cfg.Accept != "" {
@@ -153,28 +154,28 @@ func Listen(cfg Config) (*Endpoint, error) {
 	return e, nil
 }
 
-// Addr is the socket's local address.
+// Addr returns the socket's local address.
 func (e *Endpoint) Addr() net.Addr { return e.cfg.Conn.LocalAddr() }
 
-// SetResolver sets where nodes are found. The endpoint that a node named in its
-// last hello is used when the resolver knows none.
+// SetResolver sets the function that returns a node's address. If it knows none, the endpoint uses the address from the
+// node's last hello.
 func (e *Endpoint) SetResolver(f func(fsm.NodeID) (addr string, ok bool)) { e.resolver.Store(&f) }
 
-// BanNode is CloseNode for good: the node is never called again. Raft would
-// otherwise go on sending the log to a removed node for a while.
+// BanNode is like CloseNode, but also prevents all future calls to the node. Raft would otherwise keep sending the log
+// to a removed node for a while.
 func (e *Endpoint) BanNode(n fsm.NodeID, reason string) {
 	e.removed.Store(n, true)
 	e.CloseNode(n, reason)
 }
 
-// CloseNode closes every connection of a node, telling it that it was removed and why.
+// CloseNode closes every connection of a node with CodeRemoved and the given reason.
 func (e *Endpoint) CloseNode(n fsm.NodeID, reason string) {
 	for _, c := range e.peers.of(peerKey{pki.KindNode, n.String()}) {
 		c.close(&Error{Code: CodeRemoved, Message: reason})
 	}
 }
 
-// Close tells all peers, closes the socket and returns when every goroutine of the endpoint has ended.
+// Close closes all connections and the socket, and waits for the endpoint's goroutines to exit.
 func (e *Endpoint) Close() error {
 	var err error
 	e.closed.Do(func() {
@@ -192,10 +193,10 @@ func (e *Endpoint) Close() error {
 	return err
 }
 
-// reject reports a refusal, whichever side it came from, and closes the connection.
+// reject reports a refusal by either side, and closes the connection.
 func (e *Endpoint) reject(qc *quic.Conn, peer pki.Subject, err *Error) {
 	e.rejected(qc.RemoteAddr(), peer, err)
-	_ = qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // it always returns nil
+	_ = qc.CloseWithError(quic.ApplicationErrorCode(err.Code), clip(err.Message)) // It always returns nil.
 }
 
 func (e *Endpoint) rejected(remote net.Addr, peer pki.Subject, err *Error) {
@@ -214,14 +215,14 @@ func (e *Endpoint) baseTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpn},
-		SessionTicketsDisabled: true, // a resumed session would skip the judgement of a fresh chain
+		SessionTicketsDisabled: true, // A resumed session would skip the verification of the current chain.
 		Time:                   e.cfg.Now,
 	}
 }
 
-// serverTLS demands a certificate and proof of its key. What the certificate
-// says is judged right after the handshake, before a byte of the peer is read:
-// a TLS alert could not tell the peer why it was refused (see DESIGN.md).
+// serverTLS returns the configuration for incoming connections. It requires a certificate and proof of its key. The
+// certificate itself is verified right after the handshake, before any data is read, because a TLS alert could not tell
+// the peer why it was refused. See DESIGN.md.
 func (e *Endpoint) serverTLS() *tls.Config {
 	c := e.baseTLS()
 	c.GetCertificate = e.cfg.Identity.GetCertificate
@@ -229,7 +230,8 @@ func (e *Endpoint) serverTLS() *tls.Config {
 	return c
 }
 
-// clientTLS skips the library's check, which is about host names; judge does the real one.
+// clientTLS returns the configuration for dialling. It turns off the library's verification, which is based on host
+// names; authenticate verifies the certificate instead.
 func (e *Endpoint) clientTLS() *tls.Config {
 	c := e.baseTLS()
 	c.GetClientCertificate = e.cfg.Identity.GetClientCertificate
@@ -247,8 +249,8 @@ func (e *Endpoint) acceptedKind(qc *quic.Conn) pki.Kind {
 	return e.cfg.Accept
 }
 
-// judge decides who the peer is from its certificate alone.
-func (e *Endpoint) judge(qc *quic.Conn, want pki.Expect) (Peer, time.Time, *Error) {
+// authenticate verifies the peer's certificate, and returns the peer that it identifies and its expiry.
+func (e *Endpoint) authenticate(qc *quic.Conn, want pki.Expect) (Peer, time.Time, *Error) {
 	chain := qc.ConnectionState().TLS.PeerCertificates
 	want.Now = e.cfg.Now()
 	s, err := e.cfg.Identity.Verify(chain, want)

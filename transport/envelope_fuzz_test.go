@@ -1,4 +1,4 @@
-// Fuzzing of the endpoint's own messages: hello, opening, refusal, a handler's error.
+// This file fuzzes the endpoint's own messages: the hello, the opening, a refusal and a handler's error.
 
 package transport
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// envelopes makes one of each message to decode into.
+// envelopes returns an empty value of each message type, to decode into.
 func envelopes() []any {
 	return []any{&greeting{}, &Hello{}, &opening{}, &refusal{}, &WireError{}}
 }
@@ -64,7 +64,7 @@ func FuzzDecodeEnvelope(f *testing.F) {
 	})
 }
 
-// judge checks what follows from a message that was decoded.
+// judge checks the invariants of a message that was decoded successfully.
 func judge(t *testing.T, own Hello, peer pki.Subject, v any) {
 	switch v := v.(type) {
 	case *Hello:

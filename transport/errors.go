@@ -1,4 +1,4 @@
-// Errors: what a failed call, stream or connection returns, and how a handler's error crosses the wire.
+// This file defines the errors of calls, streams and connections, and how a handler's error is sent to the caller.
 
 package transport
 
@@ -16,22 +16,23 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Error is a transport failure or refusal with its reason.
+// Error is a failure or refusal in the transport.
 type Error struct {
 	Code    Code
 	Message string
-	Remote  bool // the peer decided; Message is the peer's
-	// OutcomeUnknown says that the request may have reached the peer, which may have acted on it.
+	Remote  bool // whether the peer caused the error, in which case Message is its text
+	// OutcomeUnknown reports that the request may have reached the peer, and that the peer may have acted on it.
 	OutcomeUnknown bool
-	Err            error // local cause
+	Err            error // the underlying local error
 }
 
-// Because makes the error with which an admission policy or a handler refuses.
+// Because returns an error with this code and a message. An admission policy or a handler returns it to refuse a
+// request.
 func (c Code) Because(format string, args ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
 }
 
-// Refuse is c.Because.
+// Refuse is the same as c.Because.
 //
 // Deprecated: use [Code.Because].
 func Refuse(c Code, format string, args ...any) *Error { return c.Because(format, args...) }
@@ -51,19 +52,19 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the local cause.
+// Unwrap returns the underlying local error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches by reason.
+// Is compares errors by their Code.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
 }
 
-// Final reports whether trying the same again cannot help.
+// Final reports whether a retry is pointless.
 func (e *Error) Final() bool { return e.Code.fact().final }
 
-// WireFields gives the fields of the coordination error that this is.
+// WireFields returns the fields of the equivalent coordination error.
 func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool) {
 	f := e.Code.fact()
 	msg := f.text
@@ -73,7 +74,7 @@ func (e *Error) WireFields() (kind uint8, code, message, hint string, outcomeUnk
 	return f.kind, f.fy, msg, f.hint, e.OutcomeUnknown
 }
 
-// WireError is a handler's error as it crossed the wire.
+// WireError is a handler's error as the caller receives it.
 type WireError struct {
 	Kind           uint8  `cbor:"1,keyasint"` // a cluster.Kind
 	Code           string `cbor:"2,keyasint"` // FY-AREA-NNN
@@ -84,21 +85,21 @@ type WireError struct {
 
 func (e *WireError) Error() string { return e.Code + ": " + e.Message }
 
-// WireFields gives the fields.
+// WireFields returns the error's fields, from which package cluster rebuilds its own error type.
 func (e *WireError) WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool) {
 	return e.Kind, e.Code, e.Message, e.Hint, e.OutcomeUnknown
 }
 
-// wireFielder is any error that knows its wire form; cluster.Error is one.
+// wireFielder is an error that provides its own fields for sending, as cluster.Error does.
 type wireFielder interface {
 	WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool)
 }
 
-// maxWireText bounds the texts of an error on the wire, in bytes.
+// maxWireText is the maximum length, in bytes, of each text in an error that is sent.
 const maxWireText = 1024
 
-// wireError is the wire form of a handler's error. An error without one is
-// internal, and its outcome unknown: the handler may have acted before it failed.
+// wireError converts a handler's error for sending. An error without a WireFields method becomes an internal error with
+// an unknown outcome, because the handler may have acted before it failed.
 func wireError(err error) *WireError {
 	var f wireFielder
 	if !errors.As(err, &f) {
@@ -110,13 +111,13 @@ func wireError(err error) *WireError {
 	return w
 }
 
-// clip makes a text fit for the wire: the codec of the peer refuses what is not
-// UTF-8, and then the reason would be lost with the error that carries it.
+// clip truncates a text and removes invalid UTF-8 from it. The peer's codec would otherwise reject the whole error, and
+// its reason would be lost.
 func clip(s string) string {
 	return strings.ToValidUTF8(s[:min(len(s), maxWireText)], "")
 }
 
-// classify turns any error of the network stack into an *Error; nil and io.EOF stay as they are.
+// classify converts an error from the network stack into an *Error. It returns nil and io.EOF unchanged.
 func classify(err error) error {
 	if err == nil || err == io.EOF { //nolint:errorlint // only the bare end of a stream passes
 		return err
@@ -157,8 +158,8 @@ func classify(err error) error {
 	return &Error{Code: CodeNetwork, Err: err}
 }
 
-// endsConnection reports whether an error of a stream is that of its whole connection.
-func endsConnection(err error) bool {
+// isConnectionError reports whether a stream's error means that its whole connection has failed.
+func isConnectionError(err error) bool {
 	var (
 		tr    *quic.TransportError
 		idle  *quic.IdleTimeoutError
@@ -167,7 +168,7 @@ func endsConnection(err error) bool {
 	return errors.As(err, &tr) || errors.As(err, &idle) || errors.As(err, &reset)
 }
 
-// cryptoErrorBase is where QUIC puts TLS alerts among its transport error codes (RFC 9001, section 4.8).
+// cryptoErrorBase is the offset of TLS alerts among QUIC's transport error codes (RFC 9001, section 4.8).
 const (
 	cryptoErrorBase          = 0x100
 	alertCertificateRequired = tls.AlertError(116)
@@ -177,7 +178,7 @@ func isAlert(e *quic.TransportError, a tls.AlertError) bool {
 	return uint64(e.ErrorCode) == cryptoErrorBase+uint64(a)
 }
 
-// codeOf is the reason to close or cancel with.
+// codeOf returns the code with which to close a stream after err.
 func codeOf(err error) Code {
 	var e *Error
 	if errors.As(err, &e) {

@@ -1,4 +1,4 @@
-// Errors: what becomes of their texts on the wire.
+// This file tests how the texts of errors are sent.
 
 package transport
 
@@ -10,8 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestErrorTextsSurviveTheWire: a text that is too long, or not UTF-8, must not
-// cost the caller the error's code and kind.
+// The caller must receive an error's code and kind even if its text is too long or is not valid UTF-8.
 func TestErrorTextsSurviveTheWire(t *testing.T) {
 	c, err := newCodec()
 	require.NoError(t, err)

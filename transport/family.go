@@ -1,4 +1,5 @@
-// Package transport is the one QUIC endpoint of a socket: mutual TLS identity, message families, calls and streams.
+// Package transport carries all traffic between daemons, agents and hosts over QUIC. An [Endpoint] owns one UDP socket,
+// authenticates its peers with mutual TLS, and provides calls and streams in several message families.
 package transport
 
 import (
@@ -11,23 +12,23 @@ import (
 // family can never carry another's messages.
 type Family uint8
 
-// The message families. The numbers are wire numbers: never reuse one.
+// These are the message families. The numbers are part of the protocol, and must never be reused.
 const (
-	familyHello   Family = 0x48 // the first exchange of a connection, and nothing after it
-	FamilyRaft    Family = 1    // node to node
-	FamilyControl Family = 2    // node to node
-	FamilyDeploy  Family = 3    // node to node
-	FamilyAgent   Family = 4    // agent and node
-	FamilyHost    Family = 5    // host and node
+	familyHello   Family = 0x48 // used only for the first exchange of a connection
+	FamilyRaft    Family = 1    // between nodes
+	FamilyControl Family = 2    // between nodes
+	FamilyDeploy  Family = 3    // between nodes
+	FamilyAgent   Family = 4    // between an agent and a node
+	FamilyHost    Family = 5    // between a host and a node
 )
 
-// familyVersion is the version of every family's framing that this build speaks.
+// familyVersion is the framing version that this build uses for every family.
 const familyVersion = 1
 
-// familyRule is what is fixed about a family.
+// familyRule holds the fixed properties of a family.
 type familyRule struct {
 	name     string
-	maxFrame int // bytes of payload, checked before anything is allocated
+	maxFrame int // the maximum payload in bytes, checked before anything is allocated
 }
 
 func (f Family) rule() (familyRule, bool) {
@@ -35,7 +36,7 @@ func (f Family) rule() (familyRule, bool) {
 	case familyHello:
 		return familyRule{"hello", 4 << 10}, true
 	case FamilyRaft:
-		// 1024 entries, the library's maximum, of 8 KiB commands, and their headers.
+		// This fits 1024 entries, which is the library's maximum, with commands of 8 KiB and their headers.
 		return familyRule{"raft", 9 << 20}, true
 	case FamilyControl:
 		return familyRule{"control", 1 << 20}, true
@@ -44,7 +45,7 @@ func (f Family) rule() (familyRule, bool) {
 	case FamilyAgent:
 		return familyRule{"agent", 1 << 20}, true
 	case FamilyHost:
-		// An order has two revisions of up to 1,000 files each.
+		// An order for a host has two revisions of up to 1,000 files each.
 		return familyRule{"host", 4 << 20}, true
 	}
 	return familyRule{}, false
@@ -57,14 +58,14 @@ func (f Family) String() string {
 	return fmt.Sprintf("Family(%d)", uint8(f))
 }
 
-// MaxFrame is the largest payload of one frame, in bytes; 0 for an unknown family.
+// MaxFrame returns the largest payload of one frame in bytes, or 0 for an unknown family.
 func (f Family) MaxFrame() int {
 	r, _ := f.rule()
 	return r.maxFrame
 }
 
-// open reports whether holders of these two kinds may use the family between
-// them: nodes the node families, an agent and a node the agent family, a host and a node the host family.
+// open reports whether peers of these two kinds may use the family with each other. The Raft, control and deploy
+// families need two nodes, the agent family an agent and a node, and the host family a host and a node.
 func (f Family) open(a, b pki.Kind) bool {
 	switch f {
 	case FamilyRaft, FamilyControl, FamilyDeploy:

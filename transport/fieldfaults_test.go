@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind.
+// This file tests faults that are known from production use of similar systems.
 
 package transport_test
 
@@ -17,13 +17,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// fixedConn hides the socket's buffers, which the QUIC library would enlarge.
+// fixedConn hides the methods with which the QUIC library would enlarge the socket's buffers.
 type fixedConn struct{ net.PacketConn }
 
-// A kernel that grants tiny UDP buffers loses packets in bursts. Endpoints start
-// all the same, and calls are answered in time while megabytes are on their way.
-func TestFieldFaultQuicTransport(t *testing.T) {
-	t.Run("FB-049", func(t *testing.T) {
+// A kernel that allows only tiny UDP buffers drops packets in bursts. Endpoints must still start, and calls must be
+// answered in time during a large transfer.
+func TestCallsSucceedWithTinyUDPBuffers(t *testing.T) {
+	t.Run("tiny buffers", func(t *testing.T) {
 		ca := authority(t)
 		tiny := func() *side {
 			c := loopback(t)

@@ -1,4 +1,5 @@
-// Frames: family, version, length, payload. The length is checked before anything is allocated.
+// This file reads and writes frames, which consist of a family, a version, a length and a payload. The length is
+// checked before anything is allocated.
 
 package transport
 
@@ -11,7 +12,7 @@ import (
 // headerSize is the size of a frame's header: family, version, 32-bit length.
 const headerSize = 6
 
-// growStep is how much memory a frame's claimed length alone can make this side allocate.
+// growStep is the most memory that is allocated for a frame before any of its payload has arrived.
 const growStep = 64 << 10
 
 // appendFrame appends a frame to dst.
@@ -24,8 +25,7 @@ func appendFrame(dst []byte, fam Family, payload []byte) ([]byte, error) {
 	return append(dst, payload...), nil
 }
 
-// readHeader reads a frame's header and checks it. A stream that ends before
-// the first byte gives io.EOF.
+// readHeader reads and validates a frame's header. It returns io.EOF if the stream is closed before the first byte.
 func readHeader(r io.Reader) (Family, int, error) {
 	var h [headerSize]byte
 	if _, err := io.ReadFull(r, h[:]); err != nil {
@@ -49,7 +49,7 @@ func readHeader(r io.Reader) (Family, int, error) {
 	return fam, int(n), nil
 }
 
-// readFrame reads one frame that must be of the family and hold at most so many bytes.
+// readFrame reads one frame, which must belong to the family want and have at most the given number of bytes.
 func readFrame(r io.Reader, want Family, most int) ([]byte, error) {
 	fam, n, err := readHeader(r)
 	if err != nil {
@@ -64,8 +64,8 @@ func readFrame(r io.Reader, want Family, most int) ([]byte, error) {
 	return readPayload(r, n)
 }
 
-// readPayload reads n bytes. Memory follows the bytes that really arrive, so a
-// length alone costs this side at most growStep.
+// readPayload reads n bytes. Its buffer grows only as data arrives, so a peer that merely claims a large length costs
+// at most growStep bytes.
 func readPayload(r io.Reader, n int) ([]byte, error) {
 	buf := make([]byte, 0, min(n, growStep))
 	for len(buf) < n {

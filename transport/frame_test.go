@@ -1,4 +1,4 @@
-// Frames: what is refused before anything is allocated, and what a stranger's bytes can do.
+// This file tests that invalid frames are rejected before anything is allocated, and fuzzes the frame reader.
 
 package transport
 
@@ -37,7 +37,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	}
 }
 
-func TestFrameRejects(t *testing.T) {
+func TestInvalidFramesAreRejected(t *testing.T) {
 	header := func(fam, version byte, n uint32) []byte {
 		return binary.BigEndian.AppendUint32([]byte{fam, version}, n)
 	}
@@ -67,14 +67,14 @@ func TestFrameRejects(t *testing.T) {
 	require.Equal(t, io.EOF, err, "a stream that ends between frames is no fault")
 }
 
-// stalled yields nothing: the peer claimed a length and sends no payload.
+// stalled is a reader that returns no data, like a peer that claims a length and sends no payload.
 type stalled struct{}
 
 var errStalled = errors.New("stalled")
 
 func (stalled) Read([]byte) (int, error) { return 0, errStalled }
 
-func TestMessageSizeBound(t *testing.T) {
+func TestClaimedFrameLengthDoesNotAllocate(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	const claims = 64

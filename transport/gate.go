@@ -1,4 +1,5 @@
-// Gate: how many unauthenticated connections may wait. Incoming connections count from their first packet to their hello.
+// This file limits the number of unauthenticated connections. An incoming connection counts from its first packet until
+// its hello.
 
 package transport
 
@@ -11,18 +12,18 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// gate counts the incoming connections that have not answered the hello yet.
+// gate counts the incoming connections that have not completed the hello exchange yet.
 type gate struct{ waiting atomic.Int64 }
 
 func (g *gate) count() int { return int(g.waiting.Load()) }
 
-// visit is one incoming connection's place at the gate; left exactly once.
+// visit is the slot that one incoming connection occupies in the gate. It is released exactly once.
 type visit struct {
 	gate *gate
 	gone atomic.Bool
 }
 
-// leave gives the place back and reports whether it was still held.
+// leave releases the slot, and reports whether it was still held.
 func (v *visit) leave() bool {
 	held := v.gone.CompareAndSwap(false, true)
 	if held {
@@ -35,8 +36,8 @@ type visitKey struct{}
 
 var errFull = errors.New("no room for another connection")
 
-// enter is called for the first packet of every incoming connection. The
-// context that it gets ends with the connection, so a place is always given back.
+// enter is called for the first packet of every incoming connection. Its context is cancelled when the connection is
+// closed, so the connection's slot is always released.
 func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	waiting := int(e.gate.waiting.Add(1))
 	if waiting > e.limits.Handshakes || waiting+e.peers.total() > e.limits.Connections || !e.tasks.Begin() {
@@ -49,7 +50,8 @@ func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Co
 		if !v.leave() {
 			return
 		}
-		// It ended before its hello: the handshake failed, or a refusal was reported already.
+		// The connection was closed before its hello. Either the handshake failed, or a refusal has already been
+		// reported.
 		var err *Error
 		if errors.As(classify(context.Cause(ctx)), &err) && (err.Code == CodeNetwork || err.Code == CodeNoCertificate) {
 			e.rejected(info.RemoteAddr, pki.Subject{}, err)

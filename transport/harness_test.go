@@ -1,4 +1,4 @@
-// Harness: a small cluster of endpoints on loopback, and certificates that no authority should issue.
+// This file contains the test fixture, which starts endpoints on loopback.
 
 package transport_test
 
@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// early is before the time at which synctest bubbles begin.
+// early returns a validity that begins before the start time of synctest bubbles.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func nodeID() fsm.NodeID { return fsm.NodeID(ulid.Make()) }
@@ -37,7 +37,7 @@ func identity(t *testing.T, ca *pki.Authority, s pki.Subject) *pki.Identity {
 	return id
 }
 
-// refusals collects what an endpoint reports as refused.
+// refusals collects the refusals that an endpoint reports.
 type refusals struct {
 	mu  sync.Mutex
 	all []*transport.Error
@@ -75,7 +75,7 @@ type side struct {
 	refused *refusals
 }
 
-// options vary an endpoint under test.
+// options configure an endpoint under test.
 type options struct {
 	conn     net.PacketConn
 	identity *pki.Identity
@@ -95,7 +95,7 @@ func loopback(t *testing.T) net.PacketConn {
 
 func admitAll(transport.Peer, transport.Family, string) error { return nil }
 
-// listen starts an endpoint; it is closed with the test.
+// listen starts an endpoint, and closes it when the test finishes.
 func listen(t *testing.T, o options) *side {
 	t.Helper()
 	if o.conn == nil {
@@ -133,7 +133,7 @@ func node(t *testing.T, ca *pki.Authority) *side {
 	return listen(t, options{identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})
 }
 
-// knows lets a find b.
+// knows gives a the addresses of the peers.
 func knows(a *side, peers ...*side) {
 	a.SetResolver(func(n fsm.NodeID) (string, bool) {
 		for _, p := range peers {
@@ -152,5 +152,5 @@ func soon(t *testing.T) context.Context {
 	return ctx
 }
 
-// echo answers with the request.
+// echo is a handler that replies with the request.
 func echo(_ context.Context, _ transport.Peer, body []byte) (any, error) { return string(body), nil }

@@ -1,4 +1,5 @@
-// Hello: the first exchange of a connection. Only its answer means "connected".
+// This file defines the hello, which is the first exchange on a connection. A connection counts as established only
+// once the hello has been answered.
 
 package transport
 
@@ -7,27 +8,28 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Hello is what each side says of itself before anything else.
+// Hello is the description of itself that each side sends before anything else.
 type Hello struct {
 	Cluster fsm.ClusterID `cbor:"1,keyasint"`
-	// Generation is the one at which the Raft history was founded; 0 when not known yet (a joiner, an agent).
+	// Generation is the generation at which the Raft history was founded. It is 0 for a peer that does not know it,
+	// such as a joining node or an agent.
 	Generation  fsm.Generation    `cbor:"2,keyasint"`
-	ID          string            `cbor:"3,keyasint"` // must be the certificate's
+	ID          string            `cbor:"3,keyasint"` // must match the certificate
 	Incarnation fsm.IncarnationID `cbor:"4,keyasint"`
 	ProtocolMin uint32            `cbor:"5,keyasint"`
 	ProtocolMax uint32            `cbor:"6,keyasint"`
-	Endpoint    string            `cbor:"7,keyasint,omitempty"` // where the sender can be dialled, host:port; at most fsm.MaxEndpoint bytes
+	Endpoint    string            `cbor:"7,keyasint,omitempty"` // the host:port at which the sender can be dialled; at most fsm.MaxEndpoint bytes
 }
 
-// greeting is the frame that opens a connection: the dialling side's hello, or
-// why it refuses the side it dialled. A close alone could not tell that: sent
-// before the handshake is confirmed, QUIC strips it of its reason (RFC 9000, section 10.2.3).
+// greeting is the first frame that the dialling side sends. It holds either its hello, or its reason for refusing the
+// other side. Closing the connection would not convey that reason, because QUIC removes it from a close that is sent
+// before the handshake is confirmed (RFC 9000, section 10.2.3).
 type greeting struct {
 	Hello   Hello    `cbor:"1,keyasint,omitzero"`
 	Refused *refusal `cbor:"2,keyasint,omitempty"`
 }
 
-// checkHello judges the peer's hello against its certificate and our own hello.
+// checkHello checks that the peer's hello matches its certificate and is compatible with our own.
 func checkHello(own, theirs Hello, peer pki.Subject) *Error {
 	switch {
 	case theirs.Cluster != own.Cluster || theirs.Cluster != peer.Cluster:

@@ -1,4 +1,4 @@
-// Who is refused, and that both sides learn why.
+// This file tests which peers are refused, and that both sides learn the reason.
 
 package transport_test
 
@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWrongCertificateIsRefusedAloud covers every certificate that must not
-// come in: the server names its reason, and the client reads the same one.
-func TestWrongCertificateIsRefusedAloud(t *testing.T) {
+// This test covers every kind of invalid client certificate. The server reports the reason, and the client receives the
+// same one.
+func TestInvalidCertificateIsRefusedWithAReason(t *testing.T) {
 	f := newForger(t)
 	stranger := newForger(t)
 	uri := func(kind pki.Kind) string {
@@ -50,7 +50,7 @@ func TestWrongCertificateIsRefusedAloud(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			raw, err := dialRaw(t, server.Addr(), c.cert)
 			mine := server.refused.next(t)
-			if err == nil { // the refusal can also overtake the end of the dial
+			if err == nil { // Otherwise the refusal arrived before the dial finished.
 				<-raw.Context().Done()
 				err = context.Cause(raw.Context())
 			}
@@ -71,7 +71,7 @@ func TestMTLSMandatory(t *testing.T) {
 	server := node(t, f.Authority)
 	raw, err := dialRaw(t, server.Addr(), nil)
 	if err == nil {
-		// TLS 1.3: the client's handshake may be over before the server has looked.
+		// In TLS 1.3, the client's handshake can finish before the server has checked its certificate.
 		<-raw.Context().Done()
 		err = context.Cause(raw.Context())
 	}
@@ -82,8 +82,7 @@ func TestMTLSMandatory(t *testing.T) {
 	require.Equal(t, transport.CodeNoCertificate, server.refused.next(t).Code)
 }
 
-// TestInternalListenerOnly: a public client does not even get a connection.
-func TestInternalListenerOnly(t *testing.T) {
+func TestClientWithAnotherProtocolCannotConnect(t *testing.T) {
 	f := newForger(t)
 	server := node(t, f.Authority)
 	_, err := dialRaw(t, server.Addr(), f.honest(t, pki.Node(f.Cluster(), nodeID())), "h3")
@@ -92,8 +91,7 @@ func TestInternalListenerOnly(t *testing.T) {
 	require.Equal(t, quic.TransportErrorCode(0x178), tr.ErrorCode, "no_application_protocol")
 }
 
-// TestClientRefusesTheServer covers the other direction: the dialling side
-// names its reason and the dialled side reads the same one.
+// The dialling side reports why it refuses the server, and the server receives the same reason.
 func TestClientRefusesTheServer(t *testing.T) {
 	ca, other := authority(t), authority(t)
 	expired := func() *pki.Identity {
@@ -123,15 +121,15 @@ func TestClientRefusesTheServer(t *testing.T) {
 			require.Equal(t, c.want, client.refused.next(t).Code)
 			theirs := server.refused.next(t)
 			require.Equal(t, c.want, theirs.Code)
-			if name != "other cluster" { // where each side refuses the other by itself
+			if name != "other cluster" { // In that case each side refuses the other independently.
 				require.True(t, theirs.Remote)
 			}
 		})
 	}
 }
 
-// TestHelloIsJudged: everything the hello says is compared before a connection counts as one.
-func TestHelloIsJudged(t *testing.T) {
+// Every field of the hello is checked before the connection is registered.
+func TestIncompatibleHelloIsRefused(t *testing.T) {
 	ca := authority(t)
 	cases := map[string]struct {
 		change func(*transport.Hello)
@@ -159,7 +157,7 @@ func TestHelloIsJudged(t *testing.T) {
 	}
 }
 
-func TestJoinerOfUnknownGenerationIsGreeted(t *testing.T) {
+func TestJoinerWithoutAGenerationIsAccepted(t *testing.T) {
 	ca := authority(t)
 	server := node(t, ca)
 	server.Handle(transport.FamilyControl, "echo", echo)
@@ -169,8 +167,7 @@ func TestJoinerOfUnknownGenerationIsGreeted(t *testing.T) {
 	require.Equal(t, server.id, peer.Node())
 }
 
-// TestFamilySeparation: an agent and a node share the agent family and nothing else.
-func TestFamilySeparation(t *testing.T) {
+func TestAgentMayUseOnlyTheAgentFamily(t *testing.T) {
 	f := newForger(t)
 	subject := pki.Subject{Cluster: f.Cluster(), Kind: pki.KindAgent, ID: "agent-1"}
 	cert := f.honest(t, subject)
@@ -213,7 +210,7 @@ func TestFamilySeparation(t *testing.T) {
 	})
 }
 
-// TestAdmission: the policy decides per method, its reason reaches the caller, and a removed node loses its connection.
+// The policy decides for each method, its reason reaches the caller, and a removed node loses its connection.
 func TestAdmission(t *testing.T) {
 	ca := authority(t)
 	removed := make(chan struct{})

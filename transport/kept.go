@@ -1,24 +1,23 @@
-// Kept streams: a call that was answered leaves its stream to the next one.
+// This file keeps the streams of completed calls for reuse by later calls.
 
 package transport
 
 import "sync"
 
-// maxKept bounds the idle streams of one connection; each costs both sides a
-// stream and the called side a waiting goroutine.
-const maxKept = 4
+// maxIdleStreams limits the idle streams of one connection. Each costs both sides a stream, and the called side a
+// waiting goroutine.
+const maxIdleStreams = 4
 
-// kept holds the idle call streams of one connection. A stream for every call
-// would cost both sides, several times a second for each peer, a stream, a
-// goroutine and packets for its two ends. They end with their connection. The
-// zero value is ready.
-type kept struct {
+// idleStreams holds the call streams of one connection that are available for reuse. Each peer makes several calls a
+// second, and a new stream for each would cost a goroutine and extra packets to open and close it. Idle streams are
+// closed with their connection. The zero value is ready to use.
+type idleStreams struct {
 	mu   sync.Mutex
 	idle []*Stream
 }
 
-// take gives out an idle stream of the family; nil when there is none.
-func (k *kept) take(fam Family) *Stream {
+// take removes and returns an idle stream of the family, or returns nil if there is none.
+func (k *idleStreams) take(fam Family) *Stream {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for i, s := range k.idle {
@@ -32,11 +31,11 @@ func (k *kept) take(fam Family) *Stream {
 	return nil
 }
 
-// put keeps a stream; false when enough are kept.
-func (k *kept) put(s *Stream) bool {
+// put adds a stream, and returns false if the limit has been reached.
+func (k *idleStreams) put(s *Stream) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.idle) >= maxKept {
+	if len(k.idle) >= maxIdleStreams {
 		return false
 	}
 	k.idle = append(k.idle, s)

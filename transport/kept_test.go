@@ -1,4 +1,4 @@
-// Calls that follow each other on one stream.
+// This file tests consecutive calls on one stream.
 
 package transport_test
 
@@ -47,8 +47,7 @@ func TestStreamCarriesCallAfterCall(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-// TestAnswersBelongToTheirCalls: neither calls at the same time nor one that was
-// given up may leave an answer to a later call.
+// A call must never receive the reply to a concurrent call, or to one that was abandoned.
 func TestAnswersBelongToTheirCalls(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
@@ -83,7 +82,7 @@ func TestAnswersBelongToTheirCalls(t *testing.T) {
 	require.ErrorAs(t, a.Call(ctx, b.id, transport.FamilyControl, "hang", nil, nil), &own)
 	require.True(t, own.OutcomeUnknown)
 	select {
-	case <-gone: // the handler hears that its caller gave up
+	case <-gone: // The handler's context is cancelled when its caller gives up.
 	case <-time.After(10 * time.Second):
 		require.FailNow(t, "the handler still works")
 	}

@@ -1,4 +1,4 @@
-// The life of connections: sharing, restarts, ends of certificates, failures.
+// This file tests the lifecycle of connections: sharing, restarts, expiring certificates and failures.
 
 package transport_test
 
@@ -45,15 +45,15 @@ func TestCallersShareOneConnection(t *testing.T) {
 	}
 	require.Equal(t, int64(1), hellos.Load())
 
-	// The dialled side uses the same connection, though no address of the client is known to it.
+	// The dialled side reuses the connection, although it does not know the client's address.
 	client.Handle(transport.FamilyControl, "echo", echo)
 	require.NoError(t, server.Call(soon(t), client.id, transport.FamilyControl, "echo", 1, nil))
 	require.Equal(t, int64(1), hellos.Load())
 }
 
-// TestQuicTransportRestartOnTheSamePortIsNoticed: the survivor's connection leads to a dead
-// process; the new process on the same port makes it say so at once.
-func TestQuicTransportRestartOnTheSamePortIsNoticed(t *testing.T) {
+// The surviving side still has a connection to the dead process. The new process on the same port must reset it
+// immediately.
+func TestRestartOnTheSamePortIsDetectedImmediately(t *testing.T) {
 	ca := authority(t)
 	id := identity(t, ca, pki.Node(ca.Cluster(), nodeID()))
 	conn := loopback(t)
@@ -63,7 +63,7 @@ func TestQuicTransportRestartOnTheSamePortIsNoticed(t *testing.T) {
 	knows(survivor, first)
 	require.NoError(t, survivor.Call(soon(t), first.id, transport.FamilyControl, "echo", 1, nil))
 
-	require.NoError(t, conn.Close()) // the process dies without a word
+	require.NoError(t, conn.Close()) // The process dies without closing its connections.
 	again, err := net.ListenPacket("udp", conn.LocalAddr().String())
 	require.NoError(t, err)
 	second := listen(t, options{identity: id, accept: pki.KindNode, conn: again})
@@ -78,7 +78,7 @@ func TestQuicTransportRestartOnTheSamePortIsNoticed(t *testing.T) {
 	require.Less(t, time.Since(began), 2*time.Second)
 }
 
-// killable hides that its socket was closed before, so that the endpoint can still end in peace.
+// killable is a socket that may be closed twice, so that the endpoint can still be closed without an error.
 type killable struct{ net.PacketConn }
 
 func (k killable) Close() error {
@@ -86,7 +86,7 @@ func (k killable) Close() error {
 	return nil
 }
 
-func TestConnectionEndsWithItsCertificate(t *testing.T) {
+func TestConnectionClosesWhenItsCertificateExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(1)
 		ca := authority(t)
@@ -104,7 +104,7 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 		require.Equal(t, transport.CodeExpired, await(t, server.refused, 2*time.Hour).Code)
 		require.WithinDuration(t, began.Add(time.Hour), time.Now(), 2*time.Second)
 		require.Equal(t, transport.CodeExpired, await(t, client.refused, time.Minute).Code)
-		<-time.After(time.Second) // in its very last instant a certificate is valid
+		<-time.After(time.Second) // A certificate is still valid at the instant of its expiry.
 		require.ErrorIs(t, client.Call(soon(t), server.id, transport.FamilyControl, "echo", 1, nil), &transport.Error{Code: transport.CodeExpired})
 		for _, s := range []*side{client, server} {
 			require.NoError(t, s.Close())
@@ -112,7 +112,7 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 	})
 }
 
-// await waits longer than next does.
+// await is like refusals.next, with a longer timeout.
 func await(t *testing.T, r *refusals, d time.Duration) *transport.Error {
 	t.Helper()
 	select {
@@ -124,7 +124,7 @@ func await(t *testing.T, r *refusals, d time.Duration) *transport.Error {
 	return r.next(t)
 }
 
-// TestTransportFailureMapping: what fails is a TransportFailure, and says whether the request may have arrived.
+// Every network failure is a TransportFailure, and says whether the request may have arrived.
 func TestTransportFailureMapping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(2)
@@ -187,13 +187,13 @@ func TestTransportFailureMapping(t *testing.T) {
 	})
 }
 
-// TestReconnectBacksOff: an unreachable peer costs a bounded number of attempts however often it is called.
+// The number of attempts to reach an unreachable peer is limited, however often it is called.
 func TestReconnectBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(3)
 		ca := authority(t)
 		client := listen(t, options{conn: sim.Listen("10.0.0.1:1"), identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})
-		// An agents' socket refuses a node at once, so only the back-off slows the attempts.
+		// The agents' socket refuses a node immediately, so only the backoff slows the attempts.
 		server := listen(t, options{conn: sim.Listen("10.0.0.2:1"), identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindAgent})
 		until := time.Now().Add(time.Minute)
 		for time.Now().Before(until) {
@@ -210,8 +210,8 @@ func TestReconnectBacksOff(t *testing.T) {
 	})
 }
 
-// TestQuicTransportLeavesNothingBehind: peers come and go, half of them without a word.
-func TestQuicTransportLeavesNothingBehind(t *testing.T) {
+// Peers connect and disconnect, half of them without closing their connections.
+func TestDisconnectedPeersLeakNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(4)
 		ca := authority(t)
@@ -228,7 +228,7 @@ func TestQuicTransportLeavesNothingBehind(t *testing.T) {
 			require.NoError(t, client.Close())
 		}
 		require.NoError(t, server.Close())
-		// The bubble ends only when every goroutine of it has.
+		// The bubble finishes only when all of its goroutines have exited.
 	})
 }
 
@@ -261,7 +261,7 @@ func TestStreamsCarryFramesBothWays(t *testing.T) {
 	}
 	require.ErrorIs(t, s.WriteFrame(soon(t), make([]byte, transport.FamilyDeploy.MaxFrame()+1)), &transport.Error{Code: transport.CodeTooLarge})
 
-	// A context that ends, ends the wait; the stream then is of no more use.
+	// Cancelling the context aborts the read, after which the stream can no longer be used.
 	ctx, cancel := context.WithCancel(t.Context())
 	got := make(chan error, 1)
 	go func() {
@@ -278,7 +278,7 @@ func TestStreamsCarryFramesBothWays(t *testing.T) {
 	require.ErrorIs(t, err, &transport.Error{Code: transport.CodeNoHandler})
 }
 
-func TestLastHelloIsAnAddress(t *testing.T) {
+func TestPeerIsDialledAtTheAddressFromItsLastHello(t *testing.T) {
 	ca := authority(t)
 	server, client := node(t, ca), node(t, ca)
 	knows(client, server)
@@ -291,7 +291,7 @@ func TestLastHelloIsAnAddress(t *testing.T) {
 	require.NoError(t, server.Call(soon(t), client.id, transport.FamilyControl, "echo", 1, nil), "dialled at the endpoint of the last hello")
 }
 
-// A caller that found no connection, and comes to dial only when another has made one, takes that one.
+// If another caller establishes a connection between a caller's lookup and its dial, that connection is reused.
 func TestLateCallerSharesTheConnection(t *testing.T) {
 	ca := authority(t)
 	var hellos atomic.Int64

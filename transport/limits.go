@@ -1,4 +1,4 @@
-// Limits: the bounds of one endpoint.
+// This file defines the limits and timeouts of an endpoint.
 
 package transport
 
@@ -8,23 +8,31 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Limits bounds an endpoint. A zero field takes its default.
+// Limits holds the limits and timeouts of an endpoint. A zero field takes its default.
 type Limits struct {
-	Handshakes  int   // incoming connections that have not answered the hello yet; 64
-	Connections int   // connections in total, both directions; 256 on the node socket, 4096 on the agents'
-	PerPeer     int   // connections of one peer, both directions; 4
-	Streams     int64 // streams a peer may have open at once on one connection; 256
+	// Handshakes limits the incoming connections that have not completed the hello yet. The default is 64.
+	Handshakes int
+	// Connections limits all connections, in both directions. The default is 256 between nodes, and 4096 with agents.
+	Connections int
+	// PerPeer limits the connections of one peer, in both directions. The default is 4.
+	PerPeer int
+	// Streams limits the streams that a peer may have open on one connection. The default is 256.
+	Streams int64
 
-	Handshake  time.Duration // QUIC handshake, and then the hello exchange; 2 s each
-	Idle       time.Duration // silence after which a connection is dead; 3 s between nodes, 10 s with agents
-	KeepAlive  time.Duration // an idle connection is probed this often; 1 s
-	BackoffMax time.Duration // longest pause between two attempts to reach a peer; 500 ms
+	// Handshake is the timeout of the QUIC handshake, and again of the hello exchange. The default is 2 s.
+	Handshake time.Duration
+	// Idle is the silence after which a connection is closed. The default is 3 s between nodes, and 10 s with agents.
+	Idle time.Duration
+	// KeepAlive is how often an idle connection is probed. The default is 1 s.
+	KeepAlive time.Duration
+	// BackoffMax is the longest pause between two attempts to reach a peer. The default is 500 ms.
+	BackoffMax time.Duration
 }
 
-// DefaultCallTimeout bounds calls and stream openings whose context has no deadline.
+// DefaultCallTimeout is the timeout for a call, or for opening a stream, if the context has no deadline.
 const DefaultCallTimeout = 5 * time.Second
 
-// MaxCallTimeout bounds how long a handler may work for one call, whatever its caller asks.
+// MaxCallTimeout is the longest time that a handler may take for one call, even if the caller would wait longer.
 const MaxCallTimeout = time.Minute
 
 const backoffFirst = 20 * time.Millisecond
@@ -51,7 +59,7 @@ func def[T int | int64 | time.Duration](v *T, d T) {
 	}
 }
 
-// withAgents reports whether an endpoint talks to agents rather than between nodes.
+// withAgents reports whether an endpoint connects nodes with agents or hosts, and not with other nodes.
 func withAgents(accept, own pki.Kind) bool {
 	return accept == pki.KindAgent || own == pki.KindAgent || own == pki.KindHost
 }

@@ -1,4 +1,4 @@
-// What a member's broken or hostile messages cost: one stream, and nothing else.
+// This file tests that a member's malformed or hostile message aborts only its own stream.
 
 package transport_test
 
@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMalformedStreamsEndWithTheirReason(t *testing.T) {
+func TestMalformedStreamIsClosedWithAReason(t *testing.T) {
 	f := newForger(t)
 	subject := pki.Node(f.Cluster(), nodeID())
 	server := node(t, f.Authority)
@@ -61,7 +61,7 @@ func TestMalformedStreamsEndWithTheirReason(t *testing.T) {
 	})
 }
 
-func TestNothingBeforeTheHello(t *testing.T) {
+func TestStreamsBeforeTheHelloAreRefused(t *testing.T) {
 	f := newForger(t)
 	server := node(t, f.Authority)
 	raw, err := dialRaw(t, server.Addr(), f.honest(t, pki.Node(f.Cluster(), nodeID())))
@@ -71,8 +71,8 @@ func TestNothingBeforeTheHello(t *testing.T) {
 	require.Equal(t, transport.CodeWrongFamily, code)
 }
 
-// TestConnectionBound: what is too much is refused, and who is there already does not feel it.
-func TestConnectionBound(t *testing.T) {
+// Connections beyond the limit are refused, and existing connections are unaffected.
+func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	f := newForger(t)
 	server := listen(t, options{
 		identity: identity(t, f.Authority, pki.Node(f.Cluster(), nodeID())), accept: pki.KindNode,
@@ -101,7 +101,7 @@ func TestConnectionBound(t *testing.T) {
 		require.NoError(t, raw.send(call))
 	}
 
-	// Strangers who never say hello take the places of strangers only, and for a bounded time.
+	// Clients that never send a hello occupy only the slots for unauthenticated connections, and only until a timeout.
 	var silent []*rawConn
 	require.Eventually(t, func() bool {
 		raw, err := dialRaw(t, server.Addr(), f.honest(t, pki.Node(f.Cluster(), nodeID())))
@@ -131,8 +131,8 @@ func TestConnectionBound(t *testing.T) {
 	require.NoError(t, raw.hello(helloOf(late)))
 }
 
-// TestQuicTransportStreamLeak: a thousand callers that give up half-way leave room for a thousand that do not.
-func TestQuicTransportStreamLeak(t *testing.T) {
+// A thousand abandoned calls must leave room for a thousand that complete.
+func TestAbandonedCallsLeakNoStreams(t *testing.T) {
 	ca := authority(t)
 	limits := transport.Limits{Streams: 8}
 	server := listen(t, options{identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode, limits: limits})
@@ -147,7 +147,7 @@ func TestQuicTransportStreamLeak(t *testing.T) {
 	})
 	server.Handle(transport.FamilyControl, "hang", func(ctx context.Context, _ transport.Peer, _ []byte) (any, error) {
 		running <- struct{}{}
-		<-ctx.Done() // ends because the caller gave up, or this test would not
+		<-ctx.Done() // The test would hang if the caller's cancellation did not arrive here.
 		return nil, ctx.Err()
 	})
 	for i := range 1000 {

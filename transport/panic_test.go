@@ -1,4 +1,4 @@
-// A handler's panic ends only its call or its stream.
+// This file tests that a handler's panic aborts only its own call or stream.
 
 package transport_test
 

@@ -1,4 +1,4 @@
-// The network path: the size of packets, and the check that packets of that size still arrive.
+// This file sets the packet size, and checks that the network path still delivers packets of that size.
 
 package transport
 
@@ -8,8 +8,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// packetSize is the UDP payload of a full packet. It is the least that QUIC allows, and fits every path with an MTU of
-// 1,280 bytes. Discovery of larger sizes is off, because quic-go never lowers a discovered size when the route changes.
+// packetSize is the UDP payload of a full packet. It is the minimum that QUIC allows, and fits every path with an MTU
+// of 1,280 bytes. Discovery of larger sizes is off, because quic-go never lowers a discovered size when the route
+// changes.
 const packetSize = 1200
 
 const (
@@ -21,8 +22,8 @@ const (
 	maxLostPathProbes = 8
 )
 
-// checkPath closes a dialled connection that carries keep-alives but no full packets, so that its users connect again.
-// It returns when the connection ends.
+// checkPath closes a dialled connection on which keep-alives arrive but full packets do not, so that its users
+// reconnect. It returns when the connection is closed.
 //
 // The probes are datagrams, because flow control would hold back a stream behind a slow reader. Releases before 0.8.0
 // accept no datagrams, so connections to them are not checked.
@@ -49,7 +50,8 @@ func (c *conn) checkPath() {
 	}
 }
 
-// receivePathProbes returns the dialling side's probes, or on that side records their return, until the connection ends.
+// receivePathProbes handles path probes until the connection is closed. The accepting side echoes them, and the
+// dialling side records that they came back.
 func (c *conn) receivePathProbes() {
 	for {
 		probe, err := c.qc.ReceiveDatagram(c.qc.Context())
@@ -66,15 +68,15 @@ func (c *conn) receivePathProbes() {
 
 // pathCheck counts the lost probes of one connection.
 type pathCheck struct {
-	seconds int // since the last answer
+	seconds int // seconds since the last answer
 	lost    int
-	packets uint64 // received on the connection so far
+	packets uint64 // packets received on the connection so far
 }
 
 func (p *pathCheck) probing() bool { return p.seconds >= pathProbeEvery }
 
-// advance accounts for one second. A second without any packet does not count as a loss, because total silence is a
-// matter for the idle timeout.
+// advance accounts for one second. A second in which no packet arrived does not count as a loss, because the idle
+// timeout handles total silence.
 func (p *pathCheck) advance(answered bool, packets uint64) {
 	if answered {
 		*p = pathCheck{}

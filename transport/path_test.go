@@ -1,4 +1,4 @@
-// Paths with small packets and long round trips, in virtual time.
+// This file tests paths with a small MTU or a long round trip, in virtual time.
 
 package transport_test
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// narrowSocket drops the packets that it sends if they exceed a size.
+// narrowSocket drops outgoing packets that exceed a size.
 type narrowSocket struct {
 	net.PacketConn
 	largest, dropped atomic.Int64
@@ -33,10 +33,10 @@ func (s *narrowSocket) WriteTo(p []byte, to net.Addr) (int, error) {
 
 const (
 	daemonAddress = "10.0.0.1:7444"
-	tunnelPayload = 1280 - 40 - 8 // of UDP over IPv6 with the smallest MTU
+	tunnelPayload = 1280 - 40 - 8 // the UDP payload over IPv6 with the minimum MTU
 )
 
-// tunnel is an agent, and a daemon that fills every stream for as long as the agent reads it.
+// tunnel is an agent together with a daemon that writes to every stream for as long as the agent reads it.
 type tunnel struct {
 	*netsim.Network
 	agent, daemon *side

@@ -1,4 +1,4 @@
-// Raw: a peer that keeps no rules, and certificates that no authority should issue.
+// This file contains a test client that ignores the protocol's rules, and creates invalid certificates.
 
 package transport_test
 
@@ -27,7 +27,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// forger signs what an authority would refuse to sign.
+// forger signs certificates that a real authority would refuse to sign.
 type forger struct {
 	*pki.Authority
 	cert *x509.Certificate
@@ -53,7 +53,7 @@ func newForger(t *testing.T) *forger {
 	return f
 }
 
-// forge signs a certificate with these names; change may spoil it further.
+// forge signs a certificate with these URIs. The change function may modify it first.
 func (f *forger) forge(t *testing.T, uris []string, change func(*x509.Certificate)) *tls.Certificate {
 	t.Helper()
 	c := &x509.Certificate{
@@ -76,7 +76,7 @@ func (f *forger) forge(t *testing.T, uris []string, change func(*x509.Certificat
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// honest is a good certificate for raw use.
+// honest returns a valid certificate for use with a rawConn.
 func (f *forger) honest(t *testing.T, s pki.Subject) *tls.Certificate {
 	t.Helper()
 	i, err := f.Issue(s, early())
@@ -86,13 +86,13 @@ func (f *forger) honest(t *testing.T, s pki.Subject) *tls.Certificate {
 	return &pair
 }
 
-// rawConn is a QUIC connection without any of the product's rules.
+// rawConn is a plain QUIC connection that does not follow our protocol.
 type rawConn struct {
 	t *testing.T
 	*quic.Conn
 }
 
-// dialRaw connects with a certificate, or with none.
+// dialRaw connects with the given certificate, which may be nil.
 func dialRaw(t *testing.T, to net.Addr, cert *tls.Certificate, protocols ...string) (*rawConn, error) {
 	t.Helper()
 	tr := &quic.Transport{Conn: loopback(t)}
@@ -116,7 +116,7 @@ func dialRaw(t *testing.T, to net.Addr, cert *tls.Certificate, protocols ...stri
 	return &rawConn{t, c}, nil
 }
 
-// frame writes a frame by hand.
+// frame encodes a frame without validating it.
 func frame(fam, version byte, payload []byte) []byte {
 	b := []byte{fam, version}
 	b = binary.BigEndian.AppendUint32(b, uint32(len(payload)))
@@ -125,7 +125,7 @@ func frame(fam, version byte, payload []byte) []byte {
 
 const helloFamily = 0x48
 
-// cborOf encodes as any build would.
+// cborOf returns the CBOR encoding of v.
 func cborOf(t *testing.T, v any) []byte {
 	t.Helper()
 	b, err := cbor.Marshal(v)
@@ -133,14 +133,14 @@ func cborOf(t *testing.T, v any) []byte {
 	return b
 }
 
-// helloOf is an acceptable hello of a subject.
+// helloOf returns a valid hello for a subject.
 func helloOf(s pki.Subject) transport.Hello {
 	return transport.Hello{
 		Cluster: s.Cluster, Generation: 1, ID: s.ID, Incarnation: fsm.IncarnationID(ulid.Make()), ProtocolMin: 1, ProtocolMax: 1,
 	}
 }
 
-// hello says hello and waits for its answer.
+// hello sends a hello and waits for the reply.
 func (c *rawConn) hello(h transport.Hello) error {
 	s, err := c.OpenStreamSync(c.t.Context())
 	require.NoError(c.t, err)
@@ -154,14 +154,14 @@ func (c *rawConn) hello(h transport.Hello) error {
 	return nil
 }
 
-// send opens a stream, writes bytes, ends it, and returns how the peer's side of it ends.
+// send opens a stream, writes b, closes it, and returns the error with which the peer closes its side.
 func (c *rawConn) send(b []byte) error {
 	s, err := c.OpenStreamSync(c.t.Context())
 	require.NoError(c.t, err)
 	if _, err := s.Write(b); err != nil {
 		return err
 	}
-	_ = s.Close() // fails when the peer has answered and stopped listening already; its answer is what counts
+	_ = s.Close() // This fails if the peer has already replied and stopped reading, but only its reply matters.
 	require.NoError(c.t, s.SetReadDeadline(time.Now().Add(10*time.Second)))
 	if n, err := s.Read(make([]byte, 4096)); n == 0 {
 		return err
@@ -169,7 +169,7 @@ func (c *rawConn) send(b []byte) error {
 	return nil
 }
 
-// closedWith waits for the end of the connection and returns the peer's reason.
+// closedWith waits until the connection is closed, and returns the peer's code and reason.
 func (c *rawConn) closedWith() (transport.Code, string) {
 	c.t.Helper()
 	select {

@@ -1,4 +1,4 @@
-// Open connections are verified again when certificates, authorities or revocations change.
+// This file verifies open connections again when certificates, authorities or revocations change.
 
 package transport
 
@@ -10,7 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// recheckInterval bounds how long a connection outlives a revocation or a replaced file.
+// recheckInterval is the longest time that a connection stays open after a revocation or after a certificate file is
+// replaced.
 const recheckInterval = time.Second
 
 func (e *Endpoint) recheckLoop() {
@@ -31,15 +32,16 @@ func (e *Endpoint) recheckLoop() {
 	}
 }
 
-// recheck closes with an ordinary code, never a refusal: the peer may hold a
-// newer certificate by now, and the next handshake decides about that one.
+// recheck closes a connection if the peer's certificate is no longer valid, or if our own has been replaced. It uses a
+// normal close code and never a refusal, because the peer may have a newer certificate by now, which the next handshake
+// will verify.
 func (e *Endpoint) recheck(c *conn, now pki.Revision) {
 	want := pki.Expect{Purpose: pki.AsClient, Kind: c.peer.Subject.Kind}
 	if c.dialled != "" {
 		want.Purpose = pki.AsServer
 	}
 	own := e.cfg.Identity
-	if _, _, err := e.judge(c.qc, want); err != nil {
+	if _, _, err := e.authenticate(c.qc, want); err != nil {
 		e.log.Warn("connection closed: the peer's certificate is no longer accepted", "peer", c.peer.Subject, "error", err)
 		c.close(&Error{Code: CodeShutdown, Message: "the certificate of this connection is no longer accepted"})
 	} else if !now.SameCertificate(c.verified) && own.Usable(own.Subject().Kind, e.cfg.Now()) == nil {

@@ -1,4 +1,4 @@
-// What is said about refusals: a peer that tries again and again must not fill the log.
+// This file rate-limits the logging of refusals, so that a peer that keeps retrying cannot fill the log.
 
 package transport
 
@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// sayAgain is how long one peer's refusal for one reason is not said again.
-	sayAgain = 10 * time.Second
-	// maxSaid bounds what is said, and remembered, within that time: who has no
-	// valid certificate can name any subject.
-	maxSaid = 256
+	// refusalLogInterval is the minimum time between two log lines for the same peer and reason.
+	refusalLogInterval = 10 * time.Second
+	// maxLoggedRefusals limits how many distinct refusals are logged and remembered within that interval. A peer
+	// without a valid certificate can claim any subject.
+	maxLoggedRefusals = 256
 )
 
 type refusalKey struct {
@@ -23,33 +23,34 @@ type refusalKey struct {
 	byPeer bool
 }
 
-// refusalLog remembers what was said lately. The zero value is ready.
+// refusalLog records which refusals were logged recently. The zero value is ready to use.
 type refusalLog struct {
-	mu     sync.Mutex
-	said   map[refusalKey]time.Time
-	unsaid int
+	mu         sync.Mutex
+	logged     map[refusalKey]time.Time
+	suppressed int
 }
 
-// note reports whether a refusal is to be said now, and how many of all peers were not since the last that was.
-func (l *refusalLog) note(k refusalKey, now time.Time) (unsaid int, say bool) {
+// note reports whether a refusal should be logged now. If so, it also returns how many refusals of any peer were
+// suppressed since the last log line.
+func (l *refusalLog) note(k refusalKey, now time.Time) (suppressed int, say bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.said == nil {
-		l.said = map[refusalKey]time.Time{}
+	if l.logged == nil {
+		l.logged = map[refusalKey]time.Time{}
 	}
-	if len(l.said) >= maxSaid {
-		for k, at := range l.said {
-			if now.Sub(at) >= sayAgain {
-				delete(l.said, k)
+	if len(l.logged) >= maxLoggedRefusals {
+		for k, at := range l.logged {
+			if now.Sub(at) >= refusalLogInterval {
+				delete(l.logged, k)
 			}
 		}
 	}
-	at, known := l.said[k]
-	if known && now.Sub(at) < sayAgain || !known && len(l.said) >= maxSaid {
-		l.unsaid++
+	at, known := l.logged[k]
+	if known && now.Sub(at) < refusalLogInterval || !known && len(l.logged) >= maxLoggedRefusals {
+		l.suppressed++
 		return 0, false
 	}
-	l.said[k] = now
-	unsaid, l.unsaid = l.unsaid, 0
-	return unsaid, true
+	l.logged[k] = now
+	suppressed, l.suppressed = l.suppressed, 0
+	return suppressed, true
 }

@@ -1,4 +1,4 @@
-// How often a refusal is said.
+// This file tests how often a refusal is logged.
 
 package transport
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestRefusalIsSaidOnceInAWhile(t *testing.T) {
+func TestRefusalLoggingIsRateLimited(t *testing.T) {
 	var l refusalLog
 	now := time.Now()
 	of := func(id string, c Code) refusalKey { return refusalKey{peer: pki.Subject{ID: id}, code: c} }
@@ -21,29 +21,29 @@ func TestRefusalIsSaidOnceInAWhile(t *testing.T) {
 	for range 50 {
 		require.False(t, say(of("a", CodeNotMember)))
 	}
-	unsaid, ok := l.note(of("a", CodeRemoved), now)
+	suppressed, ok := l.note(of("a", CodeRemoved), now)
 	require.True(t, ok, "another reason")
-	require.Equal(t, 50, unsaid)
-	unsaid, ok = l.note(of("b", CodeNotMember), now)
+	require.Equal(t, 50, suppressed)
+	suppressed, ok = l.note(of("b", CodeNotMember), now)
 	require.True(t, ok, "another peer")
-	require.Zero(t, unsaid, "told with the refusal before")
-	now = now.Add(sayAgain)
-	unsaid, ok = l.note(of("c", CodeNotMember), now)
+	require.Zero(t, suppressed, "told with the refusal before")
+	now = now.Add(refusalLogInterval)
+	suppressed, ok = l.note(of("c", CodeNotMember), now)
 	require.True(t, ok)
-	require.Zero(t, unsaid, "told with the refusal before")
+	require.Zero(t, suppressed, "told with the refusal before")
 	require.True(t, say(of("a", CodeNotMember)), "again, after a while")
 
-	// Names that anybody can invent are bounded too, and forgotten.
-	said := 0
-	for i := range 4 * maxSaid {
+	// Forged subjects are limited in number too, and are eventually forgotten.
+	logged := 0
+	for i := range 4 * maxLoggedRefusals {
 		if say(of(strconv.Itoa(i), CodeNoCertificate)) {
-			said++
+			logged++
 		}
 	}
-	require.Less(t, said, maxSaid)
-	require.LessOrEqual(t, len(l.said), maxSaid)
-	now = now.Add(sayAgain)
-	unsaid, ok = l.note(of("late", CodeNoCertificate), now)
+	require.Less(t, logged, maxLoggedRefusals)
+	require.LessOrEqual(t, len(l.logged), maxLoggedRefusals)
+	now = now.Add(refusalLogInterval)
+	suppressed, ok = l.note(of("late", CodeNoCertificate), now)
 	require.True(t, ok)
-	require.Equal(t, 4*maxSaid-said, unsaid)
+	require.Equal(t, 4*maxLoggedRefusals-logged, suppressed)
 }

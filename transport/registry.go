@@ -1,4 +1,4 @@
-// Registry: the live connections by peer, newest first, within bounds.
+// This file keeps the live connections of each peer, and enforces the limits on their number.
 
 package transport
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// peerKey names a peer whatever its address.
+// peerKey identifies a peer independently of its address.
 type peerKey struct {
 	kind pki.Kind
 	id   string
@@ -18,10 +18,10 @@ type peerKey struct {
 
 func keyOf(s pki.Subject) peerKey { return peerKey{s.Kind, s.ID} }
 
-// maxRemembered bounds the nodes whose last endpoint is remembered.
+// maxRemembered limits the number of nodes whose last address is remembered.
 const maxRemembered = 1024
 
-// registry holds connections whose hello was answered.
+// registry holds the connections that have completed the hello exchange.
 type registry struct {
 	mu        sync.Mutex
 	perPeer   int
@@ -36,8 +36,8 @@ func (r *registry) init(l Limits) {
 	r.conns, r.endpoints = map[peerKey][]*conn{}, map[fsm.NodeID]string{}
 }
 
-// add registers a connection or says why there is no room. It returns the
-// connections of the peer's earlier processes: those are dead.
+// add registers a connection, or returns an error if a limit is reached. It also returns the connections of the peer's
+// earlier processes, which the caller must close.
 func (r *registry) add(c *conn) (dead []*conn, err *Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

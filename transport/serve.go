@@ -1,4 +1,5 @@
-// Serve: what happens to a stream that a peer opens: first frame, rules, admission, handler.
+// This file handles the streams that a peer opens. It reads the first frame, checks the family and the admission
+// policy, and runs the handler.
 
 package transport
 
@@ -14,13 +15,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Handler answers a call. body is CBOR; resp is encoded as CBOR. An error that
-// has a WireFields method keeps its fields on the wire. ctx ends when the caller gives up.
-// A panic is logged, and the caller gets an error whose outcome is unknown.
+// Handler answers a call. The body is CBOR, and resp is encoded as CBOR. If the error has a WireFields method, the
+// caller receives those fields. The context is cancelled when the caller gives up. A panic is logged, and the caller
+// gets an error whose outcome is unknown.
 type Handler func(ctx context.Context, from Peer, body []byte) (resp any, err error)
 
-// StreamHandler owns an incoming stream until it returns. ctx ends when the
-// stream's own direction or the connection does.
+// StreamHandler owns an incoming stream until it returns. The context is cancelled when the stream's sending direction
+// or the connection is closed.
 type StreamHandler func(ctx context.Context, from Peer, s *Stream)
 
 type route struct {
@@ -28,13 +29,13 @@ type route struct {
 	method string
 }
 
-// served is a handler and the largest body it is given, in bytes.
+// served is a handler with the size limit of its request body, in bytes.
 type served struct {
 	handle Handler
 	max    int
 }
 
-// routes says who serves what.
+// routes holds the registered handlers.
 type routes struct {
 	mu      sync.RWMutex
 	calls   map[route]served
@@ -45,14 +46,13 @@ func (r *routes) init() {
 	r.calls, r.streams = map[route]served{}, map[Family]StreamHandler{}
 }
 
-// Handle serves a method of a family, replacing any earlier handler; nil ends it.
+// Handle registers the handler for a method of a family, replacing any earlier one. A nil handler removes it.
 func (e *Endpoint) Handle(fam Family, method string, h Handler) {
 	e.HandleUpTo(fam, method, fam.MaxFrame(), h)
 }
 
-// HandleUpTo is Handle for a method whose bodies are small: a call with more
-// than maxBody bytes is refused before they are read. What peers may call that
-// are no members should be bounded so.
+// HandleUpTo is like Handle, but refuses a call whose body exceeds maxBody bytes before reading it. Use it for every
+// method that non-members may call.
 func (e *Endpoint) HandleUpTo(fam Family, method string, maxBody int, h Handler) {
 	e.routes.mu.Lock()
 	defer e.routes.mu.Unlock()
@@ -63,7 +63,7 @@ func (e *Endpoint) HandleUpTo(fam Family, method string, maxBody int, h Handler)
 	e.routes.calls[route{fam, method}] = served{h, min(maxBody, fam.MaxFrame())}
 }
 
-// HandleStream serves the streams of a family, replacing any earlier handler; nil ends it.
+// HandleStream registers the handler for the streams of a family, replacing any earlier one. A nil handler removes it.
 func (e *Endpoint) HandleStream(fam Family, h StreamHandler) {
 	e.routes.mu.Lock()
 	defer e.routes.mu.Unlock()
@@ -86,34 +86,34 @@ func (r *routes) stream(fam Family) StreamHandler {
 	return r.streams[fam]
 }
 
-// opening is the first frame of every stream but the hello's, and of each call.
+// opening is the first frame of each call, and of every stream except that of the hello.
 type opening struct {
-	Call    bool          `cbor:"1,keyasint"` // one request and one answer; otherwise a stream
+	Call    bool          `cbor:"1,keyasint"` // true for a call, which is one request and one reply; false for a stream
 	Method  string        `cbor:"2,keyasint,omitempty"`
-	Timeout time.Duration `cbor:"3,keyasint,omitempty"` // nanoseconds the caller will wait
-	Keep    bool          `cbor:"4,keyasint,omitempty"` // the caller may make another call on this stream
+	Timeout time.Duration `cbor:"3,keyasint,omitempty"` // how long the caller will wait
+	Keep    bool          `cbor:"4,keyasint,omitempty"` // whether the caller may reuse the stream for another call
 }
 
-// maxOpening bounds the first frame, in bytes.
+// maxOpening is the maximum size of the first frame, in bytes.
 const maxOpening = 512
 
-// The first byte of an answer.
+// These are the values of the first byte of a reply.
 const (
 	statusOK      = 0
 	statusError   = 1    // a WireError follows
 	statusRefused = 2    // a refusal follows
-	statusAgain   = 0x80 // added: another call may follow on this stream
+	statusAgain   = 0x80 // a flag: another call may follow on this stream
 )
 
-// refusal tells why a stream or call was not let through to its handler.
+// refusal is the reason why a stream or call was not passed to its handler.
 type refusal struct {
 	Code    Code   `cbor:"1,keyasint"`
 	Message string `cbor:"2,keyasint"`
 }
 
-// serveStream handles one incoming stream from its first frame to its end.
+// serveStream handles one incoming stream until it is closed.
 func (e *Endpoint) serveStream(c *conn, qs *quic.Stream) {
-	// A stream that is opened and never used must not hold anything for long.
+	// A stream that is opened but never used must not hold resources for long.
 	ctx, cancel := context.WithTimeout(qs.Context(), e.limits.Handshake)
 	s, open, err := e.open(ctx, c, qs)
 	cancel()
@@ -137,14 +137,16 @@ func (e *Endpoint) serveStream(c *conn, qs *quic.Stream) {
 	if err := s.WriteFrame(qs.Context(), []byte{statusOK}); err != nil {
 		return
 	}
-	if s.fam == FamilyRaft { // Raft panics when it cannot store a term or a vote, and the node must not go on then
+	// Do not recover here. Raft panics if it cannot store a term or a vote, and the node must not continue then.
+	if s.fam == FamilyRaft {
 		h(qs.Context(), c.peer, s)
 	} else if e.protect(s, "", func() { h(qs.Context(), c.peer, s) }) != nil {
 		s.cancel(CodeNetwork)
 	}
 }
 
-// protect runs a handler. It logs a panic with its stack and returns it, so that the panic ends only one call or stream.
+// protect runs a handler. It logs a panic with its stack and returns it as an error, so that the panic aborts only one
+// call or stream.
 func (e *Endpoint) protect(s *Stream, method string, handler func()) error {
 	err := tasks.Protect(func() error { handler(); return nil })
 	if p, panicked := err.(*tasks.Panic); panicked {
@@ -153,7 +155,7 @@ func (e *Endpoint) protect(s *Stream, method string, handler func()) error {
 	return err
 }
 
-// open reads the first frame and applies the rules of family, version and kind.
+// open reads a stream's first frame, and checks its family and version against the peer's kind.
 func (e *Endpoint) open(ctx context.Context, c *conn, qs *quic.Stream) (*Stream, opening, *Error) {
 	s := newStream(c, qs, familyHello)
 	var o opening
@@ -181,8 +183,8 @@ func (e *Endpoint) open(ctx context.Context, c *conn, qs *quic.Stream) (*Stream,
 	return s, o, nil
 }
 
-// refuseStream ends a stream whose beginning broke a rule. A family that this
-// pair of peers may never use costs the peer its connection.
+// refuseStream aborts a stream whose first frame is invalid. If the peer used a family that it may never use, its whole
+// connection is closed.
 func (e *Endpoint) refuseStream(s *Stream, err *Error) {
 	switch err.Code {
 	case CodeWrongFamily:
@@ -193,7 +195,7 @@ func (e *Endpoint) refuseStream(s *Stream, err *Error) {
 	s.cancel(err.Code)
 }
 
-// admit asks the policy. Its refusal is told to the peer.
+// admit applies the admission policy, and reports whether the request may proceed. It sends a refusal to the peer.
 func (e *Endpoint) admit(s *Stream, method string) bool {
 	if e.cfg.Admit == nil {
 		return true
@@ -224,7 +226,7 @@ func (e *Endpoint) refuse(s *Stream, err *Error) {
 	e.answer(s, statusRefused, b)
 }
 
-// answer writes the answer of a call or the refusal of a stream, and reports whether it left.
+// answer writes the reply to a call, or the refusal of a stream, and reports whether the write succeeded.
 func (e *Endpoint) answer(s *Stream, status byte, body []byte) bool {
 	ctx, cancel := context.WithTimeout(s.Context(), DefaultCallTimeout)
 	defer cancel()
@@ -235,7 +237,7 @@ func (e *Endpoint) answer(s *Stream, status byte, body []byte) bool {
 	return true
 }
 
-// serveCalls answers a call and, when its caller keeps the stream, those that follow.
+// serveCalls answers a call, and any further calls for which the caller reuses the stream.
 func (e *Endpoint) serveCalls(s *Stream, open opening) {
 	for e.serveCall(s, open) {
 		var err error
@@ -248,9 +250,8 @@ func (e *Endpoint) serveCalls(s *Stream, open opening) {
 	}
 }
 
-// nextCall waits for another call, as long as the connection lives: the
-// caller's streams are bounded already, and one that this side ended by itself
-// could meet a call under way.
+// nextCall waits for another call on the stream. It has no timeout, because the number of the caller's streams is
+// already limited, and closing the stream from this side could race with a new call.
 func (e *Endpoint) nextCall(s *Stream) (opening, error) {
 	var open opening
 	b, err := s.readUpTo(s.Context(), maxOpening)
@@ -266,7 +267,7 @@ func (e *Endpoint) nextCall(s *Stream) (opening, error) {
 	return open, nil
 }
 
-// serveCall reads the request, runs the handler and answers. It reports whether another call may follow.
+// serveCall reads a request, runs its handler and sends the reply. It reports whether another call may follow.
 func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 	wait := open.Timeout
 	if wait <= 0 || wait > MaxCallTimeout {
@@ -296,7 +297,7 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 			out, err = e.encodeAnswer(s.fam, resp)
 		}
 	}); panicked != nil {
-		err = panicked // the caller learns that the outcome is unknown
+		err = panicked // The caller learns that the outcome is unknown.
 	}
 	if err != nil {
 		status = statusError
@@ -311,14 +312,15 @@ func (e *Endpoint) serveCall(s *Stream, open opening) (again bool) {
 	return e.answer(s, status, out) && open.Keep
 }
 
-// encodeAnswer encodes a handler's answer. One that cannot be sent leaves the caller with an unknown outcome.
+// encodeAnswer encodes a handler's reply. If the reply cannot be sent, the error has an unknown outcome, because the
+// handler has already run.
 func (e *Endpoint) encodeAnswer(fam Family, resp any) ([]byte, error) {
 	b, err := e.codec.encode(resp)
 	if err == nil && len(b)+1 > fam.MaxFrame() {
 		err = CodeTooLarge.Because("an answer of %d bytes on family %s, at most %d", len(b), fam, fam.MaxFrame())
 	}
 	if err != nil {
-		return nil, unknown(err)
+		return nil, withUnknownOutcome(err)
 	}
 	return b, nil
 }

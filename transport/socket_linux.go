@@ -1,4 +1,5 @@
-// The UDP socket on Linux: its system calls never block, so they are made without telling the Go scheduler.
+// This file reads and writes the UDP socket on Linux. The system calls never block, so they are made without notifying
+// the Go scheduler.
 
 package transport
 
@@ -14,14 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// quietSocket is a net.UDPConn with its own reads and writes. An ordinary system call wakes the runtime's monitor
-// thread, which then polls every 20 µs: at a few packets a second, that costs more than the packets do.
+// quietSocket is a net.UDPConn that reads and writes with raw system calls. An ordinary system call wakes the runtime's
+// monitor thread, which then polls every 20 µs. At a few packets a second, that costs more than the packets do.
 type quietSocket struct {
 	*net.UDPConn
 	raw syscall.RawConn
-	v6  bool // the socket's family; an IPv6 socket may carry IPv4 too
+	v6  bool // whether it is an IPv6 socket, which may carry IPv4 too
 
-	// For ReadBatch, which only QUIC's one reader calls.
+	// These fields are used only by ReadBatch, which QUIC calls from a single goroutine.
 	backlog *backlog
 	headers [readBatch]mmsghdr
 	vectors [readBatch]unix.Iovec
@@ -35,7 +36,7 @@ type mmsghdr struct {
 	length uint32
 }
 
-// quiet returns the socket that QUIC is to use. Anything but a plain UDP socket is returned as it is.
+// quiet returns the socket for QUIC to use. It wraps a plain UDP socket, and returns any other one unchanged.
 func quiet(conn net.PacketConn, pending *backlog) net.PacketConn {
 	udp, ok := conn.(*net.UDPConn)
 	if !ok {
@@ -81,7 +82,8 @@ func (s *quietSocket) ReadBatch(messages []ipv4.Message, flags int) (int, error)
 	return int(n), nil
 }
 
-// WriteMsgUDP is that of net.UDPConn, to which it leaves addresses with a zone and those that the socket cannot reach.
+// WriteMsgUDP is like the method of net.UDPConn. It falls back to that method for an address that has a zone or that
+// the socket cannot reach.
 func (s *quietSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
 	var name unix.RawSockaddrInet6
 	size := uint32(unix.SizeofSockaddrInet6)
@@ -124,7 +126,8 @@ func header(name *unix.RawSockaddrInet6, size uint32, vector *unix.Iovec, data, 
 	return h
 }
 
-// An IPv6 address has room for an IPv4 one, and both begin with family and port.
+// asInet4 reinterprets an IPv6 socket address as an IPv4 one. That is safe because it is larger, and both begin with
+// the family and the port.
 func asInet4(name *unix.RawSockaddrInet6) *unix.RawSockaddrInet4 {
 	return (*unix.RawSockaddrInet4)(unsafe.Pointer(name))
 }

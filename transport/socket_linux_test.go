@@ -1,4 +1,4 @@
-// The quiet socket reads and writes what net.UDPConn does, in each address family.
+// This file tests that quietSocket reads and writes the same data as net.UDPConn, in each address family.
 
 package transport
 
@@ -14,7 +14,8 @@ import (
 )
 
 func TestQuietSocket(t *testing.T) {
-	for _, c := range []struct{ listen, ip string }{{"127.0.0.1:0", "127.0.0.1"}, {":0", "127.0.0.1"}} { // the second is IPv6, if there is any
+	// The second socket is IPv6, if the machine supports it.
+	for _, c := range []struct{ listen, ip string }{{"127.0.0.1:0", "127.0.0.1"}, {":0", "127.0.0.1"}} {
 		conn, err := net.ListenPacket("udp", c.listen)
 		require.NoError(t, err)
 		s := quiet(conn, &backlog{}).(*quietSocket)

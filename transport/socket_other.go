@@ -1,4 +1,4 @@
-// The UDP socket on other systems than Linux.
+// This file uses the standard UDP socket on systems other than Linux.
 
 //go:build !linux
 

@@ -1,4 +1,4 @@
-// Stream: length-prefixed frames of one family over one QUIC stream.
+// This file defines Stream, which carries length-prefixed frames of one family over one QUIC stream.
 
 package transport
 
@@ -10,45 +10,48 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Stream is a two-way sequence of frames. One reader and one writer may use it
-// at the same time. After any error but io.EOF the only use left is Close.
+// Stream is a two-way sequence of frames. One reader and one writer may use it at the same time. After any error other
+// than io.EOF, it can only be closed.
 type Stream struct {
 	c   *conn
 	qs  *quic.Stream
 	fam Family
 
-	// release ends the use of a bulk connection; nil on other connections. The pointer keeps Stream comparable.
+	// release tells a bulk connection that this stream no longer needs it. It is nil on other connections. The pointer
+	// keeps Stream comparable.
 	release *func()
 }
 
 func newStream(c *conn, qs *quic.Stream, fam Family) *Stream { return &Stream{c: c, qs: qs, fam: fam} }
 
-// Peer is who is at the other end.
+// Peer returns the other end of the stream.
 func (s *Stream) Peer() Peer { return s.c.peer }
 
-// Context ends when this side's direction ends: by Close, because the peer
-// stopped listening, or because the connection ended.
+// Context returns a context that is cancelled when this side can no longer send: after Close, when the peer stops
+// reading, or when the connection is closed.
 func (s *Stream) Context() context.Context { return s.qs.Context() }
 
-// Received counts the packets that have arrived on the stream's connection, and estimates its round trip.
+// Received returns the number of packets that have arrived on the stream's connection, and its estimated round-trip
+// time.
 func (s *Stream) Received() (packets uint64, roundTrip time.Duration) {
 	stats := s.c.qc.ConnectionStats()
 	return stats.PacketsReceived, stats.SmoothedRTT
 }
 
-// Disconnect ends the stream's connection, with all its streams.
+// Disconnect closes the stream's connection, with all of its streams.
 func (s *Stream) Disconnect() { s.c.close(&Error{Code: CodeOK, Message: "no longer needed"}) }
 
-// SetPriority orders this stream's data among the connection's streams: 0 first, 7 last, 3 by default.
+// SetPriority sets the stream's urgency relative to the connection's other streams. Data with urgency 0 is sent first,
+// and with 7 last. The default is 3.
 func (s *Stream) SetPriority(urgency int8) { s.qs.SetPriority(urgency, true) }
 
-// ReadFrame reads one frame; io.EOF after the peer's last one. It is bounded by
-// ctx and by the family's MaxFrame, and returns an *Error otherwise.
+// ReadFrame reads one frame of at most the family's MaxFrame bytes, and gives up when ctx is done. It returns io.EOF
+// after the peer's last frame. Any other error is an *Error.
 func (s *Stream) ReadFrame(ctx context.Context) ([]byte, error) {
 	return s.readUpTo(ctx, s.fam.MaxFrame())
 }
 
-// readUpTo is ReadFrame with a bound of its own, in bytes.
+// readUpTo is like ReadFrame, with a different size limit in bytes.
 func (s *Stream) readUpTo(ctx context.Context, most int) ([]byte, error) {
 	var b []byte
 	err := s.bounded(ctx, s.qs.SetReadDeadline, func() (err error) {
@@ -58,7 +61,7 @@ func (s *Stream) readUpTo(ctx context.Context, most int) ([]byte, error) {
 	return b, err
 }
 
-// WriteFrame writes one frame, bounded by ctx and by the family's MaxFrame.
+// WriteFrame writes one frame of at most the family's MaxFrame bytes, and gives up when ctx is done.
 func (s *Stream) WriteFrame(ctx context.Context, payload []byte) error {
 	b, err := appendFrame(make([]byte, 0, headerSize+len(payload)), s.fam, payload)
 	if err != nil {
@@ -89,25 +92,25 @@ func (s *Stream) write(ctx context.Context, b []byte) error {
 	})
 }
 
-// bounded runs a blocking operation under a context: its deadline becomes the
-// stream's, its cancellation expires that deadline.
+// bounded runs a blocking operation on the stream under a context. It copies the context's deadline to the stream, and
+// moves that deadline into the past if the context is cancelled.
 func (s *Stream) bounded(ctx context.Context, setDeadline func(time.Time) error, op func() error) error {
 	if err := ctx.Err(); err != nil {
 		return classify(context.Cause(ctx))
 	}
-	deadline, _ := ctx.Deadline() // zero: none
+	deadline, _ := ctx.Deadline() // zero if there is none
 	if err := setDeadline(deadline); err != nil {
 		return classify(err)
 	}
 	if ctx.Done() != nil {
 		expired := make(chan struct{})
 		stop := context.AfterFunc(ctx, func() {
-			_ = setDeadline(time.Unix(1, 0)) // in the past; it cannot fail on an open stream
+			_ = setDeadline(time.Unix(1, 0)) // This cannot fail on an open stream.
 			close(expired)
 		})
 		defer func() {
 			if !stop() {
-				<-expired // or the late deadline would hit the next operation
+				<-expired // Otherwise the expired deadline could be set during the next operation.
 			}
 		}()
 	}
@@ -118,26 +121,26 @@ func (s *Stream) bounded(ctx context.Context, setDeadline func(time.Time) error,
 	return classify(err)
 }
 
-// CloseWrite ends this side's direction after what was written; the peer reads io.EOF.
+// CloseWrite closes the sending direction. The peer reads io.EOF after the frames that were written.
 func (s *Stream) CloseWrite() error { return classify(s.qs.Close()) }
 
-// Close ends both directions. What was written is still delivered. Either half
-// left open would hold the stream's place in the peer's limit for ever.
+// Close closes both directions. Frames that were written are still delivered. If either direction were left open, the
+// stream would count against the peer's limit forever.
 func (s *Stream) Close() { s.end(CodeOK) }
 
 func (s *Stream) end(code Code) {
 	s.qs.CancelRead(quic.StreamErrorCode(code))
-	_ = s.qs.Close() // fails only when the direction was cancelled, which ends it too
+	_ = s.qs.Close() // This fails only if the direction was cancelled, which closes it too.
 	if s.release != nil {
 		(*s.release)()
 	}
 }
 
-// cancel ends both directions at once, dropping what was not delivered; the peer learns the reason.
+// cancel aborts both directions and drops undelivered data. The peer receives the code.
 func (s *Stream) cancel(code Code) {
 	s.qs.CancelRead(quic.StreamErrorCode(code))
 	s.qs.CancelWrite(quic.StreamErrorCode(code))
 }
 
-// Reject closes the whole connection because the peer broke a rule; both sides learn the reason.
+// Reject closes the whole connection because the peer violated the protocol. Both sides report the reason.
 func (s *Stream) Reject(err *Error) { s.c.e.reject(s.c.qc, s.c.peer.Subject, err) }

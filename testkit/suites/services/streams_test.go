@@ -62,7 +62,7 @@ func TestOnlyAHostFetchesAndOnlyItsOwnReleases(t *testing.T) {
 		require.JSONEq(t, `{"error": "no order of this host names that file"}`, answer)
 		answer, err = w.fetch(pki.KindAgent, "web1", production, own.Digest)
 		require.Empty(t, answer)
-		require.ErrorIs(t, err, &transport.Error{Code: transport.CodeWrongFamily}) // TestFamilySeparation has a client that skips its own check
+		require.ErrorIs(t, err, &transport.Error{Code: transport.CodeWrongFamily}) // Package transport tests a client that skips its own check.
 	})
 }
 
