@@ -1,4 +1,4 @@
-// The HTTP side: the routes of every package, the readiness checks and the metrics.
+// This file starts the HTTP API with the routes, readiness checks and metrics of every part.
 
 package daemon
 
@@ -70,9 +70,9 @@ func serveAPI(in apiInputs, later *laterParts) (*apiServer, error) {
 	return running, nil
 }
 
-// routes is everything that this daemon mounts besides the server's own probes:
-// the shared ones on both listeners, the private ones on the administration
-// socket alone. The authorisation table is tested against this list.
+// routes returns every route that this daemon mounts, apart from the server's own probes. The shared routes are served
+// on both listeners, and the private ones only on the administration socket. A test compares this list with the
+// authorisation table.
 func (in *apiInputs) routes() (shared, private []access.Route) {
 	shared = fromModules(in.modules.all, func(m Module) []access.Route { return m.Routes })
 	shared = append(shared, actors.Routes(in.roles.system)...)
@@ -87,8 +87,8 @@ func (in *apiInputs) routes() (shared, private []access.Route) {
 	return shared, slices.Concat(private, tokens.Routes(), crashRoutes(in.out.Actors, in.roles.system), []access.Route{profileRoute()})
 }
 
-// closeAPI stops the API. A request that is too slow to finish is cut off and logged. The daemon has still
-// stopped in order, so its exit status does not report a failure.
+// closeAPI stops the API. Requests that do not finish in time are aborted and logged. That still counts as a clean
+// shutdown, so it does not affect the exit status.
 func closeAPI(ctx context.Context, api *server.Server, log *slog.Logger) error {
 	err := api.Close(ctx)
 	if errors.Is(err, server.ErrRequestsCut) {
@@ -98,7 +98,7 @@ func closeAPI(ctx context.Context, api *server.Server, log *slog.Logger) error {
 	return err
 }
 
-// bindExaminer gives doctor the parts that were made after it.
+// bindExaminer gives doctor its references to the parts that were built after it.
 func (in *apiInputs) bindExaminer(checks *server.Checks) {
 	parts := doctor.Parts{
 		Observer: in.roles.status.observer, Actors: in.roles.system, ConfigWarnings: in.modules.configWarnings, LastBackup: in.modules.lastBackup,
@@ -119,7 +119,7 @@ func (in *apiInputs) bindExaminer(checks *server.Checks) {
 	in.modules.examiner.Bind(parts)
 }
 
-// collectors are all metrics but those of the process and of the API.
+// collectors returns all metrics except those of the process and of the API, which the server adds.
 func (in *apiInputs) collectors() []prometheus.Collector {
 	all := []prometheus.Collector{
 		in.meters.fences, in.meters.guards, in.meters.proposals,
@@ -131,7 +131,7 @@ func (in *apiInputs) collectors() []prometheus.Collector {
 	return all
 }
 
-// alertMetrics exist for the alert rules.
+// alertMetrics returns the metrics that exist only for the alert rules.
 func (in *apiInputs) alertMetrics() []prometheus.Collector {
 	all := []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "forgeyard_pg_refused", Help: "1 while this daemon refuses a database that lacks acknowledged commits or is another system.",

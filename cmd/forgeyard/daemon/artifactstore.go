@@ -1,4 +1,5 @@
-// The artifact store, and the loops that say which site owns it.
+// This file opens the artifact store, and starts the loops that track which site owns it. A site is a fleet with its
+// database, as opposed to a restored copy.
 
 package daemon
 
@@ -23,15 +24,16 @@ type site struct {
 
 func newSite(p *process, db *database, c *consensus) site {
 	keeper := &storesite.Keeper{DB: db.store, Self: p.self, View: c.backend.View, URL: p.cfg.CAS.URL}
-	publishers, _ := pointers.Open(p.cfg.Release.Publishers, p.out.Release.Publishers) // the release module refuses a wrong publisher
+	// The release module reports a misconfigured publisher.
+	publishers, _ := pointers.Open(p.cfg.Release.Publishers, p.out.Release.Publishers)
 	return site{keeper: keeper, publishers: publishers, recovery: dbrecovery.Recovery{
 		Store: db.store, Backend: c.backend, Migrate: db.migrate,
 		Surveyor: storesite.Surveyor{Cluster: p.self.Cluster, URL: p.cfg.CAS.URL, Publishers: publishers, Processes: keeper.Processes},
 	}}
 }
 
-// openArtifactStore opens the store that all daemons share. One that cannot be
-// reached is tried at each use; coordination goes on without it.
+// openArtifactStore opens the store that all daemons share. If the store is unreachable, each use tries again, and
+// coordination works without it.
 func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) (artifact.Store, error) {
 	if site.URL == "" {
 		return nil, nil
@@ -41,23 +43,24 @@ func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) 
 		return nil, err
 	}
 	p.life.onStop("the artifact store", func(context.Context) error { return blobs.Close() })
-	besideStore(p, "store-site", site.Follow)
-	besideStore(p, "store-site-answers", site.Answer)
+	runStoreLoop(p, "store-site", site.Follow)
+	runStoreLoop(p, "store-site-answers", site.Answer)
 	return blobs, nil
 }
 
-// hungShare is how long a stopping daemon waits for a call to the store, which ignores deadlines while its share hangs.
-const hungShare = time.Second
+// storeStopTimeout is how long a stopping daemon waits for a call to the store. Such a call ignores its deadline while
+// a network file system hangs.
+const storeStopTimeout = time.Second
 
-// besideStore runs a loop that uses the store until Stop.
-func besideStore(p *process, name string, loop func(context.Context)) {
+// runStoreLoop runs a loop that uses the artifact store, until the daemon stops.
+func runStoreLoop(p *process, name string, loop func(context.Context)) {
 	ended := tasks.Async(func() error {
 		return p.life.supervised.Run(p.life.ctx, name, func(ctx context.Context) error { loop(ctx); return nil })
 	})
 	p.life.onStop(name, func(context.Context) error {
 		select {
 		case <-ended:
-		case <-time.After(hungShare):
+		case <-time.After(storeStopTimeout):
 		}
 		return nil
 	})

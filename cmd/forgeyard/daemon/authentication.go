@@ -1,4 +1,4 @@
-// The certificates and keys with which the API and its callers prove who they are.
+// This file loads the certificates and keys that authenticate the API and its callers.
 
 package daemon
 
@@ -25,7 +25,7 @@ func loadAuthentication(p *process) (a authentication, err error) {
 		if err != nil {
 			return a, err
 		}
-		api.Hosts = slices.Concat(api.Hosts, names) // the API also answers to the certificate's host names
+		api.Hosts = slices.Concat(api.Hosts, names) // The API also accepts requests for the certificate's host names.
 	}
 	a.access = server.Access{Hosts: api.HostNames(), PublicMetrics: api.Metrics == config.Everyone}
 	if api.TLS {

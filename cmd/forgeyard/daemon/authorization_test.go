@@ -1,4 +1,5 @@
-// The authorisation table: every route that the daemon mounts, asked by every kind of caller, against a reviewed file.
+// This file calls every route that the daemon mounts as every kind of caller, and compares the results with a reviewed
+// table.
 
 package daemon
 
@@ -28,12 +29,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// callerKinds are the columns of the table.
+// callerKinds returns the columns of the table.
 func callerKinds() []string {
 	return []string{"none", "read", "submit", "cancel", "manage", "admin", "agent", "node"}
 }
 
-// visitors asks as each kind of caller.
+// visitors sends requests as each kind of caller.
 type visitors struct {
 	cluster *servertest.Cluster
 	base    string
@@ -41,7 +42,7 @@ type visitors struct {
 	tokens  map[string]string
 }
 
-// started is a running daemon with every module. It has no database, which no route needs in order to be mounted.
+// started returns a running daemon with every module. It has no database, since routes are mounted without one.
 func started(t *testing.T, c *servertest.Cluster) *Daemon {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -63,7 +64,7 @@ func started(t *testing.T, c *servertest.Cluster) *Daemon {
 	return d
 }
 
-// mounted is a server with the daemon's routes, whose handlers only say that they were reached.
+// mounted returns a server with the daemon's routes, whose handlers only report that they were reached.
 func mounted(t *testing.T) (*server.Server, visitors) {
 	t.Helper()
 	c := servertest.New(t)
@@ -73,7 +74,7 @@ func mounted(t *testing.T) (*server.Server, visitors) {
 	bare, err := server.New(server.Config{Listen: l})
 	require.NoError(t, err)
 	probes, _ := bare.Routes()
-	shared = shared[len(probes):] // every server mounts its own probes first
+	shared = shared[len(probes):] // Every server mounts its own probes first.
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	for _, list := range [][]access.Route{shared, private} {
 		for i := range list {
@@ -106,7 +107,7 @@ func mounted(t *testing.T) (*server.Server, visitors) {
 	return s, v
 }
 
-// ask returns "yes" when the handler was reached, else the status.
+// ask returns "yes" if the request reached the handler, and otherwise the HTTP status.
 func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 	t.Helper()
 	path := regexp.MustCompile(`\{[^}]*\}`).ReplaceAllString(strings.TrimSuffix(r.Pattern, "{$}"), "x")
@@ -145,7 +146,7 @@ func TestAuthorizationTable(t *testing.T) {
 	require.Equal(t, reviewed(t), got, "testdata/authorization.txt is written by hand: decide who may, then add the row")
 }
 
-// reviewed reads the table: comments and the width of gaps do not count.
+// reviewed reads the reviewed table, ignoring comments and the amount of white space.
 func reviewed(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob("testdata/authorization*.txt")

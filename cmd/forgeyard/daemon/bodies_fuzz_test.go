@@ -1,4 +1,4 @@
-// Fuzzing of the bodies that the API reads, all kinds but a run, which roles/runner has.
+// This file fuzzes the API's request bodies, except that of a run, which roles/runner fuzzes.
 
 package daemon
 
@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// bodies makes one of each to decode into.
+// bodies returns an empty value of each body type, to decode into.
 func bodies() []any {
 	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
 		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
@@ -38,13 +38,13 @@ func bodies() []any {
 		&service.RestoreRequest{}, &service.MoveRequest{}, &service.HomeRequest{}}
 }
 
-// A body means one thing or is refused as a bad request, whichever route reads it.
+// Every body either decodes to a value that survives a round trip, or is rejected as a bad request.
 func FuzzBodies(f *testing.F) {
 	for name, v := range map[string]any{
 		"cancel": runner.CancelRequest{Job: "vet", Reason: "too slow"}, "cancel all": runner.CancelRequest{}, "agent": runner.AgentRequest{Reason: "its disk fails"},
 		"add": membership.AddRequest{Node: fsm.NodeID{15: 1}, Name: "node-d", TTL: "15m"}, "promote": membership.PromoteRequest{Node: "node-d"}, "collect": artifact.CollectRequest{DryRun: true},
 		"token": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: 3600},
-		// Times a second it is a minute and more, in 64 bits.
+		// Multiplied by a second, this overflows 64 bits and wraps to a little over a minute.
 		"a token of ages": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit}, TTLSeconds: -9223372037},
 	} {
 		b, err := json.Marshal(v)
@@ -74,7 +74,7 @@ func FuzzBodies(f *testing.F) {
 			require.NoError(t, err)
 			back := bodies()[i]
 			require.NoError(t, read(string(again), back))
-			// By its text: an empty list and none mean the same here.
+			// Compare the encoded forms, because an empty list and a missing one are equivalent here.
 			twice, err := json.Marshal(back)
 			require.NoError(t, err)
 			require.Equal(t, string(again), string(twice), reflect.TypeOf(into))

@@ -1,4 +1,4 @@
-// Forgeyard's own modules: the order in which they are made, and all that one gets of another.
+// This file creates Forgeyard's own modules in order, and contains all of the references between them.
 
 package daemon
 
@@ -40,37 +40,38 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source"
 )
 
-// moduleInputs are the parts from which the modules are made.
+// moduleInputs are the parts from which the modules are built.
 type moduleInputs struct {
 	*process
 	db        *database
 	consensus *consensus
 	site      site
-	blobs     artifact.Store // nil without an artifact store
+	blobs     artifact.Store // nil if no artifact store is configured
 	auth      authentication
 	later     *laterParts
 }
 
-// builtins is the list of all modules, with what the later parts need of the built-in ones.
+// builtins holds the list of all modules, and the values from the built-in ones that later parts need.
 type builtins struct {
-	all            []Module // an embedder's come last
+	all            []Module // an embedder's modules come last
 	serviceTokens  credentials.Tokens
 	examiner       *doctor.Examiner
 	console        *console.Console
 	operations     *operations.Node
 	deploys        *deploy.System
-	configWarnings []string // for doctor
+	configWarnings []string // shown by doctor
 	lastBackup     func() time.Time
 }
 
-// moduleBuilder makes the built-in modules. A module's name with a hyphen cannot be one that an embedder uses.
+// moduleBuilder creates the built-in modules. Some of their names contain a hyphen, so that they cannot collide with
+// the name of an embedder's module.
 type moduleBuilder struct {
 	moduleInputs
 	set      moduleSet
 	warnings []string
 }
 
-// makeModules makes Forgeyard's modules and then an embedder's, before any actor starts.
+// makeModules creates Forgeyard's modules and then the embedder's. No actor has started yet.
 func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	c := in.consensus
 	host := Host{
@@ -142,13 +143,15 @@ func (b *moduleBuilder) addOperations(host Host) *operations.Node {
 	return node
 }
 
-// addRoles adds the job plane and the coordinators. They do not import each other: this is where they meet.
+// addRoles adds the runner, the scheduler and the coordinators. Their packages do not import each other, so they are
+// connected here.
 func (b *moduleBuilder) addRoles(
 	ctx context.Context, host Host, secrets *secret.Secrets, operator *admin.Operator, examiner *doctor.Examiner,
 ) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
-	// The admission cycle: runs and promotions pass deploy's policy modules, and deploy's hooks submit runs.
+	// These closures break a cycle: runs and promotions are checked by deploy's policy modules, and deploy's hooks
+	// submit runs.
 	var deploys *deploy.System
 	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
 		return deploys.AdmitRun(ctx, spec, store)
@@ -222,13 +225,13 @@ func (b *moduleBuilder) addRoles(
 	return deploys, nil
 }
 
-// consoleURL begins the links of notifications. Without api.public_url it names this daemon, which is alive when it sends one.
-// It is "" if the API has no certificate for browsers.
+// consoleURL returns the base URL for links in notifications. Without api.public_url it is this daemon's address, since
+// this daemon is running when it sends a notification. It is "" if the API has no certificate that browsers trust.
 func consoleURL(cfg config.Config) string {
 	if cfg.API.PublicURL != "" || cfg.API.Cert.IsZero() {
 		return cfg.API.PublicURL
 	}
-	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // the configuration has checked both addresses
+	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // The configuration has already validated both addresses.
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host, _, _ = net.SplitHostPort(cfg.Cluster.Advertise)
 	}
@@ -250,7 +253,7 @@ func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	return examiner
 }
 
-// addConsole adds the console and the API's description.
+// addConsole adds the web console and the OpenAPI document.
 func (b *moduleBuilder) addConsole(host Host, tokens credentials.Tokens) *console.Console {
 	m, pages := console.Module(host, console.Config{
 		API: http.HandlerFunc(b.later.serveInternal), Identity: b.out.Identity, Go: b.life.aside,
@@ -261,7 +264,7 @@ func (b *moduleBuilder) addConsole(host Host, tokens credentials.Tokens) *consol
 	return pages
 }
 
-// addRecovery adds what guards and recovers the database, the artifact store and Raft's state.
+// addRecovery adds the modules that protect and recover the database, the artifact store and Raft's state.
 func (b *moduleBuilder) addRecovery(host Host, secrets *secret.Secrets) {
 	recovery := b.site.recovery
 	recovery.LackedKeys = secrets.Lacks
@@ -288,7 +291,7 @@ func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
 	return lastBackup
 }
 
-// warnOfConfig logs a warning, and keeps it for doctor.
+// warnOfConfig logs a warning about the configuration, and keeps it for doctor.
 func (b *moduleBuilder) warnOfConfig(warning string) {
 	b.log.Warn(warning)
 	b.warnings = append(b.warnings, warning)

@@ -1,4 +1,4 @@
-// Where the links of notifications lead.
+// This file tests the base URL of the links in notifications.
 
 package daemon
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-func TestLinksLeadToTheSenderWithoutAPublicURL(t *testing.T) {
+func TestLinksPointToThisDaemonWithoutAPublicURL(t *testing.T) {
 	var cfg config.Config
 	cfg.Cluster.Advertise = "one.example.org:7443"
 	require.Empty(t, consoleURL(cfg), "a browser could not verify this daemon")

@@ -1,4 +1,4 @@
-// The nodes' UDP socket is the first that the kernel closes when this process dies.
+// This file makes the kernel close the nodes' UDP socket before other files when this process dies.
 
 package daemon
 
@@ -8,13 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// highDescriptor is above what a daemon usually has open, and below the usual limit of 1024.
+// highDescriptor is above the descriptors that a daemon usually has open, and below the usual limit of 1024.
 const highDescriptor = 1000
 
-// closeFirst gives a socket a second, high descriptor, and returns what closes that again.
+// closeFirst duplicates a socket's descriptor to a high number, and returns a function that closes the duplicate.
+//
 // Linux releases a dead process's files from the highest descriptor down, and early election waits for this port to
-// refuse. Otherwise every PostgreSQL session and HTTP connection is closed before it, which took 20 ms on a busy machine.
-// The order is only a matter of speed, so a failure changes nothing.
+// refuse packets. Without the duplicate, every PostgreSQL session and HTTP connection is closed first, which took 20 ms
+// on a busy machine. The order affects only speed, so errors are ignored.
 func closeFirst(conn net.PacketConn) (release func()) {
 	release = func() {}
 	udp, ok := conn.(*net.UDPConn)

@@ -1,4 +1,4 @@
-// The second descriptor of the nodes' socket holds its port until it is released.
+// This file tests that the duplicate descriptor of the nodes' socket holds its port until it is released.
 
 package daemon
 

@@ -1,9 +1,10 @@
-// Package daemon is `forgeyard daemon`: a member of the fleet, put together from constructors that the harness shares.
+// Package daemon implements `forgeyard daemon`, which runs one member of the fleet. It assembles the daemon from its
+// parts, in the same way for production and for test harnesses.
 //
-// Read Daemon.Start in daemon.go first. To run a daemon with modules of your own, see package cmd/forgeyard/program.
+// Start reading at [Daemon.Start]. To run a daemon with your own modules, see package cmd/forgeyard/program.
 //
-// This file: the command. It turns configuration into the things of the outside
-// world (sockets, files, clock, exit) that a Daemon is made of.
+// The command itself is in command.go. It reads the configuration, and provides the sockets, files, clock and exit
+// function that a [Daemon] needs.
 package daemon
 
 import (
@@ -37,27 +38,26 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// stopBound is how long a daemon takes to stop in order before it gives up waiting. What
-// is told to stop ends within stopBound and stopGrace all the same, even if some part ignores its
-// deadline, as a store on a file system that hangs: until then it votes, and might lead
-// without its actors.
+// stopBound is how long a graceful shutdown may take. A watchdog exits the process stopGrace after that, even if some
+// part ignores its deadline, as a store on a hung file system does. Until it exits, the process still votes, and might
+// become the leader without running any actors.
 const (
 	stopBound = 15 * time.Second
 	stopGrace = 5 * time.Second
-	// logBound is how long the last lines of the log may take.
+	// logBound is how long the process waits for its last log lines to be written.
 	logBound = time.Second
 )
 
-// Command returns `forgeyard daemon`.
+// Command returns the `forgeyard daemon` command.
 func Command(version server.Version) *cobra.Command { return CommandWith(version) }
 
-// CommandWith returns `forgeyard daemon` for a program that embeds the daemon with modules of its own.
+// CommandWith returns the `forgeyard daemon` command for a program that embeds the daemon with its own modules.
 func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
 	return CommandWithOutside(version, func(out *Outside) { out.Modules = modules })
 }
 
-// CommandWithOutside returns `forgeyard daemon` for a program that also brings publishers or a deployment Loader.
-// adjust is called once, before the sockets are opened.
+// CommandWithOutside is like CommandWith, for a program that also provides publishers or a deployment Loader. It calls
+// adjust once, before the sockets are opened.
 func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Command {
 	var file, tokenFile string
 	var bootstrap bool
@@ -68,19 +68,19 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 			"once; --join-token-file joins an existing one.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			told, tell := context.WithCancel(cmd.Context())
-			defer tell()
-			var words atomic.Pointer[slog.Logger] // as the configuration wants them, once it is read
+			ctx, requestStop := context.WithCancel(cmd.Context())
+			defer requestStop()
+			var currentLogger atomic.Pointer[slog.Logger] // replaced by the configured logger once the configuration is read
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
-				words.Load().Warn("lines of this log are missing: nobody took them", "lines", lost)
+				currentLogger.Load().Warn("lines of this log are missing: nobody took them", "lines", lost)
 			})
 			defer lines.Close(logBound)
-			words.Store(newLogger(lines, config.Log{}))
+			currentLogger.Store(newLogger(lines, config.Log{}))
 			exit := watchdog.Exit(func(code int, reason string) {
-				words.Load().Error("ending this process", "reason", reason, "exit", code)
+				currentLogger.Load().Error("ending this process", "reason", reason, "exit", code)
 				lines.Flush(logBound)
 			})
-			watch := watchdog.Arm(told, stopBound+stopGrace, exit)
+			watch := watchdog.Arm(ctx, stopBound+stopGrace, exit)
 			defer watch.Disarm()
 			watch.Enter("reading the configuration")
 			loaded, err := config.Load(config.Options{
@@ -90,8 +90,8 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 				return err
 			}
 			logger := newLogger(lines, loaded.Log)
-			words.Store(logger)
-			defer hangup.Handle(logger, tell)()
+			currentLogger.Store(logger)
+			defer hangup.Handle(logger, requestStop)()
 			for _, w := range loaded.Warnings {
 				logger.Warn(w)
 			}
@@ -103,7 +103,7 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 			start := Start{Bootstrap: bootstrap, Token: token}
 			out := Outside{Logger: logger, Version: version, Exit: exit, Phase: watch.Enter, ConfigWarnings: loaded.Warnings}
 			adjust(&out)
-			return run(told, tell, loaded.Config, start, out)
+			return run(ctx, requestStop, loaded.Config, start, out)
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (default: $FORGEYARD_CONFIG, "+strings.Join(config.SearchPath(), ", ")+")")
@@ -115,7 +115,7 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 	return cmd
 }
 
-// readToken reads the join token; no file means none.
+// readToken reads the join token from a file. If file is empty, there is no token.
 func readToken(file string) (membership.Token, error) {
 	if file == "" {
 		return "", nil
@@ -139,13 +139,14 @@ func givenFlags(cmd *cobra.Command) map[string]string {
 	return given
 }
 
-// run opens what the configuration names, runs the daemon until told ends or it fails, which
-// it tells, and stops it. Of out it is given the logger, the version, the exit and who hears the phase.
-func run(told context.Context, tell func(), cfg config.Config, start Start, out Outside) (err error) {
+// run opens the configured sockets and files, and runs the daemon until ctx is cancelled or the daemon fails. It then
+// calls requestStop, which starts the shutdown watchdog, and stops the daemon. The caller sets the Logger, Version,
+// Exit and Phase of out.
+func run(ctx context.Context, requestStop func(), cfg config.Config, start Start, out Outside) (err error) {
 	var names lookup.Cache
 	out.Now, out.Tracer = time.Now, trace.Discard
 	out.Probe = func(address string) (net.Conn, error) {
-		return names.Dial(told, address, func(_ context.Context, address string) (net.Conn, error) { return echo.DialUDP(address) })
+		return names.Dial(ctx, address, func(_ context.Context, address string) (net.Conn, error) { return echo.DialUDP(address) })
 	}
 	out.Lifeline = func(ctx context.Context, address string) (net.Conn, error) {
 		return names.Dial(ctx, address, echo.DialTCP)
@@ -156,7 +157,7 @@ func run(told context.Context, tell func(), cfg config.Config, start Start, out 
 	}
 	defer stopTracing()
 	out.Phase("importing a restored state")
-	if err := raftrecovery.UseTicket(told, cfg); err != nil {
+	if err := raftrecovery.UseTicket(ctx, cfg); err != nil {
 		return err
 	}
 	out.Phase("opening sockets and files")
@@ -174,31 +175,30 @@ func run(told context.Context, tell func(), cfg config.Config, start Start, out 
 			f.Trace(trace.Event{Kind: trace.Applied, Index: index, Hash: hex.EncodeToString(hash[:])})
 		}
 	}
-	out.Actors.AllowCrash = os.Getenv(crashEnv) == "1" // harnesses only
+	out.Actors.AllowCrash = os.Getenv(crashEnv) == "1" // for test harnesses only
 	if out.Scheduler.LeaseTTL, err = leaseTTL(os.Getenv(leaseEnv)); err != nil {
 		return errors.Join(err, out.close())
 	}
 	d := New(cfg, start, out)
-	err = d.Start(told)
+	err = d.Start(ctx)
 	if err == nil {
 		select {
-		case <-told.Done():
+		case <-ctx.Done():
 			out.Logger.Info("stopping")
 		case err = <-d.Failed():
 		}
 	}
-	tell()
-	inOrder, cancel := context.WithTimeout(context.WithoutCancel(told), stopBound)
+	requestStop()
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopBound)
 	defer cancel()
-	return errors.Join(err, d.Stop(inOrder))
+	return errors.Join(err, d.Stop(stopCtx))
 }
 
-// open reads the certificate and binds the sockets, in an order in which what
-// is wrong is said before anything is made. Whatever was opened before
-// an error is closed by out.close.
+// open loads the certificate and binds the sockets. It checks the certificate first, so that a wrong one is reported
+// before anything is created. After an error, the caller must call out.close.
 func open(out *Outside, cfg config.Config) (err error) {
 	distributed, tls := cfg.Cluster.Mode == config.Distributed, cfg.Cluster.TLS
-	if distributed || cfg.API.TLS || exists(tls.Cert.Name) { // standalone needs one only to serve agents
+	if distributed || cfg.API.TLS || exists(tls.Cert.Name) { // A standalone daemon needs a certificate only to serve agents.
 		if out.Identity, err = pki.Load(tls.Cert.Name, tls.Key.Name, tls.CA.Name); err != nil {
 			return err
 		}
@@ -225,7 +225,7 @@ func open(out *Outside, cfg config.Config) (err error) {
 		if out.Cluster, err = net.ListenPacket("udp", cfg.Cluster.Listen); err != nil {
 			return portError("cluster.listen", cfg.Cluster.Listen, err)
 		}
-		if cfg.Cluster.EarlyElection { // after the API, which may have the same TCP port
+		if cfg.Cluster.EarlyElection { // This comes after the API, which may use the same TCP port.
 			if out.Lifelines, err = net.Listen("tcp", cfg.Cluster.Listen); err != nil {
 				out.Logger.Warn("the TCP port of cluster.listen could not be opened; a crash of this node is noticed about 100 ms later", "error", err)
 			}
@@ -245,7 +245,7 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// errPort (FY-PORT-001): a socket could not be bound.
+// errPort means that a socket could not be bound.
 var errPort = &cluster.Error{
 	Kind: cluster.Internal, Code: "FY-PORT-001", Message: "a listening socket could not be opened",
 	Hint: "another process has the port, or the address is not this machine's: `ss -lnptu` shows who; set another one",
@@ -255,7 +255,7 @@ func portError(setting, addr string, err error) error {
 	return errPort.Wrap(err, "%s %s could not be opened", setting, addr)
 }
 
-// newLogger is the one slog handler of a daemon.
+// newLogger returns the daemon's logger, with the configured level and format.
 func newLogger(w io.Writer, cfg config.Log) *slog.Logger {
 	level, err := charm.ParseLevel(strings.ToLower(string(cfg.Level)))
 	if err != nil {

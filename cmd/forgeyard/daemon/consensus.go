@@ -1,4 +1,5 @@
-// The coordination engine: Raft over QUIC with its membership, or the standalone backend.
+// This file opens the coordination backend, which is either Raft over QUIC with its membership, or the standalone
+// backend.
 
 package daemon
 
@@ -22,12 +23,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/rafttransport"
 )
 
-// consensus is the open coordination engine, with the parts that are built directly on it.
+// consensus is the open coordination backend, with the parts that are built directly on it.
 type consensus struct {
 	*process
-	engine    cluster.Backend // as it was opened
-	backend   cluster.Backend // the engine with metrics, which the other parts use
-	audit     *audit.Log      // here, because each record names the current epoch
+	engine    cluster.Backend // the backend itself
+	backend   cluster.Backend // the backend wrapped with metrics, which the other parts use
+	audit     *audit.Log      // kept here because each record includes the current epoch
 	endpoints *endpoints
 
 	// These are nil in standalone mode.
@@ -37,7 +38,7 @@ type consensus struct {
 	members   *membership.Registrar
 }
 
-// newConsensus takes over an open engine, and lets the handshakes of the endpoints read its view.
+// newConsensus takes ownership of an open backend, and makes its view available to the endpoints' handshakes.
 func newConsensus(p *process, db *database, e *endpoints, engine cluster.Backend) *consensus {
 	p.life.onStop("the coordination engine", func(context.Context) error { return engine.Close() })
 	backend := p.meters.proposals.Wrap(engine)
@@ -65,7 +66,7 @@ func openConsensus(ctx context.Context, p *process, db *database, start Start) (
 	return newConsensus(p, db, newEndpoints(p), b), nil
 }
 
-// openRaft opens the nodes' endpoint, the Raft engine over it, and membership.
+// openRaft opens the nodes' endpoint, starts Raft on it, and starts the membership service.
 func openRaft(ctx context.Context, p *process, db *database, start Start) (*consensus, error) {
 	e, directory := newEndpoints(p), membership.NewDirectory()
 	admission := membership.NewAdmission(p.self, p.log, p.out.Now)
@@ -101,10 +102,12 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members
 
 	boots.Bind(node)
-	p.life.vital("boot witness", boots.Run) // not a service, because the first Raft message waits for the witness
-	admission.Bind(node, nodes)             // last, so that peers are told to retry until every handler above is registered
+	p.life.vital("boot witness", boots.Run) // This cannot be a service, because the first Raft message waits for the witness.
+	// This comes last, so that peers are told to retry until every handler above is registered.
+	admission.Bind(node, nodes)
 	if node.Fresh() && !start.Bootstrap {
-		join(p, joiner, node, start, func(v fsm.View) { // the members in a join reply may connect before this node's log names them
+		// The members in a join reply may connect before this node's log lists them.
+		join(p, joiner, node, start, func(v fsm.View) {
 			directory.Learn(v)
 			admission.Trust(v)
 		})
@@ -149,8 +152,8 @@ func openNode(p *process, nodes *transport.Endpoint, directory *membership.Direc
 	return node, nil
 }
 
-// join redeems the token, if this start has one, and asks for the log until it comes. An
-// observer has no log, so it comes here at every start and fetches the view instead.
+// join redeems the join token, if there is one, and then asks to be sent the log until it arrives. An observer never
+// has a log, so it calls join at every start and fetches the view instead.
 func join(p *process, joiner *membership.Joiner, node *raftnode.Node, start Start, trust func(fsm.View)) {
 	var observing atomic.Bool
 	admitted := func(v fsm.View) {

@@ -1,4 +1,4 @@
-// How a harness crashes an actor of a real process.
+// This file lets a test harness crash an actor in a real process.
 
 package daemon
 
@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// crashEnv set to "1" lets whoever can reach the administration socket crash
-// actors: POST /v1/debug/crash?path=PATH. It is for harnesses and `forgeyard dev` only, so it is no
-// setting of the configuration.
+// crashEnv, if set to "1", lets anyone with access to the administration socket crash an actor with POST
+// /v1/debug/crash?path=PATH. It is meant only for test harnesses and `forgeyard dev`, so it is not a configuration
+// setting.
 const crashEnv = "FORGEYARD_CRASH"
 
-// crashRoutes are for the administration socket; none unless crashes are allowed.
+// crashRoutes returns the crash route for the administration socket, or nil unless crashes are allowed.
 func crashRoutes(cfg actors.Config, system *actors.System) []access.Route {
 	if !cfg.AllowCrash {
 		return nil

@@ -1,4 +1,4 @@
-// Crash routes exist for a harness only.
+// This file tests that the crash route exists only for test harnesses.
 
 package daemon
 

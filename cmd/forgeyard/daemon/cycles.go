@@ -1,7 +1,7 @@
-// The references from a part of the daemon to a part that is built after it.
+// This file holds the references from a part of the daemon to a part that is built after it.
 //
-// Three more cycles are closed where they arise: admission in addRoles, the health report in healthReporter, and doctor,
-// which examines every part, in bindExaminer.
+// Three more such cycles are resolved where they arise: policy checks in addRoles, the health report in healthReporter,
+// and doctor, which examines every part, in bindExaminer.
 
 package daemon
 
@@ -19,21 +19,21 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// laterConsensus closes the handshake cycle: Raft and the boot witness run over the nodes' endpoint, and that endpoint's
-// handshakes consult both. A peer may connect while they are still nil.
+// laterConsensus resolves the cycle between the nodes' endpoint and consensus. Raft and the boot witness use the
+// endpoint, and the endpoint's handshakes consult both of them. A peer may connect while these fields are still nil.
 type laterConsensus struct {
 	backend atomic.Pointer[cluster.Backend]
 	boots   atomic.Pointer[bootwitness.Witness] // always nil in standalone mode
 }
 
-// laterParts closes the two cycles of the modules.
+// laterParts resolves the two cycles between the modules and the parts that are built from them.
 type laterParts struct {
-	// The status cycle: the fleet's status includes the modules' roles, and modules use the status to explain why a run waits.
-	// The field is set before any role starts or any route is served.
+	// The fleet's status includes the modules' roles, while modules use the status to explain why a run waits. This
+	// field is set before any role starts or any route is served.
 	scheduler.Authority
 
-	// The API cycle: the API serves the modules' routes, while the console calls the API, and a drain waits for its requests.
-	// The field is set before any route is served, but roles and peers may find it nil.
+	// The API serves the modules' routes, while the console calls the API and a drain waits for its requests. This
+	// field is set before any route is served, but roles and peers may still find it nil.
 	api atomic.Pointer[apiServer]
 }
 
@@ -41,7 +41,7 @@ type laterParts struct {
 type apiServer struct {
 	*server.Server
 	checks      *server.Checks
-	permissions []access.Permission // those that modules have added
+	permissions []access.Permission // the permissions that modules have added
 }
 
 func (l *laterParts) serveInternal(w http.ResponseWriter, r *http.Request) {

@@ -1,4 +1,4 @@
-// A Daemon: the order in which its parts are built, and the reverse order in which they stop.
+// This file builds the parts of a Daemon in order, and stops them in the reverse order.
 
 package daemon
 
@@ -15,21 +15,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// Daemon is one member of the fleet. Start it once, then Stop it once.
+// Daemon is one member of the fleet. Call Start once, and then Stop once.
 type Daemon struct {
 	cfg   config.Config
 	start Start
 	out   Outside
 	life  *lifetime
 
-	// The parts that the exported methods need. Each is zero until Start has built it. No part refers to the Daemon.
+	// These are the parts that the exported methods need. Each is zero until Start has built it. No part refers to the
+	// Daemon.
 	engine  cluster.Backend
 	modules builtins
 	roles   *roleRuntime
 	api     *apiServer
 }
 
-// New makes a daemon. Nothing runs before Start.
+// New returns a daemon that does nothing until Start is called.
 func New(cfg config.Config, start Start, out Outside) *Daemon {
 	if out.Phase == nil {
 		out.Phase = func(string) {}
@@ -37,8 +38,8 @@ func New(cfg config.Config, start Start, out Outside) *Daemon {
 	return &Daemon{cfg: cfg, start: start, out: out, life: newLifetime(out)}
 }
 
-// Start builds the parts in order, each from the parts before it. PostgreSQL is tried first but not waited for,
-// because its absence must never stop Raft. After an error the caller must still call Stop.
+// Start builds the parts in order, each from the parts before it. It tries PostgreSQL first but does not wait for it,
+// because Raft must work while PostgreSQL is down. Even after an error, the caller must call Stop.
 func (d *Daemon) Start(ctx context.Context) error {
 	var current string
 	err := d.build(ctx, func(part string) {
@@ -121,19 +122,20 @@ func (d *Daemon) build(ctx context.Context, begin func(part string)) error {
 	return nil
 }
 
-// Stop ends the roles, then the other parts in reverse order, and returns when no goroutine of the daemon is left.
+// Stop stops the roles, and then the other parts in reverse order. It returns when all of the daemon's goroutines have
+// exited.
 func (d *Daemon) Stop(ctx context.Context) (err error) {
 	if d.api != nil {
 		d.api.checks.Drain()
 	}
 	d.out.Phase("end of roles")
 	if d.roles != nil {
-		err = d.roles.stop(ctx) // before the API, so that an operator can watch the roles stop
+		err = d.roles.stop(ctx) // Stop the roles before the API, so that an operator can watch them stop.
 	}
 	return errors.Join(err, d.life.end(ctx, d.out.Phase), d.out.close())
 }
 
-// Failed receives the errors that end a running daemon.
+// Failed returns a channel that receives an error if the running daemon has failed and must be stopped.
 func (d *Daemon) Failed() <-chan error { return d.life.failed }
 
 // Roles returns the status of each role on this node. Call it after Start has succeeded.
@@ -142,10 +144,10 @@ func (d *Daemon) Roles() []cluster.RoleStatus { return d.roles.service.Status() 
 // Scheduler reports whether any daemon schedules jobs now, and if not, why. Call it after Start has succeeded.
 func (d *Daemon) Scheduler() scheduler.RoleState { return d.roles.status.Scheduler() }
 
-// Coordination is the coordination engine, for harnesses that propose to it.
+// Coordination returns the coordination backend, so that a test harness can propose commands.
 func (d *Daemon) Coordination() cluster.Backend { return d.engine }
 
-// Actors is the actor system, for harnesses that crash parts of it. It is nil before Start.
+// Actors returns the actor system, so that a test harness can crash parts of it. It is nil before Start.
 func (d *Daemon) Actors() *actors.System {
 	if d.roles == nil {
 		return nil
@@ -153,7 +155,8 @@ func (d *Daemon) Actors() *actors.System {
 	return d.roles.system
 }
 
-// Operator carries out changes to the fleet, such as drain and undrain. It exists once Start has succeeded.
+// Operator returns the component that makes changes to the fleet, such as drain and undrain. It is nil until Start has
+// succeeded.
 func (d *Daemon) Operator() *admin.Operator {
 	if d.modules.operations == nil {
 		return nil
@@ -161,5 +164,6 @@ func (d *Daemon) Operator() *admin.Operator {
 	return d.modules.operations.Operator
 }
 
-// Deployments is the deployment subsystem, through which an embedder calls its own modules. It is nil before Start.
+// Deployments returns the subsystem that deploys WebAssembly modules, through which an embedder calls its own modules.
+// It is nil before Start.
 func (d *Daemon) Deployments() *deploy.System { return d.modules.deploys }

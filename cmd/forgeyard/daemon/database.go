@@ -1,4 +1,5 @@
-// The daemon's way to PostgreSQL: tried briefly at the start, then for as long as it takes.
+// This file connects the daemon to PostgreSQL. It tries briefly during the start, and then keeps retrying in the
+// background.
 
 package daemon
 
@@ -14,9 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// firstTry bounds how long the start waits for PostgreSQL, retryEvery the pause
-// between later tries and laterTry each of them: a server that accepts
-// connections and then says nothing must not hold up the tries after it.
+// firstTry is how long the start waits for PostgreSQL. Later attempts are retryEvery apart and time out after laterTry,
+// so that a server which accepts connections but never replies cannot block the following attempts.
 const (
 	firstTry   = 2 * time.Second
 	retryEvery = time.Second
@@ -28,12 +28,12 @@ type database struct {
 	*process
 	store     *store.Store
 	witness   *commitwitness.Witness
-	reached   atomic.Bool // a readiness check has seen PostgreSQL writable
-	migrating atomic.Bool // the schema may lack migrations of this build
+	reached   atomic.Bool // whether a readiness check has ever found PostgreSQL writable
+	migrating atomic.Bool // whether the schema may still lack migrations of this build
 }
 
-// openDatabase opens the pools and brings the schema up. A server that is down
-// is tried again in the background; a database that is not ours ends the daemon.
+// openDatabase opens the connection pools and migrates the schema. If the server is down, it retries in the background.
+// A database that this daemon cannot use, such as that of another cluster, stops the daemon.
 func openDatabase(ctx context.Context, p *process) (*database, error) {
 	var dsn [3]string
 	for i, ref := range []interface{ Read() (string, error) }{p.cfg.Postgres.Owner, p.cfg.Postgres.App, p.cfg.Postgres.Direct} {
@@ -49,7 +49,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 	}
 	witness := commitwitness.Open(p.cfg.DataDir, p.self.Node, p.log)
 	var warm []string
-	if !p.out.Polling { // planning takes no virtual time, so there it would not shorten a failover
+	if !p.out.Polling { // Planning takes no virtual time, so in such tests preparing would not shorten a failover.
 		warm = scheduler.Statements()
 	}
 	pools, err := store.Open(ctx, store.Config{
@@ -66,7 +66,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 	defer cancel()
 	if err := db.migrate(try); err == nil {
 		return db, nil
-	} else if final(err) {
+	} else if isPermanent(err) {
 		return nil, err
 	}
 	p.life.background("database", db.migrateLater)
@@ -75,18 +75,18 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 
 func (db *database) migrate(ctx context.Context) error {
 	if db.cfg.Postgres.Owner.IsZero() {
-		return nil // somebody else migrates; the pools check the schema's owner at every connect
+		return nil // Someone else migrates. The pools check the schema's owner on every new connection.
 	}
 	err := db.store.Migrate(ctx)
-	// An owner that may not log in will never migrate, and another daemon may have done it.
+	// If the owner cannot log in, this daemon will never migrate, but another daemon may have done so.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
-	if err != nil && !final(err) {
+	if err != nil && !isPermanent(err) {
 		db.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)
 	}
 	return err
 }
 
-// migrateLater tries until it succeeds, ctx ends, or trying is pointless.
+// migrateLater retries the migration until it succeeds, fails permanently, or ctx is done.
 func (db *database) migrateLater(ctx context.Context) error {
 	for {
 		select {
@@ -97,14 +97,14 @@ func (db *database) migrateLater(ctx context.Context) error {
 		try, cancel := context.WithTimeout(ctx, laterTry)
 		err := db.migrate(try)
 		cancel()
-		if err == nil || final(err) {
+		if err == nil || isPermanent(err) {
 			return err
 		}
 	}
 }
 
-// final reports whether an error of the database will not go away by waiting.
-func final(err error) bool {
+// isPermanent reports whether a database error cannot be resolved by retrying.
+func isPermanent(err error) bool {
 	for _, never := range []*cluster.Error{store.ErrOtherCluster, store.ErrNewerSchema, store.ErrEncoding} {
 		if errors.Is(err, never) {
 			return true
@@ -113,11 +113,11 @@ func final(err error) bool {
 	return false
 }
 
-// readyGrace is how long PostgreSQL may be away before a ready daemon becomes unready.
+// readyGrace is how long PostgreSQL may be unavailable before a ready daemon becomes unready.
 const readyGrace = 5 * time.Second
 
-// ready forgives a short outage: a blip must not take the whole fleet out
-// of a load balancer. A daemon that never reached PostgreSQL is not ready.
+// ready is the readiness check for PostgreSQL. It tolerates a short outage, which would otherwise remove the whole
+// fleet from a load balancer. A daemon that has never reached PostgreSQL is not ready.
 func (db *database) ready(context.Context) error {
 	if refusal := db.store.Refusal(); refusal != nil {
 		return refusal

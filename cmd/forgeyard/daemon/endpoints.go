@@ -1,4 +1,5 @@
-// The two QUIC sockets: one for nodes, one for agents, so that a flood of one cannot starve the other.
+// This file opens the two QUIC sockets. Nodes and agents have one each, so that heavy traffic on one cannot starve the
+// other.
 
 package daemon
 
@@ -15,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// endpoints opens both sockets, answers their handshakes, and keeps what refused handshakes have shown.
+// endpoints opens both sockets, handles their handshakes, and records what it learns from refused handshakes.
 type endpoints struct {
 	*process
 	later        laterConsensus
@@ -27,32 +28,33 @@ func newEndpoints(p *process) *endpoints {
 	return &endpoints{process: p, removal: operations.Removal{End: p.life.fail}}
 }
 
-// listen opens an endpoint that accepts one kind of peer, and at most so many connections.
+// listen opens an endpoint that accepts one kind of peer, with a limit on the number of connections.
 func (e *endpoints) listen(conn net.PacketConn, accept pki.Kind, most int, admit func(
 	transport.Peer, transport.Family, string,
 ) error) (*transport.Endpoint, error) {
 	return transport.Listen(transport.Config{
 		Conn: conn, Identity: e.out.Identity, Accept: accept, AcceptHosts: accept == pki.KindAgent,
-		Hello: e.hello, Admit: admit, Rejected: e.heardRefusal, Incumbent: e.incumbent,
+		Hello: e.hello, Admit: admit, Rejected: e.onRefusal, Incumbent: e.incumbent,
 		Limits: transport.Limits{Connections: most}, Logger: e.log, Now: e.out.Now,
 		Echo: accept == pki.KindNode && e.cfg.Cluster.EarlyElection,
 	})
 }
 
-// hello is what this process says of itself on every new connection.
+// hello returns the description that this process sends on every new connection.
 func (e *endpoints) hello() transport.Hello {
 	h := transport.Hello{
 		Cluster: e.self.Cluster, ID: e.self.Node.String(), Incarnation: e.self.Incarnation,
 		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: e.cfg.Cluster.Advertise,
 	}
 	if b := e.later.backend.Load(); b != nil {
-		h.Generation = (*b).View().FoundedGeneration() // a follower that missed a raised generation must still catch up
+		// Use the founded generation, because a follower that missed a later raise must still be able to catch up.
+		h.Generation = (*b).View().FoundedGeneration()
 	}
 	return h
 }
 
-// serveAgents opens the agents' socket. Agents demand a node's certificate of
-// their cluster, so a standalone daemon without one takes submissions only.
+// serveAgents opens the agents' socket. Agents require a node certificate from their cluster, so a standalone daemon
+// without one only accepts submissions.
 func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() string) error {
 	if e.out.Identity == nil {
 		e.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
@@ -60,7 +62,8 @@ func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() 
 			e.self.Cluster, e.self.Node, e.cfg.IdentityDir()))
 		return nil
 	}
-	anyAgent := func(transport.Peer, transport.Family, string) error { return nil } // kind and family were checked
+	// The transport has already checked the peer's kind and the family.
+	anyAgent := func(transport.Peer, transport.Family, string) error { return nil }
 	agents, err := e.listen(e.out.Agents, pki.KindAgent, e.cfg.Cluster.Limits.Agents, anyAgent)
 	if err != nil {
 		return err
@@ -83,13 +86,15 @@ func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() 
 	return nil
 }
 
-// serveNodes opens the nodes' socket, and the TCP port on which other voters notice the end of this process.
+// serveNodes opens the nodes' socket. It also serves the lifelines, which are idle TCP connections whose closing tells
+// other voters that this process has died.
 func (e *endpoints) serveNodes(admission *membership.Admission, directory *membership.Directory) (*transport.Endpoint, error) {
 	admit := func(peer transport.Peer, family transport.Family, method string) error {
 		if err := admission.Admit(peer, family, method); err != nil || family != transport.FamilyRaft {
 			return err
 		}
-		return e.later.boots.Load().Admit(e.life.ctx, peer.Node()) // admission refuses every peer until the witness exists
+		// The witness is not nil here, because admission refuses every peer until it exists.
+		return e.later.boots.Load().Admit(e.life.ctx, peer.Node())
 	}
 	nodes, err := e.listen(e.out.Cluster, pki.KindNode, e.cfg.Cluster.Limits.Connections, admit)
 	if err != nil {
@@ -105,7 +110,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 	return nodes, nil
 }
 
-// incumbent is the committed process of a node.
+// incumbent returns the committed incarnation of a node.
 func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 	if b := e.later.backend.Load(); b != nil {
 		m, _ := (*b).View().Member(node)
@@ -114,8 +119,8 @@ func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 	return committed
 }
 
-// heardRefusal is how a node learns that it is a duplicate or was removed.
-func (e *endpoints) heardRefusal(_ net.Addr, peer pki.Subject, err *transport.Error) {
+// onRefusal handles a refused connection. This is how a node learns that it is a duplicate or has been removed.
+func (e *endpoints) onRefusal(_ net.Addr, peer pki.Subject, err *transport.Error) {
 	if w := e.later.boots.Load(); w != nil && err.Remote && err.Code == transport.CodeDuplicate {
 		w.Refused(err)
 	}

@@ -1,4 +1,4 @@
-// A runnable example of a program that embeds the daemon with a role of its own.
+// This file contains a runnable example of a program that embeds the daemon with its own role.
 
 package daemon_test
 
@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// This runs a standalone daemon with one more role, on a temporary PostgreSQL, until the role is active.
-// cmd/forgeyard/examples/embedding is a whole program, with a table and a route.
+// This example runs a standalone daemon with an additional role, on a temporary PostgreSQL, until the role is active.
+// See cmd/forgeyard/examples/embedding for a complete program with a table and a route.
 func ExampleCommandWith() {
 	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
 	defer stop()
@@ -36,7 +36,7 @@ func ExampleCommandWith() {
 					return err
 				}
 				once.Do(func() { fmt.Println("this process owns", g.Role()) })
-				stop() // a real loop works until ctx is cancelled
+				stop() // A real loop would work until ctx is cancelled.
 				<-ctx.Done()
 				return nil
 			}}},

@@ -1,4 +1,5 @@
-// The first start of a node that forgeyard init prepared: it creates or joins the cluster without flags.
+// This file handles the first start of a node that `forgeyard init` has prepared. A ticket file tells the node to
+// create or join the cluster, so no flags are needed.
 
 package daemon
 
@@ -18,7 +19,7 @@ import (
 )
 
 const (
-	firstStartActor = "first-start" // in audit records
+	firstStartActor = "first-start" // the actor's name in audit records
 	firstStartRetry = 250 * time.Millisecond
 	foundingTimeout = 30 * time.Second
 )
@@ -28,7 +29,8 @@ var errTicketUsed = &cluster.Error{
 	Hint: "if the cluster exists, add this machine as a new node; if a standalone daemon ran again, stop it and repeat forgeyard init --adopt",
 }
 
-// readTicket returns the ticket and the flags that it stands for. Flags that were given win, and the ticket is then ignored.
+// readTicket returns the first-start ticket, and the Start that is equivalent to it. If flags were given, they take
+// precedence and the ticket is ignored.
 func readTicket(ctx context.Context, p *process, db *database, start Start) (firststart.Ticket, Start, error) {
 	if !p.distributed() || start != (Start{}) {
 		return firststart.Ticket{}, start, nil
@@ -57,8 +59,9 @@ func readTicket(ctx context.Context, p *process, db *database, start Start) (fir
 	return ticket, start, nil
 }
 
-// useTicket finishes what the ticket asks for. An adoption ends before any role starts: the new Raft group
-// counts its epochs from 1, and none of them may meet the standalone daemon's in the same generation.
+// useTicket completes the steps that the ticket requires. The adoption of a standalone daemon's database finishes
+// before any role starts. The new Raft group counts its epochs from 1, so they must not share a generation with the
+// standalone daemon's epochs.
 func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, ticket firststart.Ticket) error {
 	if join := ticket.Join; join != nil {
 		c.life.background("first-start", func(ctx context.Context) error {

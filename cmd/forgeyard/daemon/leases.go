@@ -1,4 +1,4 @@
-// How a harness makes the leases of real processes shorter.
+// This file lets a test harness shorten the leases of real processes.
 
 package daemon
 
@@ -7,16 +7,15 @@ import (
 	"time"
 )
 
-// leaseEnv holds the time of a lease, such as "15s", in place of the minute that
-// it has. Heartbeats shorten with it; an agent's own margin before its deadline
-// does not. All daemons of a fleet need the same. It is for harnesses only, so
-// it is no setting of the configuration.
+// leaseEnv overrides the lease duration of one minute with a value such as "15s". The heartbeat interval shrinks with
+// it, but an agent's safety margin before its deadline does not. All daemons of a fleet must use the same value. It is
+// meant only for test harnesses, so it is not a configuration setting.
 const leaseEnv = "FORGEYARD_LEASE_TTL"
 
-// shortestLease leaves an agent some time beside its margin of 5 s.
+// shortestLease leaves an agent some working time in addition to its safety margin of 5 s.
 const shortestLease = 10 * time.Second
 
-// leaseTTL reads the value of leaseEnv; zero, which means the default, when there is none.
+// leaseTTL parses the value of leaseEnv. For an empty value it returns 0, which selects the default.
 func leaseTTL(text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil

@@ -1,4 +1,4 @@
-// The lifetime of a daemon: its goroutines outside the actor tree, and the list of parts to stop.
+// This file manages a daemon's goroutines outside the actor tree, and the list of parts to stop.
 
 package daemon
 
@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// lifetime owns everything that must end when the daemon stops.
+// lifetime owns everything that must be stopped when the daemon stops.
 type lifetime struct {
 	log        *slog.Logger
-	ctx        context.Context // of background work; cancelled before the parts are stopped
+	ctx        context.Context // the context of background work; cancelled before the parts are stopped
 	cancel     context.CancelFunc
 	work       sync.WaitGroup
 	failed     chan error
@@ -57,16 +57,17 @@ func (l *lifetime) end(ctx context.Context, phase func(string)) error {
 func (l *lifetime) fail(err error) {
 	select {
 	case l.failed <- err:
-	default: // the daemon is ending already
+	default: // The daemon is already stopping.
 	}
 }
 
-// background runs f until Stop, and starts it again after a panic. An error ends the daemon.
+// background runs f until the daemon stops, and restarts it after a panic. An error stops the daemon.
 func (l *lifetime) background(name string, f func(context.Context) error) {
 	l.vital(name, func(ctx context.Context) error { return l.supervised.Run(ctx, name, f) })
 }
 
-// vital runs f once, until Stop. It is for work that cannot be started again: an error or a panic stops the daemon in order.
+// vital runs f once, until the daemon stops. It is for work that cannot be restarted, so an error or a panic causes a
+// graceful shutdown.
 func (l *lifetime) vital(name string, f func(context.Context) error) {
 	l.work.Go(func() {
 		if err := l.protect(name, func() error { return f(l.ctx) }); err != nil && l.ctx.Err() == nil {
@@ -75,12 +76,12 @@ func (l *lifetime) vital(name string, f func(context.Context) error) {
 	})
 }
 
-// aside runs a short piece of work that outlives its request. A panic is logged.
+// aside runs a short piece of work that outlives the request that started it. A panic is logged.
 func (l *lifetime) aside(f func()) {
 	l.work.Go(func() { _ = l.protect("diagnosis", func() error { f(); return nil }) })
 }
 
-// protect logs a panic of f with its stack, and returns it as an error.
+// protect calls f. If f panics, protect logs the panic with its stack and returns it as an error.
 func (l *lifetime) protect(name string, f func() error) error {
 	err := tasks.Protect(f)
 	if p := (*tasks.Panic)(nil); errors.As(err, &p) && p.Unlogged() {

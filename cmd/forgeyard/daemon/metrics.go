@@ -1,4 +1,4 @@
-// The metrics that are counted as fenced writes, guards and proposals pass.
+// This file holds the metrics of fenced writes, guards and proposals.
 
 package daemon
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// meters are counted where things pass; the rest is read at each scrape.
+// meters are the metrics that are updated as events occur. All others are computed at each scrape.
 type meters struct {
 	fences    *obs.Fences
 	guards    *obs.Guards

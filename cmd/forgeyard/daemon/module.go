@@ -1,4 +1,4 @@
-// Modules: the one seam through which a subsystem, ours or an embedder's, becomes part of the daemon.
+// This file adds modules to the daemon. Forgeyard's subsystems and an embedder's are added in the same way.
 
 package daemon
 
@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The seam is in package module.
+// These types are defined and documented in package module.
 type (
 	Module    = module.Module
 	Host      = module.Host
@@ -31,11 +31,11 @@ type (
 // moduleSet collects the modules of a starting daemon.
 type moduleSet struct {
 	life     *lifetime
-	migrator *store.Store // nil without postgres.owner: migrations are then skipped
+	migrator *store.Store // nil without postgres.owner, in which case migrations are skipped
 	modules  []Module
 }
 
-// addEmbedded makes and checks an embedder's modules.
+// addEmbedded creates, validates and adds an embedder's modules.
 func (s *moduleSet) addEmbedded(host Host, constructors []NewModule) error {
 	for _, newModule := range constructors {
 		m, err := newModule(host)
@@ -57,7 +57,7 @@ func (s *moduleSet) addEmbedded(host Host, constructors []NewModule) error {
 
 var roleName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]{0,31}$`)
 
-// checkModule refuses an embedder's module whose names are malformed or taken.
+// checkModule rejects an embedder's module if one of its names is malformed or already in use.
 func (s *moduleSet) checkModule(m Module) error {
 	if m.Name == "" || slices.ContainsFunc(s.modules, func(other Module) bool { return other.Name == m.Name }) {
 		return fmt.Errorf("module %q needs a name of its own", m.Name)
@@ -101,8 +101,8 @@ func (s *moduleSet) add(m Module) {
 
 var errNotMigrated = errors.New("the module's migrations have not been applied yet")
 
-// withMigrations applies a module's migrations in the background, for PostgreSQL may be away. Until then the daemon is
-// unready and the module's role waits.
+// withMigrations applies a module's migrations in the background, because PostgreSQL may be unavailable. Until they are
+// applied, the daemon is not ready and the module's role waits.
 func (s *moduleSet) withMigrations(m Module) Module {
 	applied := make(chan struct{})
 	set := migrations.Module{Name: m.Name, Files: m.Migrations}
@@ -147,7 +147,7 @@ func (s *moduleSet) withMigrations(m Module) Module {
 	return m
 }
 
-// fromModules concatenates one list of every module.
+// fromModules calls list for every module, and concatenates the results.
 func fromModules[T any](modules []Module, list func(Module) []T) []T {
 	var all []T
 	for _, m := range modules {
@@ -156,7 +156,7 @@ func fromModules[T any](modules []Module, list func(Module) []T) []T {
 	return all
 }
 
-// roleNames are the names that embedders gave their roles.
+// roleNames returns the names that embedders have given their roles.
 func roleNames(modules []Module) map[fsm.Role]string {
 	names := map[fsm.Role]string{}
 	for _, m := range modules {
@@ -167,7 +167,7 @@ func roleNames(modules []Module) map[fsm.Role]string {
 	return names
 }
 
-// customPermissions are those that modules have added.
+// customPermissions returns the permissions that modules have added.
 func customPermissions(modules []Module) []access.Permission {
 	return fromModules(modules, func(m Module) []access.Permission { return m.Permissions })
 }

@@ -1,4 +1,4 @@
-// What the daemon refuses of an embedder's module, and how it runs the module's background work.
+// This file tests which modules of an embedder are rejected, and how a module's background work is run.
 
 package daemon
 
@@ -36,7 +36,7 @@ func TestModulesWithBadNamesAreRefused(t *testing.T) {
 	}
 }
 
-func TestFailedBackgroundWorkEndsTheDaemon(t *testing.T) {
+func TestFailedBackgroundWorkStopsTheDaemon(t *testing.T) {
 	d := New(config.Config{}, Start{}, Outside{Logger: slog.New(slog.DiscardHandler), Now: time.Now})
 	broken := errors.New("broken")
 	set := moduleSet{life: d.life}

@@ -1,4 +1,4 @@
-// The OpenAPI document against the routes that a daemon mounts.
+// This file compares the OpenAPI document with the routes that a daemon mounts.
 
 package daemon
 

@@ -1,4 +1,5 @@
-// What a daemon is given: its sockets, clock and logger, and the options of embedders and tests.
+// This file defines what a daemon is given from outside: its sockets, clock and logger, and the options of embedders
+// and tests.
 
 package daemon
 
@@ -26,61 +27,91 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Outside is everything that a daemon uses of the world. The daemon owns the
-// sockets and listeners from New on and closes them in Stop.
+// Outside holds all of a daemon's external dependencies. From New on, the daemon owns the sockets and listeners, and it
+// closes them in Stop.
 type Outside struct {
-	Cluster  net.PacketConn // nil in standalone mode
-	Agents   net.PacketConn // nil in standalone mode without a certificate: agents demand one
-	API      net.Listener   // TCP, loopback unless api.tls is set; nil serves none
-	Admin    net.Listener   // administration socket; nil serves none
-	Identity *pki.Identity  // nil in standalone mode without a certificate
-	Probe    echo.Dial      // asks other nodes' ports for early election; nil: there is none
+	// Cluster is the UDP socket for other daemons. It is nil in standalone mode.
+	Cluster net.PacketConn
+	// Agents is the UDP socket for agents and hosts. It is nil in standalone mode without a certificate, because agents
+	// require one.
+	Agents net.PacketConn
+	// API is the TCP listener of the HTTP API, which must be on loopback unless api.tls is set. It may be nil.
+	API net.Listener
+	// Admin is the listener of the administration socket. It may be nil.
+	Admin net.Listener
+	// Identity holds the node's certificate. It is nil in standalone mode without one.
+	Identity *pki.Identity
+	// Probe dials the ports of other nodes for early election. If it is nil, early election is off.
+	Probe echo.Dial
 
-	Lifelines net.Listener      // TCP, on the address of Cluster: other voters hold lifelines to it; nil serves none
-	Lifeline  echo.DialLifeline // reaches the leader's; nil holds none
+	// Lifelines accepts TCP connections on the address of Cluster, by which other voters notice that this process has
+	// died. It may be nil.
+	Lifelines net.Listener
+	// Lifeline dials the leader's Lifelines listener. It may be nil.
+	Lifeline echo.DialLifeline
 
-	Tracer  trace.Tracer
-	Logger  *slog.Logger
-	Now     func() time.Time
-	Exit    func(code int, reason string)
-	Phase   func(part string) // hears which part starts or stops next; nil: nobody does
+	Tracer trace.Tracer
+	Logger *slog.Logger
+	Now    func() time.Time
+	Exit   func(code int, reason string)
+	// Phase is called with the name of each part before it starts or stops. It may be nil.
+	Phase   func(part string)
 	Version server.Version
 
-	ConfigWarnings []string    // for doctor
-	Modules        []NewModule // an embedder's own, after the built-in ones
+	// ConfigWarnings are shown by doctor.
+	ConfigWarnings []string
+	// Modules are an embedder's modules, which are added after the built-in ones.
+	Modules []NewModule
 
-	MigrationSteps []migration.Step     // an embedder's backfills and contracts, in order
-	Release        release.Destinations // an embedder's own publishers, beside those of the configuration
+	// MigrationSteps are an embedder's backfills and contracting migrations, in order.
+	MigrationSteps []migration.Step
+	// Release holds an embedder's publishers, in addition to the configured ones.
+	Release release.Destinations
 
-	Postgres  store.Dial                            // replaces the dialer of PostgreSQL in tests
-	Disk      Disk                                  // between the Raft engine and its disk; empty in production
-	Trailing  uint64                                // log entries that stay behind a snapshot; 0 in production: the engine's own number
-	Applied   func(index uint64, hash [32]byte)     // hears the coordination state's hash after every entry; nil but for harnesses
-	Watch     func(cluster.Backend) cluster.Backend // between the engine and who uses it; nil in production
-	Scheduler scheduler.Config                      // durations; Store, Dispatched and Logger are filled in
-	Deploy    deploy.Options                        // an embedder's Loader, and a harness's faults; empty in production
-	Source    source.Options                        // a harness's forges and faults; empty in production
-	Service   service.Options                       // a harness's faults; empty in production
-	Receivers http.RoundTripper                     // replaces the HTTP transport of notifications in tests
-	Actors    actors.Config                         // budget, back-off and AllowCrash; the rest is filled in
-	Polling   bool                                  // hear other daemons by polling alone: a session that listens would stop virtual time
+	// Postgres replaces the dialer for PostgreSQL in tests.
+	Postgres store.Dial
+	// Disk injects faults between Raft and its disk. It is empty in production.
+	Disk Disk
+	// Trailing is the number of log entries that are kept after a snapshot. In production it is 0, which selects the
+	// default.
+	Trailing uint64
+	// Applied receives the hash of the coordination state after every entry. Only test harnesses set it.
+	Applied func(index uint64, hash [32]byte)
+	// Watch wraps the coordination backend, so that a test can observe its use. It is nil in production.
+	Watch func(cluster.Backend) cluster.Backend
+	// Scheduler sets the scheduler's durations. The daemon overwrites its Store, Dispatched and Logger.
+	Scheduler scheduler.Config
+	// Deploy holds an embedder's Loader, and the faults of a test harness. It is empty in production.
+	Deploy deploy.Options
+	// Source holds the forges and faults of a test harness. It is empty in production.
+	Source source.Options
+	// Service holds the faults of a test harness. It is empty in production.
+	Service service.Options
+	// Receivers replaces the HTTP transport for notifications in tests.
+	Receivers http.RoundTripper
+	// Actors sets the restart budget, the backoff and AllowCrash. The daemon fills in its dependencies.
+	Actors actors.Config
+	// Polling makes the daemon poll for the changes of other daemons, instead of using LISTEN. Tests in virtual time
+	// need it, because a listening session would stop their clock.
+	Polling bool
 }
 
-// Disk stands between the Raft engine and its disk, where a harness makes writes slow, fail or hang. Nil fields change nothing.
+// Disk wraps Raft's access to its disk, so that a test harness can make writes slow, fail or hang. A nil field has no
+// effect.
 type Disk struct {
 	Log       func(raftnode.Log) raftnode.Log
-	Stable    func(raftnode.Stable) raftnode.Stable // term and vote
+	Stable    func(raftnode.Stable) raftnode.Stable // stores the term and the vote
 	Snapshots func(raftnode.Snapshots) raftnode.Snapshots
-	Probe     func() error // replaces the write that measures the disk
+	Probe     func() error // replaces the write that measures the disk's latency
 }
 
-// Start says how a daemon becomes a member when it is none yet.
+// Start says how a daemon that is not a member yet becomes one.
 type Start struct {
-	Bootstrap bool             // create the cluster
-	Token     membership.Token // join with this token; empty when none
+	Bootstrap bool             // create a new cluster
+	Token     membership.Token // if not empty, join an existing cluster with this token
 }
 
-// close closes what no part has taken over. Closing twice is harmless.
+// close closes the sockets and listeners. It ignores those that a part of the daemon has already closed.
 func (o Outside) close() error {
 	var errs []error
 	for _, c := range []interface{ Close() error }{o.Admin, o.API, o.Cluster, o.Agents, o.Lifelines} {

@@ -1,4 +1,4 @@
-// The first part of a daemon: its identity and settings, which every other part uses.
+// This file builds the first part of a daemon, which holds the identity and settings that every other part uses.
 
 package daemon
 
@@ -11,10 +11,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// protocol is what this build speaks; Max is also the highest feature version that it supports.
+// protocol is the range of protocol versions that this build supports. Max is also its highest feature version.
 var protocol = fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
 
-// process is what all parts of a daemon share. Its fields never change.
+// process holds what all parts of a daemon share. Its fields never change.
 type process struct {
 	cfg    config.Config
 	out    Outside
@@ -24,8 +24,9 @@ type process struct {
 	meters meters
 }
 
-// newProcess binds the data directory to the certificate's node, or in standalone
-// mode without a certificate to ids minted once, and takes a new incarnation.
+// newProcess determines the node's identity, and generates a new incarnation. The data directory must belong to the
+// node in the certificate. A standalone daemon without a certificate generates its ids at the first start, and stores
+// them.
 func newProcess(cfg config.Config, out Outside, life *lifetime) (*process, error) {
 	want, mustMatch := config.NodeState{Cluster: cluster.NewClusterID(), Node: cluster.NewNodeID()}, false
 	if out.Identity != nil {
@@ -46,7 +47,7 @@ func newProcess(cfg config.Config, out Outside, life *lifetime) (*process, error
 
 func (p *process) distributed() bool { return p.cfg.Cluster.Mode == config.Distributed }
 
-// member is what this node says of itself.
+// member returns the member entry that this node announces.
 func (p *process) member() fsm.Member {
 	return fsm.Member{
 		Node: p.self.Node, Incarnation: p.self.Incarnation, Name: p.self.Name, Endpoint: fsm.Endpoint(p.cfg.Cluster.Advertise),

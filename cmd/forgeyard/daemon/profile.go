@@ -1,4 +1,4 @@
-// The CPU profile of a running daemon. Its samples carry the path of their actor as a label.
+// This file serves a CPU profile of a running daemon. Each sample has the path of its actor as a label.
 
 package daemon
 
@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// profileFor is how long a profile records.
+// profileFor is the duration of a profile.
 const profileFor = 5 * time.Second
 
-// profileRoute is for the administration socket.
+// profileRoute returns the profiling route, which is served only on the administration socket.
 func profileRoute() access.Route {
 	return access.Route{
 		Method: http.MethodGet, Pattern: "/v1/debug/profile", Permission: access.ClusterManage,
@@ -30,7 +30,7 @@ func profileRoute() access.Route {
 				return err
 			}
 			w.Header().Set("Content-Type", "application/octet-stream")
-			_, _ = profile.WriteTo(w) // the client is gone
+			_, _ = profile.WriteTo(w) // An error means that the client has disconnected.
 			return nil
 		}),
 	}

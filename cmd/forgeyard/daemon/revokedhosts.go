@@ -1,4 +1,4 @@
-// Doctor's finding about hosts that were removed from the fleet and still try to connect.
+// This file produces doctor's finding about hosts that were removed from the fleet and still try to connect.
 
 package daemon
 
@@ -13,12 +13,13 @@ import (
 
 const (
 	codeRevokedHost = "FY-SVC-055"
-	// revokedHostMemory is far longer than the pause of a host's link, which tries every daemon in each round.
+	// revokedHostMemory is how long a refused host is reported. It is far longer than the retry interval of a host,
+	// which tries every daemon in each round.
 	revokedHostMemory = time.Minute
 )
 
-// revokedHosts remembers when each host was last refused. Only a certificate of this fleet can be revoked, so no stranger can
-// add a name. The zero value is ready, and is safe for concurrent use.
+// revokedHosts records when each revoked host was last refused. Only a certificate of this fleet can be revoked, so an
+// outsider cannot add names. The zero value is ready to use, and is safe for concurrent use.
 type revokedHosts struct {
 	mu        sync.Mutex
 	refusedAt map[string]time.Time

@@ -1,4 +1,4 @@
-// Roles: the coordination service, and the actor system that supervises the modules' roles and services.
+// This file starts the coordination service, and the actor system that supervises the modules' roles and services.
 
 package daemon
 
@@ -29,7 +29,8 @@ type roleRuntime struct {
 	system     *actors.System
 }
 
-// startRoles begins to follow the committed views. The reporter is set before the backend's first ping can carry a report.
+// startRoles starts the coordination service and the actor system. It sets the health reporter first, so that the
+// backend's pings carry a report before any role is assigned.
 func startRoles(p *process, db *database, c *consensus, modules builtins, later *laterParts) (*roleRuntime, error) {
 	specs := runnable(modules.all, p.cfg.Roles)
 	roles := make([]fsm.Role, len(specs))
@@ -62,14 +63,12 @@ func startRoles(p *process, db *database, c *consensus, modules builtins, later 
 	return &roleRuntime{log: p.log, backend: c.backend, service: trees, reporter: reporter, status: status, reconciler: reconciler, system: system}, nil
 }
 
-// releaseBound is how long a stopping daemon tries to release its roles and to
-// hand leadership over. Without a quorum neither is possible; the leader to come
-// vacates the roles of a silent node anyway.
+// releaseBound is how long a stopping daemon tries to release its roles and transfer leadership. Neither is possible
+// without a quorum, and the next leader vacates the roles of a silent node anyway.
 const releaseBound = 2 * time.Second
 
-// stop revokes every guard, ends the trees and the actor system, and hands
-// leadership over. It runs before everything else stops, so that roles are
-// released and not lost.
+// stop revokes every guard, stops the role instances and the actor system, and transfers leadership. It runs before any
+// other part stops, so that the roles are released immediately instead of timing out.
 func (r *roleRuntime) stop(ctx context.Context) error {
 	r.reporter.leaving.Store(true)
 	release, cancel := context.WithTimeout(ctx, releaseBound)
@@ -85,8 +84,8 @@ func (r *roleRuntime) stop(ctx context.Context) error {
 	return r.system.Stop(ctx)
 }
 
-// runnable lists the modules' roles that this daemon may run. The setting roles chooses among Forgeyard's own; an
-// embedder's role runs wherever its module is.
+// runnable returns the modules' roles that this daemon may run. The roles setting selects among Forgeyard's own roles,
+// whereas an embedder's role can run wherever its module is present.
 func runnable(modules []Module, allowed []fsm.Role) []actors.RoleSpec {
 	var specs []actors.RoleSpec
 	for _, m := range modules {
@@ -105,16 +104,17 @@ type healthReporter struct {
 	service    *cluster.Service
 	operations *operations.Node
 	roles      []fsm.Role
-	leaving    atomic.Bool // the roles are being given up for good
-	// system closes the report cycle: the actors place roles by the reports, and a report names the actors that fail.
-	// It is set before any role can become active.
+	leaving    atomic.Bool // set when the daemon begins to release its roles for shutdown
+	// system is set late because of a cycle: the actors place roles according to the reports, and a report names the
+	// actors that fail. It is set before any role can become active.
 	system atomic.Pointer[actors.System]
-	// observer measures the links. It reads this node's report too, and so is set after the reporter is in use.
+	// observer measures the latency to other nodes. It also reads this node's report, so it is set after the reporter
+	// is in use.
 	observer atomic.Pointer[health.Observer]
 }
 
-// report is what this node tells the leader with every ping. A node that stops
-// runs no role any more, or the leader would hand it back what it has released.
+// report returns the health report that this node sends to the leader with every ping. A stopping node reports no
+// runnable roles, because the leader would otherwise reassign to it the roles that it has just released.
 func (r *healthReporter) report() cluster.HealthReport {
 	roles := r.roles
 	writable, since := r.store.Writable()

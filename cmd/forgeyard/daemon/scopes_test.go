@@ -1,4 +1,5 @@
-// The table of scopes: every route whose permission can be limited, asked with limited tokens, against a reviewed file.
+// This file calls every route whose permission can be limited to a scope with limited tokens, and compares the results
+// with a reviewed table.
 
 package daemon
 
@@ -16,8 +17,8 @@ import (
 
 const scopesFile = "testdata/authorization_scopes.txt"
 
-// nameFixed makes every request of a route one about shop/staging. Finding the name may need a database, so
-// testkit/suites/api tests that.
+// nameFixed makes every request to a route concern shop/staging. Finding the real name may need a database, so that is
+// tested in testkit/suites/api.
 func nameFixed(scope *access.Scope) *access.Scope {
 	if scope == nil || scope.Name == nil {
 		return scope

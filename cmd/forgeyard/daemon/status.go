@@ -1,4 +1,5 @@
-// What this node knows of the cluster, and how followers ask the leader for what only it knows.
+// This file collects this node's view of the fleet's status, and lets followers fetch the facts that only the leader
+// knows.
 
 package daemon
 
@@ -17,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Control methods of the status model. Facts travel as JSON, the form in which
-// the API shows them.
+// These are the control methods for the status. The facts are sent as JSON, which is the form in which the API shows
+// them.
 const (
 	methodFacts = "facts"
 	methodEcho  = "echo"
@@ -26,11 +27,11 @@ const (
 
 // fleetStatus is this node's knowledge of the leader and the members.
 type fleetStatus struct {
-	ctx      context.Context // ends when the daemon stops
+	ctx      context.Context // cancelled when the daemon stops
 	observer *health.Observer
 }
 
-// observe starts to watch the leader and the members. The caller sets the fields of cfg that describe the roles.
+// observe starts watching the leader and the members. The caller sets the fields of cfg that describe the roles.
 func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *fleetStatus {
 	_, cfg.Election, _ = c.cfg.Cluster.Timers.Scaled()
 	cfg.Coordination, cfg.Now, cfg.Logger = c.backend, c.out.Now, c.log
@@ -46,7 +47,7 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 		})
 		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
-			if cbor.Unmarshal(body, &witness) == nil { // the first release sends "true"
+			if cbor.Unmarshal(body, &witness) == nil { // The first release sends "true" instead.
 				commits.Learn(witness)
 			}
 			return true, nil
@@ -59,7 +60,7 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 	return &fleetStatus{ctx: c.life.ctx, observer: observer}
 }
 
-// Scheduler tells whether somebody schedules now, and why not when nobody does.
+// Scheduler reports whether any daemon is scheduling jobs now, and if not, why.
 func (s *fleetStatus) Scheduler() scheduler.RoleState {
 	status := health.Build(s.observer.Observe(s.ctx))
 	for _, row := range status.RoleRows {
@@ -75,7 +76,7 @@ func (s *fleetStatus) Scheduler() scheduler.RoleState {
 	return scheduler.RoleState{Reason: "no node has ever been given the role"}
 }
 
-// statusCalls are the observer's requests to other daemons.
+// statusCalls makes the observer's requests to other daemons.
 type statusCalls struct {
 	nodes   *transport.Endpoint
 	commits *commitwitness.Witness
@@ -90,7 +91,7 @@ func (s *statusCalls) askFacts(ctx context.Context, leader fsm.NodeID) (health.F
 	return f, json.Unmarshal(text, &f)
 }
 
-// echo probes a member, and tells it what PostgreSQL has acknowledged.
+// echo probes a member. The request also tells it the latest commit that PostgreSQL is known to have acknowledged.
 func (s *statusCalls) echo(ctx context.Context, n fsm.NodeID) error {
 	witness, err := json.Marshal(s.commits.Known())
 	if err != nil {

@@ -1,4 +1,4 @@
-// Tracing: spans leave the daemon over OTLP when the standard OTEL_* variables ask for it.
+// This file exports trace spans over OTLP, if the standard OTEL_* variables enable that.
 
 package daemon
 
@@ -27,8 +27,9 @@ import (
 // flushTimeout is how long a stopping daemon tries to send its last spans.
 const flushTimeout = 2 * time.Second
 
-// startTracing sets the global tracer provider if the environment names a receiver. stop sends what is left.
-// A setting that this build cannot serve is a warning: the variables are often set for a whole host.
+// startTracing sets the global tracer provider if the environment names a receiver. The stop function flushes the
+// remaining spans. An unsupported setting causes only a warning, because these variables are often set for a whole
+// machine.
 func startTracing(cfg config.Config, version string, log *slog.Logger) (stop func(), err error) {
 	exporter := os.Getenv("OTEL_TRACES_EXPORTER")
 	protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "http/protobuf")
@@ -65,8 +66,8 @@ func startTracing(cfg config.Config, version string, log *slog.Logger) (stop fun
 	}, nil
 }
 
-// traceFence records a takeover, a failure, or a write that is part of a trace. The scheduler's routine writes would
-// be hundreds of traces a second.
+// traceFence records a span for a fenced operation if it raises the fence, fails, or is part of an existing trace.
+// Tracing the scheduler's routine writes would produce hundreds of traces a second.
 func traceFence(ctx context.Context, op store.Operation) {
 	if op.Kind != store.OperationRaise && op.Err == nil && !trace.SpanFromContext(ctx).IsRecording() {
 		return
