@@ -1,4 +1,5 @@
-// The two halves of a backup's description: where an environment's backups go, and how a service makes its files safe to copy.
+// This file defines the two halves of a backup's configuration: where an environment's backups are stored, and how a
+// service makes its files safe to copy.
 
 package model
 
@@ -12,18 +13,21 @@ import (
 	"time"
 )
 
-// Backup says where and when an environment is backed up. It is not part of a revision, so a change takes effect at once
-// and a rollback does not undo it.
+// Backup says where and when an environment is backed up. It is not part of a revision, so a change takes effect
+// immediately and a rollback does not undo it.
 type Backup struct {
-	Repository string   `json:"repository"`     // as restic writes it, such as s3:https://s3.example.org/backups/db
-	Cron       string   `json:"cron,omitempty"` // "": DefaultBackupCron
-	Zone       string   `json:"zone,omitempty"` // "": UTC
-	Keep       Keep     `json:"keep,omitzero"`
-	Secrets    []string `json:"secrets"`           // variables that restic gets; a name may begin with BACKUP_, which restic does not see
-	Timeout    Duration `json:"timeout,omitempty"` // of a backup, and of each step of a restore or a move; 0: DefaultBackupTimeout
+	Repository string `json:"repository"`     // in restic's syntax, such as s3:https://s3.example.org/backups/db
+	Cron       string `json:"cron,omitempty"` // defaults to DefaultBackupCron
+	Zone       string `json:"zone,omitempty"` // the time zone of Cron; defaults to UTC
+	Keep       Keep   `json:"keep,omitzero"`
+	// Secrets names the secrets that restic gets as variables. A prefix BACKUP_ is removed from the name first.
+	Secrets []string `json:"secrets"`
+	// Timeout limits a backup, and each step of a restore or a move. It defaults to DefaultBackupTimeout.
+	Timeout Duration `json:"timeout,omitempty"`
 }
 
-// Keep is how many snapshots stay, as in restic's options --keep-last, --keep-hourly and so on. The zero value keeps all.
+// Keep says how many snapshots are kept, like restic's options --keep-last, --keep-hourly and so on. The zero value
+// keeps all of them.
 type Keep struct {
 	Last    int `json:"last,omitempty"`
 	Hourly  int `json:"hourly,omitempty"`
@@ -33,33 +37,38 @@ type Keep struct {
 	Yearly  int `json:"yearly,omitempty"`
 }
 
-// BackupSteps is the key `backup` of service.yaml.
+// BackupSteps is the `backup` section of service.yaml.
 type BackupSteps struct {
-	Dump    []string `json:"dump,omitempty"`    // writes a consistent copy into one of Volumes, and runs as a task does
-	Load    []string `json:"load,omitempty"`    // reads that copy into a new server, before its port opens
-	Volumes []string `json:"volumes,omitempty"` // the only volumes that are copied; none: all, and the data folder
-	Stop    bool     `json:"stop,omitempty"`    // the service is stopped during the copy
+	// Dump is a command that writes a consistent copy of the data into one of Volumes. It runs like a task.
+	Dump []string `json:"dump,omitempty"`
+	// Load is a command that reads that copy into a new server, before the server's port is opened.
+	Load []string `json:"load,omitempty"`
+	// Volumes lists the volumes to copy. If it is empty, all volumes and the data folder are copied.
+	Volumes []string `json:"volumes,omitempty"`
+	// Stop makes the service stop for the duration of the copy.
+	Stop bool `json:"stop,omitempty"`
 }
 
-// The defaults of a backup.
+// These are the defaults of a Backup.
 const (
 	DefaultBackupCron    = "0 3 * * *"
 	DefaultBackupTimeout = 6 * time.Hour
 )
 
-// The tasks that an environment has if it has a backup. No task of a service can have such a name.
+// These tasks exist in every environment that has a backup. A service's own tasks cannot have such names.
 const (
 	BackupTask      = "@backup"
 	BackupCheckTask = "@backup-check" // frees the space of deleted snapshots, and checks the repository
 	BackupInitTask  = "@backup-init"  // creates the repository, and runs only on request
-	// BackupAcceptTask lets old snapshots be deleted again after a much smaller one or a failed check. It runs only on request.
+	// BackupAcceptTask allows old snapshots to be deleted again, after a much smaller snapshot or a failed check has
+	// suspended that. It runs only on request.
 	BackupAcceptTask = "@backup-accept"
 )
 
 // IsBackupTask reports whether a task is one of those that run restic.
 func IsBackupTask(name string) bool { return strings.HasPrefix(name, "@") }
 
-// TimeLimit is Timeout or its default.
+// TimeLimit returns Timeout or its default.
 func (b Backup) TimeLimit() time.Duration {
 	return cmp.Or(time.Duration(b.Timeout), DefaultBackupTimeout)
 }
@@ -76,24 +85,28 @@ func (b Backup) Tasks() map[string]Task {
 	}
 }
 
-// ResticVariable returns the name under which restic gets a secret. The prefix lets a service have secrets of its own,
-// such as AWS_ACCESS_KEY_ID, beside those of its backup.
+// ResticVariable returns the name of the variable in which restic gets a secret. The optional prefix BACKUP_ lets a
+// service and its backup each have their own value of a secret such as AWS_ACCESS_KEY_ID.
 func ResticVariable(secret string) string { return strings.TrimPrefix(secret, "BACKUP_") }
 
 var (
-	// resticVariables leaves out the variables that make restic run a command or read a file of the host.
+	// resticVariables matches the variables that may be passed to restic. It excludes those that would make restic run
+	// a command or read a file on the host.
 	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|` +
 		`AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)|` +
 		`B2_ACCOUNT_(ID|KEY)|AZURE_(ACCOUNT_(NAME|KEY|SAS)|ENDPOINT_SUFFIX)|(OS|ST)_[A-Z_]{1,40})$`)
 	repositoryPattern = regexp.MustCompile(`^(s3|rest|b2|azure|swift):[[:graph:]]{1,500}$`)
-	// loginInAddress also finds a password with a slash, which a parser of URLs takes for a path.
+	// loginInAddress matches credentials in a repository's address. It also finds a password that contains a slash,
+	// which a URL parser would treat as a path.
 	loginInAddress = regexp.MustCompile(`^((?:s3|rest):(?:https?:)?(?://)?)(?:[^/@]*:[^/].*|[^/@]*:/[^/].*|[^/]*)@`)
-	// bucketAsServer is how other tools name a bucket. restic takes its first part for a server.
+	// bucketAsServer matches the form s3://BUCKET that other tools use. restic would treat the bucket's name as a
+	// server.
 	bucketAsServer = regexp.MustCompile(`^s3://[^./:]+(/|$)`)
 	placeholder    = regexp.MustCompile(`\$[{(A-Za-z_]|\{\{|[<>]`)
 )
 
-// ShownRepository returns the address without a login, which earlier releases did not always refuse.
+// ShownRepository returns the repository's address with any credentials masked. Earlier releases did not always reject
+// an address that contained them.
 func (b Backup) ShownRepository() string {
 	return loginInAddress.ReplaceAllString(b.Repository, "${1}***@")
 }
@@ -124,7 +137,8 @@ func (b Backup) check() error {
 	var variables []string
 	for i, name := range b.Secrets {
 		variable := ResticVariable(name)
-		if !resticVariables.MatchString(variable) { // not quoted, because it may be the secret itself
+		// The error does not quote the name, because the user may have given the secret's value.
+		if !resticVariables.MatchString(variable) {
 			return fmt.Errorf("secrets[%d]: give the name of one of restic's credentials, such as RESTIC_PASSWORD or AWS_ACCESS_KEY_ID", i)
 		}
 		if slices.Contains(variables, variable) {
@@ -179,8 +193,8 @@ func (s Service) checkBackupSteps() error {
 
 func (b BackupSteps) leavesOut(volume string) bool { return !slices.Contains(b.Volumes, volume) }
 
-// CheckBackupFits says why the service cannot be backed up as an environment's settings ask. The error begins with the
-// field's path.
+// CheckBackupFits returns an error if the service cannot be backed up as the environment's settings require. The error
+// begins with the field's path.
 func (s Service) CheckBackupFits(settings Settings) error {
 	if settings.Backup == nil {
 		return nil
@@ -191,7 +205,8 @@ func (s Service) CheckBackupFits(settings Settings) error {
 	return s.CheckCopyIsSafe()
 }
 
-// CheckSecretsApart fails if the service names a secret of the environment's backup. settings must have a backup.
+// CheckSecretsApart returns an error if the service names a secret that belongs to the environment's backup. The
+// settings must have a backup.
 func (s Service) CheckSecretsApart(settings Settings) error {
 	for i, name := range s.Secrets {
 		if slices.Contains(settings.Backup.Secrets, name) {
@@ -202,7 +217,8 @@ func (s Service) CheckSecretsApart(settings Settings) error {
 	return nil
 }
 
-// CheckCopyIsSafe fails for a service whose files cannot be copied while it runs, and which does not say what to do instead.
+// CheckCopyIsSafe returns an error if the service's files cannot be copied while it runs, and it configures neither a
+// dump nor a stop.
 func (s Service) CheckCopyIsSafe() error {
 	if protocol, _ := s.web(); protocol == ProtocolTCP && len(s.Backup.Dump) == 0 && !s.Backup.Stop {
 		return errors.New("protocol: the files of a running tcp service are not a backup; add backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
@@ -211,5 +227,5 @@ func (s Service) CheckCopyIsSafe() error {
 	return nil
 }
 
-// IsZero reports whether no step is set. Such a value stays out of a revision's id.
+// IsZero reports whether no step is set. Such a value is omitted from the hash that forms a revision's id.
 func (b BackupSteps) IsZero() bool { return len(b.Dump)+len(b.Load)+len(b.Volumes) == 0 && !b.Stop }

@@ -1,4 +1,4 @@
-// The addresses of repositories.
+// This file tests the validation of the addresses of backup repositories.
 
 package model
 

@@ -1,4 +1,4 @@
-// The documents of commands that run once: the starts of tasks, and those of `env exec`.
+// This file defines the API types for commands that run once, which are the runs of tasks and of `env exec`.
 
 package model
 
@@ -8,30 +8,30 @@ import (
 	"time"
 )
 
-// CommandState is where a command stands.
+// CommandState is the state of a Command.
 type CommandState string
 
-// The states of a command.
+// These are the states of a command.
 const (
 	CommandWaiting   CommandState = "waiting"
 	CommandRunning   CommandState = "running"
 	CommandSucceeded CommandState = "succeeded"
 	CommandFailed    CommandState = "failed"
-	CommandLost      CommandState = "lost"   // its host has not said how it ended
+	CommandLost      CommandState = "lost"   // its host has not reported the result
 	CommandMissed    CommandState = "missed" // it never started
 )
 
 // Final reports whether a command stays in this state.
 func (s CommandState) Final() bool { return s != CommandWaiting && s != CommandRunning }
 
-// Command is one start of a task, or one command of `env exec`.
+// Command is one run of a task, or one invocation of `env exec`.
 type Command struct {
 	Meta
-	ID          string       `json:"id"` // ULID
+	ID          string       `json:"id"` // a ULID
 	Environment string       `json:"environment"`
 	Task        string       `json:"task,omitempty"`
-	DueAt       *time.Time   `json:"due_at,omitempty"` // absent if a person has asked for it
-	Run         []string     `json:"run,omitempty"`    // of `env exec`; only those with env.exec see it
+	DueAt       *time.Time   `json:"due_at,omitempty"` // the scheduled time; absent if it was requested manually
+	Run         []string     `json:"run,omitempty"`    // the arguments of `env exec`; shown only to callers with env.exec
 	State       CommandState `json:"state"`
 	Host        string       `json:"host,omitempty"`
 	Version     string       `json:"version,omitempty"`
@@ -41,43 +41,45 @@ type Command struct {
 	RequestedBy string       `json:"requested_by"`
 	RequestedAt time.Time    `json:"requested_at"`
 	StartedAt   *time.Time   `json:"started_at,omitempty"`
-	LeaseUntil  *time.Time   `json:"lease_until,omitempty"` // by then it has ended, even if its host is silent
+	LeaseUntil  *time.Time   `json:"lease_until,omitempty"` // when it will have stopped at the latest, even if its host is silent
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
-	Log         string       `json:"log,omitempty"` // the end of its output; only in the document of one command
-	// HostNote is what the caller of a new exec should know about the choice of its host.
+	Log         string       `json:"log,omitempty"` // the tail of its output; omitted in lists
+	// HostNote tells the caller of a new `env exec` anything important about how its host was chosen.
 	HostNote string `json:"host_note,omitempty"`
 }
 
-// CommandList is an environment's commands, newest first.
+// CommandList lists an environment's commands, newest first.
 type CommandList struct {
 	Meta
 	Commands []Command `json:"commands"`
-	Next     string    `json:"next,omitempty"` // give it as "after" for the next page
+	Next     string    `json:"next,omitempty"` // the value of the "after" parameter for the next page
 }
 
-// TaskStatus is a task of the live revision.
+// TaskStatus describes a task of the live revision.
 type TaskStatus struct {
 	Name   string     `json:"name"`
 	Cron   string     `json:"cron,omitempty"`
 	Zone   string     `json:"zone,omitempty"`
 	NextAt *time.Time `json:"next_at,omitempty"`
-	Open   *Command   `json:"open,omitempty"` // waits or runs
-	Last   *Command   `json:"last,omitempty"` // the newest that has ended
+	Open   *Command   `json:"open,omitempty"` // the run that is waiting or running, if any
+	Last   *Command   `json:"last,omitempty"` // the newest run that has finished
 }
 
-// ExecRequest is the body of `env exec`.
+// ExecRequest is the request body of `env exec`.
 type ExecRequest struct {
-	Run      []string `json:"run"`
-	Host     string   `json:"host,omitempty"`    // "": the home, or the host with the oldest volumes, or any
-	Timeout  Duration `json:"timeout,omitempty"` // 0: DefaultCommandTimeout
-	Input    bool     `json:"input,omitempty"`   // without it, standard input is empty
+	Run []string `json:"run"`
+	// Host selects where the command runs. By default that is the home, or else the host with the oldest volumes, or
+	// else any host.
+	Host     string   `json:"host,omitempty"`
+	Timeout  Duration `json:"timeout,omitempty"` // defaults to DefaultCommandTimeout
+	Input    bool     `json:"input,omitempty"`   // whether the caller sends standard input
 	Terminal *Window  `json:"terminal,omitempty"`
-	Term     string   `json:"term,omitempty"` // the command's TERM, if it has a terminal; "": xterm
+	Term     string   `json:"term,omitempty"` // the value of TERM if there is a terminal; defaults to xterm
 }
 
 var terminalName = regexp.MustCompile(`^[A-Za-z0-9._+-]{0,64}$`)
 
-// Validate says what is wrong with the request. The error begins with the field's path.
+// Validate returns an error if the request is invalid. The error begins with the field's path.
 func (r ExecRequest) Validate() error {
 	if len(r.Run) == 0 {
 		return checkArguments("run", []string{""})
@@ -97,23 +99,24 @@ type Window struct {
 	Columns uint16 `json:"columns"`
 }
 
-// MaxCommandData bounds the bytes of one CommandInput, and of one CommandOutput.
+// MaxCommandData is the maximum number of data bytes in one CommandInput or CommandOutput.
 const MaxCommandData = 64 << 10
 
-// CommandInput is what its caller sends to a command of `env exec`. Sending the same one again does no harm.
+// CommandInput is a message from the caller of `env exec` to its command. It is safe to send the same message again.
 type CommandInput struct {
-	Offset int64   `json:"offset,omitempty"` // of Data in the whole input
+	Offset int64   `json:"offset,omitempty"` // the position of Data in the whole input
 	Data   []byte  `json:"data,omitempty"`
-	Close  bool    `json:"close,omitempty"`  // the input ends after Data
+	Close  bool    `json:"close,omitempty"`  // closes the input after Data
 	Signal string  `json:"signal,omitempty"` // INT, TERM, HUP, QUIT, KILL, USR1 or USR2
-	Serial int     `json:"serial,omitempty"` // of Signal, counted from 1
+	Serial int     `json:"serial,omitempty"` // numbers the signals, starting at 1
 	Window *Window `json:"window,omitempty"`
 }
 
-// CommandInputResult answers a CommandInput.
+// CommandInputResult is the response to a CommandInput.
 type CommandInputResult struct {
 	Meta
-	Taken bool `json:"taken"` // false: the command has not started or is not reading, so send it again
+	// Taken is false if the command has not started or is not reading. The caller must then send the input again.
+	Taken bool `json:"taken"`
 }
 
 // Chunk is a piece of a command's output.
@@ -122,13 +125,15 @@ type Chunk struct {
 	Stderr bool   `json:"stderr,omitempty"`
 }
 
-// CommandOutput is the next part of the output of a command of `env exec`. Secrets are not masked in it.
+// CommandOutput is the next part of the output of an `env exec` command. Secrets are not masked in it.
 type CommandOutput struct {
 	Meta
-	Chunks  []Chunk `json:"chunks"`
-	Next    int64   `json:"next"`              // give it as "after", which also lets the host forget these chunks
-	Dropped bool    `json:"dropped,omitempty"` // output is missing before these chunks
-	// Relayed says that another daemon holds the host's link. Large amounts of data go faster through that one.
+	Chunks []Chunk `json:"chunks"`
+	// Next is the "after" parameter of the next request. Passing it also lets the host discard these chunks.
+	Next    int64 `json:"next"`
+	Dropped bool  `json:"dropped,omitempty"` // whether output was lost before these chunks
+	// Relayed reports that the host is connected to another daemon. Large amounts of data are faster through that
+	// daemon.
 	Relayed bool     `json:"relayed,omitempty"`
-	Ended   *Command `json:"ended,omitempty"` // no more output follows
+	Ended   *Command `json:"ended,omitempty"` // the final state; set when no more output follows
 }

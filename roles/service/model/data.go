@@ -1,4 +1,5 @@
-// The documents about an environment's data: its home, its volumes, its backups, and the requests that move them.
+// This file defines the API types for an environment's data: its home, its volumes, its backups, and the requests that
+// move them. The home is the one host that holds an environment's data and runs its service.
 
 package model
 
@@ -8,16 +9,16 @@ import (
 	"time"
 )
 
-// Data says where an environment's files are, and how they are protected.
+// Data says where an environment's files are stored, and how they are backed up.
 type Data struct {
 	Home     string        `json:"home,omitempty"`    // the only host that runs the service
-	Volumes  []string      `json:"volumes,omitempty"` // of the revision that is live, or was live last
+	Volumes  []string      `json:"volumes,omitempty"` // the volumes of the revision that is live, or was live last
 	SetAside []SetAside    `json:"set_aside,omitempty"`
 	Backup   *BackupStatus `json:"backup,omitempty"`
-	Notes    []string      `json:"notes,omitempty"` // what its operator should know or do
+	Notes    []string      `json:"notes,omitempty"` // advice for the operator
 }
 
-// SetAside is a folder with data that no longer serves. Only a person deletes it.
+// SetAside is a folder whose data is no longer in use. It is never deleted automatically.
 type SetAside struct {
 	Host  string `json:"host,omitempty"`
 	Path  string `json:"path"`
@@ -27,7 +28,7 @@ type SetAside struct {
 // BackupStatus is the state of an environment's backups.
 type BackupStatus struct {
 	Repository string     `json:"repository"`
-	Last       *Snapshot  `json:"last,omitempty"` // the newest complete one
+	Last       *Snapshot  `json:"last,omitempty"` // the newest complete snapshot
 	NextAt     *time.Time `json:"next_at,omitempty"`
 	Overdue    bool       `json:"overdue,omitempty"`
 }
@@ -38,29 +39,29 @@ type Snapshot struct {
 	Time    time.Time `json:"time"`
 	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
 	Version string    `json:"version,omitempty"` // the version that was live at the time
-	Bytes   int64     `json:"bytes,omitempty"`   // of its files; 0: unknown
+	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
 }
 
-// SnapshotList is what the repository held after an environment's last backup, newest first.
+// SnapshotList lists the snapshots that the repository held after an environment's last backup, newest first.
 type SnapshotList struct {
 	Meta
 	Snapshots []Snapshot `json:"snapshots"`
-	Older     int        `json:"older,omitempty"` // how many older snapshots the list leaves out
+	Older     int        `json:"older,omitempty"` // the number of older snapshots that are not listed
 }
 
-// RestoreRequest is the body of `env restore`.
+// RestoreRequest is the request body of `env restore`.
 type RestoreRequest struct {
-	Snapshot string `json:"snapshot,omitempty"` // "": the newest complete one
-	To       string `json:"to,omitempty"`       // the host; "": the home
-	From     string `json:"from,omitempty"`     // the environment whose backup is restored; "": this one
-	Version  string `json:"version,omitempty"`  // the release that starts; "": the one that is live, or was live last
-	// OldHomeIsOff confirms that a home which is absent does not run the service any more.
+	Snapshot string `json:"snapshot,omitempty"` // defaults to the newest complete snapshot
+	To       string `json:"to,omitempty"`       // the target host; defaults to the home
+	From     string `json:"from,omitempty"`     // the environment whose backup is restored; defaults to this one
+	Version  string `json:"version,omitempty"`  // the release to start; defaults to the one that is live, or was live last
+	// OldHomeIsOff confirms that the current home, which is disconnected, no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
 var snapshotID = regexp.MustCompile(`^([0-9a-f]{8,64}|latest)?$`)
 
-// Validate says what is wrong with the request.
+// Validate returns an error if the request is invalid.
 func (r RestoreRequest) Validate() error {
 	if !snapshotID.MatchString(r.Snapshot) {
 		return ErrInvalid.Because("%.80q is not the id of a snapshot", r.Snapshot).Hinted("list them with: forgeyard env backup ENV --list")
@@ -71,25 +72,26 @@ func (r RestoreRequest) Validate() error {
 	return nil
 }
 
-// MoveRequest is the body of `env move`.
+// MoveRequest is the request body of `env move`.
 type MoveRequest struct {
-	To string `json:"to"` // the host
+	To string `json:"to"` // the target host
 }
 
-// HomeRequest is the body of `env home`, which makes a host the home and copies nothing.
+// HomeRequest is the request body of `env home`, which makes a host the home without copying any data.
 type HomeRequest struct {
 	Host string `json:"host"`
-	// OldHomeIsOff confirms that a home which is absent does not run the service any more.
+	// OldHomeIsOff confirms that the current home, which is disconnected, no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
-// MovesData reports whether the action replaces the volumes that serve.
+// MovesData reports whether the action replaces the volumes that the service uses.
 func (a Action) MovesData() bool { return a == Restore || a == Move }
 
-// HomeIsOff reports whether the settings say that every host runs the service on volumes of its own.
+// HomeIsOff reports whether the settings have `home: false`, which makes every host run the service on its own volumes.
 func (s Settings) HomeIsOff() bool { return s.Home != nil && !*s.Home }
 
-// IsDatabase reports whether the service is a tcp service with volumes, which gets a home if it runs on one host.
+// IsDatabase reports whether the service is a tcp service with volumes. Such a service gets a home if it runs on a
+// single host.
 func (s Service) IsDatabase() bool { return s.Protocol == ProtocolTCP && len(s.Volumes) > 0 }
 
 // VolumeNames returns the names of the service's volumes, sorted.

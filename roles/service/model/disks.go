@@ -1,4 +1,4 @@
-// The file systems of a host, and when their free space is too little.
+// This file describes the file systems of a host, and decides when they are running out of space.
 
 package model
 
@@ -11,12 +11,13 @@ import (
 
 // Disk is a file system that holds a keeper's folder, its images, or volumes.
 type Disk struct {
-	Path       string `json:"path"` // of a folder on it
+	Path       string `json:"path"` // the path of a folder on the file system
 	Free       int64  `json:"free"` // in bytes
 	Size       int64  `json:"size"`
 	FreeInodes int64  `json:"free_inodes,omitempty"`
-	Inodes     int64  `json:"inodes,omitempty"` // absent: it has no fixed number of them
-	// Environments have their data or volumes on it. The field is absent if all environments of the host depend on the disk.
+	Inodes     int64  `json:"inodes,omitempty"` // the total number of inodes; absent if that is not fixed
+	// Environments lists the environments that have data or volumes on this disk. It is absent if all of the host's
+	// environments depend on the disk.
 	Environments []string `json:"environments,omitempty"`
 }
 
@@ -25,20 +26,20 @@ func (d Disk) Concerns(environment string) bool {
 	return len(d.Environments) == 0 || slices.Contains(d.Environments, environment)
 }
 
-// Low reports whether space is about to run out. That is below a tenth of the disk, but at least 1 GiB and at most 10 GiB.
-// A disk under 4 GiB is low below a quarter.
+// Low reports whether the disk is running out of space or inodes. The threshold for free space is a tenth of the disk,
+// but at least 1 GiB and at most 10 GiB. For a disk under 4 GiB it is a quarter.
 func (d Disk) Low() bool {
 	return d.Free < max(min(d.Size/10, 10<<30), min(d.Size/4, 1<<30)) || d.lowOnInodes()
 }
 
 func (d Disk) lowOnInodes() bool { return d.FreeInodes < d.Inodes/20 }
 
-// Full reports whether writes fail, or are about to.
+// Full reports whether writes to the disk are failing, or are about to fail.
 func (d Disk) Full() bool {
 	return d.Free < min(d.Size/20, 64<<20) || d.FreeInodes < min(d.Inodes/20, 100)
 }
 
-// String describes the free space, like "the disk of /var/lib/forgeyard-host is full: 0 B of 40 GiB free".
+// String describes the free space, for example "the disk of /var/lib/forgeyard-host is full: 0 B of 40 GiB free".
 func (d Disk) String() string {
 	text, state := "the disk of "+d.Path, " has "
 	if d.Full() {
@@ -53,7 +54,7 @@ func (d Disk) String() string {
 	return text
 }
 
-// FullestDisk returns the disk that needs attention first; nil if there is none.
+// FullestDisk returns the disk that most urgently needs attention, or nil if the list is empty.
 func FullestDisk(disks []Disk) *Disk {
 	before := func(a, b Disk) bool {
 		switch {

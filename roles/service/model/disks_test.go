@@ -1,4 +1,4 @@
-// When a disk counts as nearly full, or as full.
+// This file tests when a disk counts as nearly full or as full.
 
 package model
 

@@ -1,4 +1,4 @@
-// The requests and the answers of the API.
+// This file defines the API's requests and responses for hosts, environments and rollouts.
 
 package model
 
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Meta begins every top-level document.
+// Meta holds the fields with which every top-level JSON document begins.
 type Meta struct {
 	APIVersion string `json:"apiVersion,omitempty"`
 	Kind       string `json:"kind,omitempty"`
@@ -18,26 +18,27 @@ type Host struct {
 	Meta
 	Name         string     `json:"name"` // the id in its certificate
 	Labels       []string   `json:"labels"`
-	Present      bool       `json:"present"` // it is connected, and so is its keeper
+	Present      bool       `json:"present"` // whether both the host's link and its keeper are connected
 	KeeperError  string     `json:"keeper_error,omitempty"`
-	Node         string     `json:"node,omitempty"` // the daemon that holds its link
+	Node         string     `json:"node,omitempty"` // the daemon that the host is connected to
 	Build        string     `json:"build,omitempty"`
-	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent: it has never connected
-	Environments []string   `json:"environments"`        // that it serves
-	// Capabilities say what its keeper can do beyond what the first keepers could.
+	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent if it has never connected
+	Environments []string   `json:"environments"`        // the environments that it serves
+	// Capabilities lists the features that the host's keeper supports in addition to those of the first release.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// Disks are known while it is present, unless its keeper or its daemon is too old to report them.
+	// Disks is set while the host is connected, unless its keeper or its daemon is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
-	// Notes say what a change of its labels means for the data of environments. Only the answer to that change has them.
+	// Notes explain how a change of the host's labels affects the data of environments. They appear only in the
+	// response to that change.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Carries reports whether the host has all the labels.
+// Carries reports whether the host has all of the labels. It returns false for an empty list.
 func (h Host) Carries(labels []string) bool {
 	return len(labels) > 0 && !slices.ContainsFunc(labels, func(l string) bool { return !slices.Contains(h.Labels, l) })
 }
 
-// HostList is the answer of GET /v1/hosts.
+// HostList is the response of GET /v1/hosts.
 type HostList struct {
 	Meta
 	Hosts []Host `json:"hosts"`
@@ -46,13 +47,13 @@ type HostList struct {
 // LabelRequest changes a host's labels. Adding KEY=VALUE replaces the other values of that key.
 type LabelRequest struct {
 	Add    []string `json:"add,omitempty"`
-	Remove []string `json:"remove,omitempty"` // labels, or keys
+	Remove []string `json:"remove,omitempty"` // whole labels, or only their keys
 }
 
-// Action is what a rollout was asked to do.
+// Action is the operation that a rollout performs.
 type Action string
 
-// The actions.
+// These are the actions of a rollout.
 const (
 	Deploy   Action = "deploy"
 	Rollback Action = "rollback"
@@ -62,28 +63,28 @@ const (
 	Move     Action = "move"
 )
 
-// State is where a rollout stands.
+// State is the state of a Rollout.
 type State string
 
-// The states of a rollout. Live, Reverted and Failed have a receipt.
+// These are the states of a rollout. A rollout that is Live, Reverted or Failed has a receipt.
 const (
 	Waiting    State = "waiting"
 	Running    State = "running"
 	Live       State = "live"
-	Reverted   State = "reverted"   // every host has confirmed that the prior revision serves
-	Failed     State = "failed"     // some host has not
-	Superseded State = "superseded" // by a newer request, before it began
-	Refused    State = "refused"    // it changed nothing
-	Aborted    State = "aborted"    // before it began
+	Reverted   State = "reverted"   // every host has confirmed that it serves the prior revision
+	Failed     State = "failed"     // at least one host has not confirmed the revert
+	Superseded State = "superseded" // a newer request replaced it before it began
+	Refused    State = "refused"    // it was refused, and changed nothing
+	Aborted    State = "aborted"    // it was aborted before it began
 )
 
 // Final reports whether a rollout stays in this state.
 func (s State) Final() bool { return s != Waiting && s != Running }
 
-// Phase is what a running rollout waits for.
+// Phase is the stage that a running rollout is in.
 type Phase string
 
-// The phases, in order. Any of them may be followed by Revert.
+// These are the phases of a rollout, in order. Any of them may be followed by Revert.
 const (
 	Stage   Phase = "stage"
 	Prepare Phase = "prepare"
@@ -96,57 +97,59 @@ const (
 	Revert  Phase = "revert"
 )
 
-// The phases that restores and moves have between Prepare and Apply.
+// Restores and moves have these additional phases between Prepare and Apply.
 const (
-	Copy     Phase = "copy"     // the old home backs up its volumes while it serves
-	Handover Phase = "handover" // the old home stops, and for a move backs up what has changed
-	Fetch    Phase = "fetch"    // the new home writes the snapshot beside its volumes
+	Copy     Phase = "copy"     // the old home backs up its volumes while it keeps serving
+	Handover Phase = "handover" // the old home stops and, for a move, backs up what has changed
+	Fetch    Phase = "fetch"    // the new home downloads the snapshot next to its volumes
 )
 
-// PhaseStart says when a phase began.
+// PhaseStart records when a phase began.
 type PhaseStart struct {
 	Phase Phase     `json:"phase"`
 	At    time.Time `json:"at"`
 }
 
-// RolloutRequest is the body of deploy, rollback, restart and stop.
+// RolloutRequest is the request body for a deploy, rollback, restart or stop.
 type RolloutRequest struct {
-	// Version is what to deploy ("": the live one, else the followed channel's), or to roll back to ("": the one before).
+	// Version is the release to deploy or to roll back to. For a deploy it defaults to the live version, or else to
+	// that of the followed channel. For a rollback it defaults to the previous version.
 	Version string `json:"version,omitempty"`
-	Absent  *int   `json:"absent,omitempty"` // in place of the environment's
+	Absent  *int   `json:"absent,omitempty"` // overrides the environment's Policy.Absent
 }
 
 // Rollout is one attempt to change what an environment runs.
 type Rollout struct {
 	Meta
-	ID          string       `json:"id"` // ULID
+	ID          string       `json:"id"` // a ULID
 	Environment string       `json:"environment"`
 	Action      Action       `json:"action"`
 	Version     string       `json:"version,omitempty"`
 	Revision    string       `json:"revision,omitempty"`
 	State       State        `json:"state"`
-	Phase       Phase        `json:"phase,omitempty"` // while it runs
+	Phase       Phase        `json:"phase,omitempty"` // set only while it is running
 	Phases      []PhaseStart `json:"phases,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
-	Absent      []string     `json:"absent,omitempty"` // hosts that are left out
+	Absent      []string     `json:"absent,omitempty"` // the hosts that were left out
 	RequestedBy string       `json:"requested_by"`
 	RequestedAt time.Time    `json:"requested_at"`
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
-	Undone      bool         `json:"undone,omitempty"` // a rollback has followed it, or is about to
-	// Commit is the hash of the commit that its release was built from, if that is known.
+	Undone      bool         `json:"undone,omitempty"` // whether a rollback has followed it, or is about to
+	// Commit is the hash of the Git commit that the release was built from, if that is known.
 	Commit string `json:"commit,omitempty"`
-	// SkippedSecrets names the secrets whose newest value a rollback has not taken, because that has made a restart fail.
+	// SkippedSecrets lists the secrets for which a rollback did not use the newest value, because that value made a
+	// restart fail.
 	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
-	// To is the host to which a restore or a move takes the data, and Snapshot what that host has restored.
+	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
-	// The rest is only in the document of one rollout.
-	Hosts   []HostStatus `json:"hosts,omitempty"` // as they report now, while it is the environment's latest
+	// The remaining fields are omitted in lists.
+	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
-	// UndoneBy is the id of the rollback that Undone speaks of.
+	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
-	// WatchFailure says on which host and why it has failed its watch.
+	// WatchFailure says on which host, and why, the revision failed during the watch period after the rollout.
 	WatchFailure string `json:"watch_failure,omitempty"`
 }
 
@@ -154,28 +157,30 @@ type Rollout struct {
 type HostStatus struct {
 	Name     string `json:"name"`
 	Present  bool   `json:"present"`
-	Version  string `json:"version,omitempty"` // that it serves
+	Version  string `json:"version,omitempty"` // the version that the host serves
 	Revision string `json:"revision,omitempty"`
-	Current  bool   `json:"current"` // it serves what is live
+	Current  bool   `json:"current"` // whether the host serves the live revision
 	Healthy  bool   `json:"healthy"`
-	Restarts int    `json:"restarts,omitempty"` // after a crash, within ten minutes
+	Restarts int    `json:"restarts,omitempty"` // restarts after a crash in the last ten minutes
 	Watching bool   `json:"watching,omitempty"`
-	Holds    bool   `json:"holds,omitempty"`    // it runs a revision that the database has lost
-	Rejected string `json:"rejected,omitempty"` // why it has switched back from what is live
+	Holds    bool   `json:"holds,omitempty"`    // whether it runs a revision that the database has lost
+	Rejected string `json:"rejected,omitempty"` // why it has switched back from the live revision
 	Problem  string `json:"problem,omitempty"`
 	GaveUp   bool   `json:"gave_up,omitempty"` // the host has stopped trying to start the live revision; see Problem
-	Step     Step   `json:"step,omitempty"`    // reached in the environment's latest rollout
+	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
-	Warning  string `json:"warning,omitempty"` // about a service that counts as healthy
-	// Processes has the healthy and the wanted copies of each named process, like "web 1/1, worker 2/2".
+	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
+	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker
+	// 2/2".
 	Processes string `json:"processes,omitempty"`
-	// ProcessRestarts splits Restarts by the named processes that have any, like "web: 1, worker.2: 4".
+	// ProcessRestarts breaks Restarts down by process, such as "web: 1, worker.2: 4". It omits processes without
+	// restarts.
 	ProcessRestarts string `json:"process_restarts,omitempty"`
 	// Disk is the fullest of the disks that the environment depends on.
 	Disk *Disk `json:"disk,omitempty"`
 }
 
-// Receipt is the immutable record of how a rollout ended.
+// Receipt is the immutable record of a rollout's outcome.
 type Receipt struct {
 	Rollout       string        `json:"rollout"`
 	Environment   string        `json:"environment"`
@@ -183,32 +188,33 @@ type Receipt struct {
 	Outcome       State         `json:"outcome"`
 	Version       string        `json:"version,omitempty"`
 	Revision      string        `json:"revision,omitempty"`
-	Image         string        `json:"image,omitempty"`    // a registry's name, with the digest that it has resolved to
-	Snapshot      string        `json:"snapshot,omitempty"` // the snapshot that a restore or a move has used
+	Image         string        `json:"image,omitempty"`    // the image's name in a registry, with the digest that it resolved to
+	Snapshot      string        `json:"snapshot,omitempty"` // the snapshot that a restore or a move used
 	PriorVersion  string        `json:"prior_version,omitempty"`
 	PriorRevision string        `json:"prior_revision,omitempty"`
 	Hosts         []HostOutcome `json:"hosts"`
 	Reason        string        `json:"reason,omitempty"`
-	Warning       string        `json:"warning,omitempty"` // about the candidate
-	Log           []string      `json:"log,omitempty"`     // the failed candidate's last lines
+	Warning       string        `json:"warning,omitempty"` // a warning about the new revision
+	Log           []string      `json:"log,omitempty"`     // the last lines of output of a new revision that failed
 	RequestedBy   string        `json:"requested_by"`
 	StartedAt     time.Time     `json:"started_at"`
 	FinishedAt    time.Time     `json:"finished_at"`
-	Epoch         uint64        `json:"epoch,string"` // of the coordinator that wrote it
+	Epoch         uint64        `json:"epoch,string"` // the epoch of the coordinator that wrote the receipt
 }
 
-// HostOutcome is one host's part in a receipt.
+// HostOutcome is the outcome of a rollout on one host.
 type HostOutcome struct {
-	Name    string `json:"name"`
-	Outcome string `json:"outcome"` // committed, reverted, unconfirmed, absent, or ordered for a rollback or a stop
+	Name string `json:"name"`
+	// Outcome is committed, reverted, unconfirmed or absent. For a rollback or a stop it is ordered.
+	Outcome string `json:"outcome"`
 	Detail  string `json:"detail,omitempty"`
 }
 
-// RolloutList is an environment's history, newest first.
+// RolloutList lists an environment's rollouts, newest first.
 type RolloutList struct {
 	Meta
 	Rollouts []Rollout `json:"rollouts"`
-	Next     string    `json:"next,omitempty"` // give it as "after" for the next page
+	Next     string    `json:"next,omitempty"` // the value of the "after" parameter for the next page
 }
 
 // Environment is a service on a set of hosts.
@@ -218,65 +224,72 @@ type Environment struct {
 	Settings Settings     `json:"settings"`
 	SetBy    string       `json:"set_by"`
 	SetAt    time.Time    `json:"set_at"`
-	Changed  bool         `json:"changed,omitempty"` // the settings differ from those of the live revision
-	Live     *Rollout     `json:"live,omitempty"`    // the rollout that was decided last
-	Latest   *Rollout     `json:"latest,omitempty"`  // a later one: the one in flight, or else the newest
+	Changed  bool         `json:"changed,omitempty"` // whether the settings differ from those of the live revision
+	Live     *Rollout     `json:"live,omitempty"`    // the last rollout that went live
+	Latest   *Rollout     `json:"latest,omitempty"`  // a later rollout: the one in progress, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
-	Behind   string       `json:"behind,omitempty"` // why it neither runs what its channel has published, nor is on its way there
-	// Failure is the last error of a rollout or of tasks that cannot go on. The coordinator keeps retrying. A list of environments leaves it out.
+	// Behind is the reason why the environment is neither running nor deploying the version that its channel has
+	// published.
+	Behind string `json:"behind,omitempty"`
+	// Failure is the last error of a rollout or of tasks that cannot make progress. The coordinator keeps retrying. It
+	// is omitted in lists.
 	Failure string `json:"failure,omitempty"`
-	// NewerSecrets names the stored secrets whose newest value waits for a restart. A list of environments leaves it out.
+	// NewerSecrets lists the stored secrets whose newest value takes effect only after a restart. It is omitted in
+	// lists.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`
 	Domains      []Domain     `json:"domains,omitempty"`
-	Tasks        []TaskStatus `json:"tasks,omitempty"` // of the live revision
-	// Secrets names the secrets that the live revision gets. A list of environments leaves it out.
+	Tasks        []TaskStatus `json:"tasks,omitempty"` // the tasks of the live revision
+	// Secrets lists the names of the secrets that the live revision gets. It is omitted in lists.
 	Secrets []string `json:"secrets,omitempty"`
-	// LastHour is absent without a request in that time. A list of environments leaves it out.
+	// LastHour summarises the last hour's requests. It is absent if there were none, and is omitted in lists.
 	LastHour *Traffic `json:"last_hour,omitempty"`
 	// Data is absent if the environment has no volumes, no home and no backup.
 	Data *Data `json:"data,omitempty"`
-	// Health is absent if the environment is not meant to run anything, or if the daemon is of an earlier release.
+	// Health is absent if the environment is not meant to run anything, or if the daemon is from an earlier release.
 	Health *EnvironmentHealth `json:"health,omitempty"`
 }
 
-// EnvironmentList is the answer of GET /v1/environments.
+// EnvironmentList is the response of GET /v1/environments.
 type EnvironmentList struct {
 	Meta
 	Environments []Environment `json:"environments"`
 }
 
-// Plan is what a deployment would do now.
+// Plan describes what a rollout would do if it were started now.
 type Plan struct {
 	Meta
-	Environment string   `json:"environment"`
-	Version     string   `json:"version"`
-	Revision    string   `json:"revision,omitempty"`
-	Service     Kind     `json:"service,omitempty"`
-	Protocol    Protocol `json:"protocol,omitempty"` // only of a service behind the proxy, whose Service is http for every protocol
+	Environment string `json:"environment"`
+	Version     string `json:"version"`
+	Revision    string `json:"revision,omitempty"`
+	Service     Kind   `json:"service,omitempty"`
+	// Protocol is set only for a service behind the proxy. Its Service is "http" whatever the protocol.
+	Protocol    Protocol `json:"protocol,omitempty"`
 	LiveVersion string   `json:"live_version,omitempty"`
 	Changes     []string `json:"changes"`
 	Hosts       []string `json:"hosts"`
 	Absent      []string `json:"absent,omitempty"`
 	Policy      Policy   `json:"policy,omitzero"`
-	Problems    []string `json:"problems"` // none: it would begin
+	Problems    []string `json:"problems"` // empty if the rollout could start
 	Notes       []string `json:"notes,omitempty"`
 }
 
-// Logs are the last lines of an environment's output.
+// Logs holds the last lines of an environment's output.
 type Logs struct {
 	Meta
 	Hosts   []HostLog `json:"hosts"`
-	Omitted int       `json:"omitted,omitempty"` // hosts that were not asked; name one to read it
+	Omitted int       `json:"omitted,omitempty"` // the number of hosts that were not queried; name one to read its log
 }
 
-// HostLog is the output on one host.
+// HostLog holds the log lines from one host.
 type HostLog struct {
 	Host  string `json:"host"`
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
-	Next  string `json:"next,omitempty"` // give it as "after" for the lines that follow; an older keeper has none
-	// The rest answers a request for pages.
-	Paged bool   `json:"paged,omitempty"` // false: the host or a daemon is too old, and Text has its last lines, unfiltered
-	More  bool   `json:"more,omitempty"`  // the search is not complete, even if Text is empty; ask again with Next
-	Note  string `json:"note,omitempty"`  // about lines that are no longer kept
+	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; older keepers do not set it
+	// The remaining fields are set only in the response to a paged request.
+	// Paged is false if the host or a daemon is too old for paging. Text then holds the last lines, unfiltered.
+	Paged bool `json:"paged,omitempty"`
+	// More means that the search is incomplete, even if Text is empty. Repeat the request with Next.
+	More bool   `json:"more,omitempty"`
+	Note string `json:"note,omitempty"` // a note about lines that have already been deleted
 }

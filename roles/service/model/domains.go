@@ -1,4 +1,4 @@
-// Domains and their certificates, and the folders that the proxy serves itself.
+// This file defines domains and their certificates, and the static folders that the proxy serves itself.
 
 package model
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The refusals about domains.
+// These errors are returned by the routes for domains.
 var (
 	ErrDomain      = &access.Fault{Status: http.StatusConflict, Code: "FY-DOMAIN-001", Message: "the environment cannot have this domain"}
 	ErrCertificate = &access.Fault{
@@ -31,19 +31,19 @@ var (
 // TLS says where the certificates of an environment's domains come from. The zero value is TLSAuto.
 type TLS string
 
-// The choices of TLS.
+// These are the values of TLS.
 const (
-	TLSAuto TLS = "auto" // from the ACME authority; the fleet signs names below localhost itself
-	TLSOwn  TLS = "own"  // from forgeyard domain set
-	TLSNone TLS = "none" // plain HTTP, for hosts behind a balancer
+	TLSAuto TLS = "auto" // from the ACME authority, except that the fleet itself signs names under localhost
+	TLSOwn  TLS = "own"  // uploaded with `forgeyard domain set`
+	TLSNone TLS = "none" // plain HTTP, for hosts behind a load balancer
 )
 
 // Certificate describes a certificate, without its key.
 type Certificate struct {
-	Name      string    `json:"name"` // under which it is stored: a domain, or a wildcard
+	Name      string    `json:"name"` // the domain or wildcard under which it is stored
 	Issuer    string    `json:"issuer"`
-	Serial    string    `json:"serial"` // in hex
-	Digest    string    `json:"digest"` // of the whole chain
+	Serial    string    `json:"serial"` // in hexadecimal
+	Digest    string    `json:"digest"` // the digest of the whole chain
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
 }
@@ -51,44 +51,45 @@ type Certificate struct {
 // DomainState is the overall state of a domain.
 type DomainState string
 
-// The states of a domain.
+// These are the states of a domain.
 const (
-	DomainReady   DomainState = "ready"   // its present hosts serve it, with a valid certificate if it needs one
-	DomainWaiting DomainState = "waiting" // for its hosts or the authority
-	DomainWarning DomainState = "warning" // it is served, but its certificate is about to run out or cannot be renewed
+	DomainReady   DomainState = "ready"   // its connected hosts serve it, with a valid certificate if it needs one
+	DomainWaiting DomainState = "waiting" // it is waiting for its hosts or for the certificate authority
+	DomainWarning DomainState = "warning" // it is served, but its certificate expires soon or cannot be renewed
 	DomainFailing DomainState = "failing" // visitors get an error
-	DomainUnused  DomainState = "unused"  // an own certificate that no environment needs
+	DomainUnused  DomainState = "unused"  // an uploaded certificate that no environment uses
 )
 
-// Domain is a name that an environment answers to.
+// Domain is a host name at which an environment is served.
 type Domain struct {
 	Name        string       `json:"name"`
 	Environment string       `json:"environment,omitempty"`
 	TLS         TLS          `json:"tls"`
 	State       DomainState  `json:"state"`
-	Detail      string       `json:"detail,omitempty"` // why it is not ready; it quotes the authority
+	Detail      string       `json:"detail,omitempty"` // why it is not ready, with any message from the authority
 	Certificate *Certificate `json:"certificate,omitempty"`
-	NextOrder   time.Time    `json:"next_order,omitzero"` // the renewal, or the next try after a failure
+	NextOrder   time.Time    `json:"next_order,omitzero"` // the time of the next renewal, or of the next retry after a failure
 }
 
-// DomainList is the answer of the routes of domains.
+// DomainList is the response of the routes for domains.
 type DomainList struct {
 	Meta
 	Domains []Domain `json:"domains"`
-	// LocalAuthority is the certificate, in PEM, that signs the names below localhost. It exists once one was needed.
+	// LocalAuthority is the PEM certificate of the authority that signs names under localhost. It is created when it is
+	// first needed.
 	LocalAuthority string `json:"local_authority,omitempty"`
 }
 
-// CertificateRequest stores a certificate of the team's own. Both fields are PEM.
+// CertificateRequest uploads a certificate that the user has obtained elsewhere. Both fields are in PEM format.
 type CertificateRequest struct {
 	Chain string `json:"chain"`
 	Key   string `json:"key"`
 }
 
-// Public reports whether the environment gets requests.
+// Public reports whether the environment receives requests, through a port or a domain.
 func (s Settings) Public() bool { return s.Listen != "" || len(s.Domains) > 0 }
 
-// Wildcard returns the wildcard that covers a name; "" if none can.
+// Wildcard returns the wildcard name that covers a domain, or "" if there is none.
 func Wildcard(name string) string {
 	if first, rest, ok := strings.Cut(name, "."); ok && first != "" {
 		return "*." + rest
@@ -96,10 +97,10 @@ func Wildcard(name string) string {
 	return ""
 }
 
-// IsLocal reports whether a name is one that only the visitor's own machine can answer.
+// IsLocal reports whether a name is under localhost, and so resolves only to the visitor's own machine.
 func IsLocal(name string) bool { return strings.HasSuffix(name, ".localhost") }
 
-// The bounds of domains and static folders.
+// These are the maximum numbers of domains and of static folders.
 const (
 	maxDomains = 100
 	maxStatic  = 32
@@ -107,7 +108,7 @@ const (
 
 var domainName = regexp.MustCompile(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// CheckDomain checks a name, or a wildcard such as *.example.org.
+// CheckDomain returns an error unless name is a valid domain or a wildcard such as *.example.org.
 func CheckDomain(name string) error {
 	switch {
 	case len(name) <= 253 && domainName.MatchString(name):
@@ -144,21 +145,21 @@ func (s Settings) checkDomains() error {
 
 // Mount is one entry of `static`, in normalized form.
 type Mount struct {
-	Prefix string // it begins and ends with a slash
-	Folder string // below the revision's own
-	// InImage is the folder of the image that a host copies to Folder; "" for a folder of the release.
+	Prefix string // the URL path prefix, which begins and ends with a slash
+	Folder string // relative to the revision's folder
+	// InImage is the folder of the image that a host copies to Folder. It is empty for a folder of the release.
 	InImage string
 }
 
-// imagePrefix begins a line of static that names a folder of the image.
+// imagePrefix marks a value of `static` as a folder of the image.
 const imagePrefix = "image:"
 
-// inImage returns the folder of the image that a line of static names, if it names one.
+// inImage returns the image folder that a value of `static` names, and reports whether it names one.
 func inImage(folder string) (string, bool) {
 	return strings.TrimPrefix(folder, imagePrefix), strings.HasPrefix(folder, imagePrefix+"/")
 }
 
-// Mounts returns the lines of static, the longest prefix first.
+// Mounts returns the entries of `static`, with the longest prefix first.
 func (s Service) Mounts() (mounts []Mount) {
 	for prefix, folder := range s.Static {
 		m := Mount{Prefix: strings.TrimSuffix(prefix, "/") + "/", Folder: path.Clean(folder)}
@@ -195,7 +196,8 @@ func (s Service) checkStatic() error {
 	return nil
 }
 
-// checkStaticFiles finds a misspelled folder. Only a host can tell what an archive holds.
+// checkStaticFiles checks that each static folder exists and can be served. The contents of an archive cannot be
+// checked here, because only a host unpacks it.
 func (s Service) checkStaticFiles(files []File, settings Settings) error {
 	for _, m := range s.Mounts() {
 		inside := func(f File) bool { return strings.HasPrefix(f.Name, m.Folder+"/") }
@@ -211,13 +213,13 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 	return nil
 }
 
-// WritesTo reports whether a folder and one of writable overlap.
+// WritesTo reports whether a folder overlaps one of the service's writable folders.
 func (s Service) WritesTo(folder string) bool {
 	return slices.ContainsFunc(s.Writable, func(dir string) bool { return overlap(folder, path.Clean(dir)) })
 }
 
-// Publishes reports whether others than the service must be able to read a folder of the revision: the proxy, or the
-// web server of a service without a process.
+// Publishes reports whether a folder of the revision must be readable by a process other than the service. That is
+// either the proxy or, for a service without a process, an external web server.
 func (s Service) Publishes(folder string) bool {
 	return !s.HasProcess() || slices.ContainsFunc(s.Mounts(), func(m Mount) bool { return overlap(m.Folder, path.Clean(folder)) })
 }

@@ -1,4 +1,4 @@
-// The refusals of the routes of environments and hosts.
+// This file defines the errors of the routes for environments and hosts.
 
 package model
 
@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The errors. `forgeyard explain CODE` has their long texts.
+// These are the errors of the API. `forgeyard explain CODE` prints the full description of each.
 var (
 	ErrInvalid = &access.Fault{
 		Status: http.StatusUnprocessableEntity, Code: "FY-SVC-001", Message: "a name or a setting is not valid", Hint: "correct the named field",

@@ -1,43 +1,45 @@
-// Whether an environment serves its users.
+// This file describes whether an environment is serving its users.
 
 package model
 
 import "slices"
 
-// HealthState says how well a live environment serves.
+// HealthState says how well a live environment is working.
 type HealthState string
 
-// The states of a live environment, from best to worst.
+// These are the health states, from best to worst.
 const (
 	Healthy  HealthState = "healthy"
-	Degraded HealthState = "degraded" // it serves, but not with all its hosts or processes
+	Degraded HealthState = "degraded" // it serves, but some of its hosts or processes do not
 	Failing  HealthState = "failing"  // most of its requests fail
 	Down     HealthState = "down"     // no host is known to serve it
 )
 
-// EnvironmentHealth is the judgement that doctor, the notifications and the metrics also present.
+// EnvironmentHealth is the assessment of an environment. Doctor, the notifications and the metrics show the same one.
 type EnvironmentHealth struct {
-	State    HealthState `json:"state"`
-	Problems []Problem   `json:"problems,omitempty"` // the most urgent first; a healthy environment can have some, such as a failed backup
+	State HealthState `json:"state"`
+	// Problems are sorted with the most urgent first. Even a healthy environment can have some, such as a failed
+	// backup.
+	Problems []Problem `json:"problems,omitempty"`
 }
 
 // Problem is one thing that is wrong with an environment.
 type Problem struct {
-	Code   string `json:"code"` // of doctor's finding
+	Code   string `json:"code"` // the code of doctor's finding
 	Detail string `json:"detail"`
 	Fix    string `json:"fix,omitempty"`
 }
 
-// HealthState returns "" if the environment is not meant to run anything. For the answer of an earlier release's daemon, which
-// has no Health, it only tells whether all hosts serve.
+// HealthState returns the environment's health, or "" if it is not meant to run anything. A daemon of an earlier
+// release sends no Health, so the result is then Healthy if all hosts serve, and Degraded otherwise.
 func (e Environment) HealthState() HealthState {
-	falters := func(h HostStatus) bool { return !h.Present || !h.Current || !h.Healthy }
+	notServing := func(h HostStatus) bool { return !h.Present || !h.Current || !h.Healthy }
 	switch {
 	case e.Health != nil:
 		return e.Health.State
 	case e.Live == nil || e.Live.Action == Stop:
 		return ""
-	case len(e.Hosts) == 0 || slices.ContainsFunc(e.Hosts, falters):
+	case len(e.Hosts) == 0 || slices.ContainsFunc(e.Hosts, notServing):
 		return Degraded
 	}
 	return Healthy

@@ -1,4 +1,4 @@
-// The rules of a service's image.
+// This file validates a service's container image and its container settings.
 
 package model
 
@@ -92,7 +92,8 @@ func (s Service) checkPort(port int) error {
 	return nil
 }
 
-// checkImageSource demands a tag or a digest of a registry's name, so that a misspelt folder never pulls a stranger's image.
+// checkImageSource checks that the image is in the release or in a registry. A registry's name must have a tag or a
+// digest, so that a misspelled folder name never pulls someone else's image.
 func (s Service) checkImageSource(files []File) error {
 	switch {
 	case s.Image == "" || s.hasLayout(files):
@@ -106,10 +107,10 @@ func (s Service) checkImageSource(files []File) error {
 	return nil
 }
 
-// Unresolved reports whether the image is a registry's name whose digest is not known yet.
+// Unresolved reports whether the image comes from a registry and its digest is not known yet.
 func (r Revision) Unresolved() bool { return r.Pull && r.ImageDigest == "" }
 
-// PinnedImage returns a registry's name with the digest that it has resolved to; "" if there is none.
+// PinnedImage returns the image's name in its registry with the resolved digest, or "" if no digest has been resolved.
 func (r Revision) PinnedImage() string {
 	if r.ImageDigest == "" {
 		return ""

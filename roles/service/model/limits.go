@@ -1,4 +1,4 @@
-// The limits of a container's memory and processor time.
+// This file defines the limits on a container's memory and processor time.
 
 package model
 
@@ -11,13 +11,13 @@ import (
 	"strings"
 )
 
-// Limits bound one container. An empty field means no limit.
+// Limits restricts the resources of one container. An empty field means no limit.
 type Limits struct {
 	Memory Memory `json:"memory,omitempty"`
 	CPUs   CPUs   `json:"cpus,omitempty"`
 }
 
-// Or fills the empty fields from defaults.
+// Or returns l with its empty fields taken from defaults.
 func (l Limits) Or(defaults Limits) Limits {
 	return Limits{Memory: cmp.Or(l.Memory, defaults.Memory), CPUs: cmp.Or(l.CPUs, defaults.CPUs)}
 }
@@ -27,13 +27,13 @@ type Memory string
 
 var memoryPattern = regexp.MustCompile(`^([0-9]{1,6}(?:\.[0-9]{1,3})?) ?([mgt])(i?b?)$`)
 
-// Bytes returns the size; 0 if there is none, or if it is malformed.
+// Bytes returns the size in bytes, or 0 if it is empty or malformed.
 func (m Memory) Bytes() int64 {
 	parts := memoryPattern.FindStringSubmatch(strings.ToLower(string(m)))
 	if parts == nil {
 		return 0
 	}
-	size, _ := strconv.ParseFloat(parts[1], 64) // the pattern admits only numbers
+	size, _ := strconv.ParseFloat(parts[1], 64) // The pattern matches only valid numbers.
 	unit := 1024.0
 	if parts[3] == "b" {
 		unit = 1000
@@ -47,7 +47,7 @@ func (m Memory) Bytes() int64 {
 // CPUs is a number of processors, such as "0.5".
 type CPUs string
 
-// Count returns the number; 0 if there is none, or if it is malformed.
+// Count returns the number of processors, or 0 if it is empty or malformed.
 func (c CPUs) Count() float64 {
 	if n, err := strconv.ParseFloat(string(c), 64); err == nil && n >= 0.01 && n <= 4096 {
 		return n
@@ -55,7 +55,8 @@ func (c CPUs) Count() float64 {
 	return 0
 }
 
-// minMemory leaves room for the container's first process, which is this program.
+// minMemory is the lowest memory limit. It leaves room for the container's first process, which is the forgeyard
+// binary.
 const minMemory = 32 << 20
 
 func (l Limits) check() error {

@@ -1,4 +1,5 @@
-// The two logs of an environment on a host: the format of their lines, and the questions that a host answers about them.
+// This file defines the two logs that a host keeps for an environment, which are its output and its requests, and the
+// queries on them.
 
 package model
 
@@ -11,19 +12,19 @@ import (
 	"time"
 )
 
-// LogTime is the layout of the time in both logs, which is in UTC. Such times sort as text.
+// LogTime is the time layout in both logs. Times are in UTC, so they sort correctly as text.
 const LogTime = "2006-01-02T15:04:05.000Z"
 
 // LogQuery selects lines of one log. The zero value selects all output.
 type LogQuery struct {
-	Requests bool      `json:"requests,omitempty"` // the request log, and not the output
+	Requests bool      `json:"requests,omitempty"` // selects the request log instead of the output
 	Since    time.Time `json:"since,omitzero"`
 	Until    time.Time `json:"until,omitzero"`
 	Grep     string    `json:"grep,omitempty"`    // a regular expression in Go's syntax
 	Process  string    `json:"process,omitempty"` // such as web, worker, worker.2, the name of a task, or proxy
 }
 
-// Validate says what is wrong with the query. The error begins with the field's name.
+// Validate returns an error if the query is invalid. The error begins with the field's name.
 func (q LogQuery) Validate() error {
 	switch _, err := regexp.Compile(q.Grep); {
 	case len(q.Grep) > 1024 || len(q.Process) > 64:
@@ -38,8 +39,8 @@ func (q LogQuery) Validate() error {
 	return nil
 }
 
-// CheckLogProcess returns an error that lists the names in the live revision's log, if process is not one of them. It
-// returns nil while no host runs the environment, because the names are then unknown.
+// CheckLogProcess returns an error if process is not one of the names in the live revision's log. The error lists the
+// valid names. It returns nil while no host runs the environment, because the names are then unknown.
 func (e Environment) CheckLogProcess(process string) error {
 	var names []string
 	for _, h := range e.Hosts {
@@ -68,30 +69,30 @@ func (e Environment) CheckLogProcess(process string) error {
 // LogLine is one line of either log.
 type LogLine struct {
 	Host    string `json:"host"`
-	Time    string `json:"time"` // see LogTime
+	Time    string `json:"time"` // in the layout LogTime
 	Version string `json:"version,omitempty"`
-	Process string `json:"process,omitempty"` // "" for the only process of a service, for `before`, and in lines of earlier keepers
-	// Text is what the process has written. A line of the keeper's own begins with "== ".
+	Process string `json:"process,omitempty"` // empty for a service's only process, for `before`, and for older keepers
+	// Text is the line that the process wrote. Lines that the keeper itself adds begin with "== ".
 	Text    string   `json:"text,omitempty"`
-	Request *Request `json:"request,omitempty"` // in place of Process and Text
+	Request *Request `json:"request,omitempty"` // set instead of Process and Text for the request log
 }
 
 // Request is a line of the request log, which is one JSON object.
 type Request struct {
-	Time    string  `json:"time"` // at which the answer ended
+	Time    string  `json:"time"` // when the response was complete
 	Host    string  `json:"host"` // the Host header
 	Method  string  `json:"method"`
-	Path    string  `json:"path"`   // as it was sent, without the query
-	Status  int     `json:"status"` // 499: the client went away before the answer
-	Bytes   int64   `json:"bytes"`  // of the answer's body
+	Path    string  `json:"path"`   // as the client sent it, without the query
+	Status  int     `json:"status"` // 499 if the client disconnected before the response
+	Bytes   int64   `json:"bytes"`  // the size of the response body
 	Millis  float64 `json:"duration_ms"`
 	Client  string  `json:"client"`
 	Version string  `json:"version"`
-	ID      string  `json:"id"` // the X-Request-Id that the process has got
+	ID      string  `json:"id"` // the X-Request-Id that was passed to the process
 }
 
-// SplitLogLine takes a line of output apart. It is the time, the version and the name of the process, if that has one,
-// separated by spaces, and then a tab and the text. Earlier keepers wrote a space in place of that tab.
+// SplitLogLine parses a line of the output log. A line consists of the time, the version and an optional process name,
+// separated by spaces, followed by a tab and the text. Earlier keepers wrote a space instead of the tab.
 func SplitLogLine(line string) (at, version, process, text string) {
 	head, text, found := strings.Cut(line, "\t")
 	if !found || strings.Count(head, " ") > 2 {
@@ -104,7 +105,7 @@ func SplitLogLine(line string) (at, version, process, text string) {
 	return at, version, process, text
 }
 
-// Lines takes the text apart.
+// Lines parses Text into its lines.
 func (h HostLog) Lines() (lines []LogLine) {
 	for text := range strings.Lines(h.Text) {
 		l := LogLine{Host: h.Host}
@@ -118,7 +119,7 @@ func (h HostLog) Lines() (lines []LogLine) {
 	return lines
 }
 
-// String returns the line for a person, without its host.
+// String formats the line for display, without its host.
 func (l LogLine) String() string {
 	if r := l.Request; r != nil {
 		return fmt.Sprintf("%s %s %d %s %s%s %dB %.1fms %s %s", l.Time, l.Version, r.Status, r.Method, r.Host, r.Path, r.Bytes, r.Millis, r.Client, r.ID)

@@ -1,4 +1,4 @@
-// Which names a search of the log can select.
+// This file tests which process names a log query may select.
 
 package model
 

@@ -1,36 +1,36 @@
-// The outcome of a version in an environment, as builds and promotions show it.
+// This file defines the outcome of a version in an environment, as builds and promotions show it.
 
 package model
 
-// Fate is what has become of a version in one environment.
+// Fate says what has happened to a version in one environment.
 type Fate string
 
-// The outcomes.
+// These are the values of Fate.
 const (
 	FateNone       Fate = "none"        // no rollout of it has been requested
-	FateDeploying  Fate = "deploying"   // its rollout waits or runs, or its hosts are switching
-	FateLive       Fate = "live"        // every present host serves it
-	FateLagging    Fate = "lagging"     // it was decided minutes ago, and some present host does not serve it
+	FateDeploying  Fate = "deploying"   // its rollout is waiting or running, or its hosts are switching
+	FateLive       Fate = "live"        // every connected host serves it
+	FateLagging    Fate = "lagging"     // it went live minutes ago, but a connected host does not serve it yet
 	FateSuperseded Fate = "superseded"  // it was live until another version was deployed
 	FateStopped    Fate = "stopped"     // it was live until the environment was stopped
-	FateSkipped    Fate = "skipped"     // a newer request came before its rollout began
+	FateSkipped    Fate = "skipped"     // a newer request arrived before its rollout began
 	FateReverted   Fate = "reverted"    // its rollout was reverted, refused or aborted
 	FateRolledBack Fate = "rolled_back" // it was live until a rollback
-	FateFailed     Fate = "failed"      // it has failed its watch and was not rolled back, as a first deployment cannot be
+	FateFailed     Fate = "failed"      // it failed its watch and was not rolled back, as happens to a first rollout
 )
 
-// Bad reports whether the version has failed there.
+// Bad reports whether the version has failed in the environment.
 func (f Fate) Bad() bool {
 	return f == FateReverted || f == FateRolledBack || f == FateLagging || f == FateFailed
 }
 
-// Outcome says what has become of one version in one environment.
+// Outcome describes what has happened to one version in one environment.
 type Outcome struct {
 	Environment string `json:"environment"`
 	Fate        Fate   `json:"outcome"`
 	Reason      string `json:"reason,omitempty"`
 	Rollout     string `json:"rollout,omitempty"`
-	Watched     bool   `json:"watched,omitempty"` // it has been live through its watch, or until a newer version was
-	Retried     bool   `json:"retried,omitempty"` // it was reverted through no fault of its own, and follow tries it again
-	Follows     string `json:"follows,omitempty"` // the environment's channel
+	Watched     bool   `json:"watched,omitempty"` // whether it stayed live through its watch, or until a newer version went live
+	Retried     bool   `json:"retried,omitempty"` // whether it was reverted for an unrelated reason, so that `follow` retries it
+	Follows     string `json:"follows,omitempty"` // the channel that the environment follows
 }

@@ -1,4 +1,4 @@
-// The named processes and the tasks of a service: their rules, and where they run.
+// This file validates the named processes and the tasks of a service, and decides on which hosts they run.
 
 package model
 
@@ -16,50 +16,50 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Web is the process that gets the requests.
+// Web is the name of the process that receives the requests.
 const Web = "web"
 
 // Process is one of a service's named processes.
 type Process struct {
-	Run    []string `json:"run,omitempty"` // without it, the image's command runs
+	Run    []string `json:"run,omitempty"` // defaults to the image's command
 	Health Health   `json:"health,omitzero"`
-	Count  *int     `json:"count,omitempty"` // copies on each of its hosts; nil: one
-	Hosts  []string `json:"hosts,omitempty"` // labels that a host must carry besides the environment's
-	Port   int      `json:"port,omitempty"`  // on which its container listens; 0: on $PORT
+	Count  *int     `json:"count,omitempty"` // the number of copies on each of its hosts; defaults to 1
+	Hosts  []string `json:"hosts,omitempty"` // labels that a host must have in addition to the environment's
+	Port   int      `json:"port,omitempty"`  // the port on which its container listens; defaults to $PORT
 
-	Args     []string `json:"args,omitempty"` // for the image's ENTRYPOINT, in place of Run
+	Args     []string `json:"args,omitempty"` // arguments for the image's ENTRYPOINT, instead of Run
 	Limits   Limits   `json:"limits,omitzero"`
-	Protocol Protocol `json:"protocol,omitempty"` // only of web
+	Protocol Protocol `json:"protocol,omitempty"` // allowed only for the process named web
 }
 
-// Copies is Count or its default.
+// Copies returns Count or its default.
 func (p Process) Copies() int { return *cmp.Or(p.Count, new(1)) }
 
-// RunsOn reports whether a host of the environment runs the process.
+// RunsOn reports whether the process runs on h, which must be a host of the environment.
 func (p Process) RunsOn(h Host) bool { return len(p.Hosts) == 0 || h.Carries(p.Hosts) }
 
-// Task is a command that runs once for each due time, on one host.
+// Task is a command that runs on one host, once for each scheduled time or on request.
 type Task struct {
 	Run     []string `json:"run"`
-	Cron    string   `json:"cron,omitempty"` // without it, the task runs only on request
-	Zone    string   `json:"zone,omitempty"` // "": UTC
+	Cron    string   `json:"cron,omitempty"` // if empty, the task runs only on request
+	Zone    string   `json:"zone,omitempty"` // the time zone of Cron; defaults to UTC
 	Timeout Duration `json:"timeout,omitempty"`
-	Hosts   []string `json:"hosts,omitempty"` // labels that its host must carry besides the environment's
-	Args    []string `json:"args,omitempty"`  // for the image's ENTRYPOINT, in place of Run
+	Hosts   []string `json:"hosts,omitempty"` // labels that its host must have in addition to the environment's
+	Args    []string `json:"args,omitempty"`  // arguments for the image's ENTRYPOINT, instead of Run
 }
 
-// RunsOn reports whether a host of the environment may run the task.
+// RunsOn reports whether the task may run on h, which must be a host of the environment.
 func (t Task) RunsOn(h Host) bool { return len(t.Hosts) == 0 || h.Carries(t.Hosts) }
 
-// Next returns the first due time after a time.
+// Next returns the first scheduled time after the given one.
 func (t Task) Next(after time.Time) (time.Time, error) {
 	return crontab.Schedule{Cron: t.Cron, Zone: t.Zone}.Next(after)
 }
 
-// DefaultCommandTimeout bounds a task, and a command of `env exec`.
+// DefaultCommandTimeout is the default timeout of a task and of an `env exec` command.
 const DefaultCommandTimeout = time.Hour
 
-// Bounds of processes and tasks.
+// These are the maximum numbers of named entries in a section, and of copies of a process.
 const (
 	maxNamed  = 32
 	maxCopies = 64
@@ -67,10 +67,10 @@ const (
 
 var processName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
 
-// HasProcess reports whether the keeper runs the service itself.
+// HasProcess reports whether the service has a process that the keeper runs, as opposed to consisting only of files.
 func (s Service) HasProcess() bool { return len(s.Run) > 0 || s.Image != "" || len(s.Processes) > 0 }
 
-// HasWeb reports whether the service has a process that could get requests.
+// HasWeb reports whether the service has a process that could receive requests.
 func (s Service) HasWeb() bool {
 	if len(s.Processes) == 0 {
 		return s.HasProcess()
@@ -84,7 +84,8 @@ func (s Service) Narrowed() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.Processes)), func(p Process) bool { return len(p.Hosts) > 0 })
 }
 
-// On returns the revision as a host runs it: the processes of other hosts have no copies. The id stays.
+// On returns the revision as the given host runs it, with a count of 0 for each process that belongs on other hosts.
+// The id is unchanged.
 func (r Revision) On(h Host) Revision {
 	r.Service.Processes = maps.Clone(r.Service.Processes)
 	for name, p := range r.Service.Processes {
@@ -96,8 +97,8 @@ func (r Revision) On(h Host) Revision {
 	return r
 }
 
-// withProcesses fills in the defaults and an environment's counts and limits. It repeats web in the service's own fields, which
-// is where a service with one process has it.
+// withProcesses applies the defaults, and the environment's counts and limits. It also copies the settings of the
+// process named web into the service's top-level fields, where a service with a single process has them.
 func (s Service) withProcesses(settings Settings) Service {
 	if len(s.Processes) == 0 {
 		s.Limits = settings.Limits[Web].Or(s.Limits)

@@ -1,11 +1,11 @@
-// How far a host has come in a rollout, as the CLI and the console show it.
+// This file determines a host's progress in a rollout, as the CLI and the console show it.
 
 package model
 
 import "slices"
 
-// Reached returns how far a host has come in the rollout. A host that has failed and reverted no longer reports a step, so its
-// step is derived from the last phase before the revert.
+// Reached returns the last step that a host has reached in the rollout. A host that has failed and reverted no longer
+// reports a step, so its step is derived from the last phase before the revert.
 func (r Rollout) Reached(h HostStatus) Step {
 	i := slices.IndexFunc(r.Phases, func(p PhaseStart) bool { return p.Phase == Revert })
 	if h.Step != NoStep || i < 1 || slices.Contains(r.Absent, h.Name) {

@@ -1,4 +1,4 @@
-// What a service speaks on its port.
+// This file defines the protocols that a service can use on its port.
 
 package model
 
@@ -8,17 +8,17 @@ import (
 	"fmt"
 )
 
-// Protocol is what the proxy speaks to a service. The zero value is ProtocolHTTP.
+// Protocol is the protocol between the proxy and a service. The zero value means ProtocolHTTP.
 type Protocol string
 
-// The choices of Protocol.
+// These are the values of Protocol.
 const (
 	ProtocolHTTP Protocol = "http" // HTTP/1.1
-	ProtocolH2C  Protocol = "h2c"  // HTTP/2 without TLS, as gRPC servers speak it
-	ProtocolTCP  Protocol = "tcp"  // the proxy passes the bytes on unread
+	ProtocolH2C  Protocol = "h2c"  // HTTP/2 without TLS, as gRPC servers use it
+	ProtocolTCP  Protocol = "tcp"  // the proxy forwards the bytes without parsing them
 )
 
-// web returns the protocol and the health check of the process that gets the requests.
+// web returns the protocol and the health check of the process that receives the requests.
 func (s Service) web() (Protocol, Health) {
 	web := s.Processes[Web]
 	return cmp.Or(web.Protocol, s.Protocol), cmp.Or(web.Health, s.Health)

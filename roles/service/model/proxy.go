@@ -1,4 +1,4 @@
-// The settings of the proxy in front of a service.
+// This file defines the settings of the proxy in front of a service.
 
 package model
 
@@ -10,20 +10,23 @@ import (
 	"time"
 )
 
-// Proxy is the part `proxy` of service.yaml.
+// Proxy is the `proxy` section of service.yaml.
 type Proxy struct {
-	// Timeout is how long the process may take for the header of an answer, once it has the whole request; 0: no limit.
+	// Timeout is how long the process may take to send the response header, once it has received the whole request. 0
+	// means no limit.
 	Timeout Duration `json:"timeout,omitempty"`
-	// KeepAlive says whether a connection to the process is used for more than one request; nil: once that has been seen to work.
+	// KeepAlive says whether connections to the process are reused. By default they are reused once the proxy has seen
+	// that this works.
 	KeepAlive *bool `json:"keep_alive,omitempty"`
-	// ErrorPage is the path of a static file that is the body of the proxy's own 502, 503 and 504.
+	// ErrorPage is the path of a static file that the proxy sends as the body of its own 502, 503 and 504 responses.
 	ErrorPage string `json:"error_page,omitempty"`
-	// SinglePage answers a browser's request for a page that a static folder lacks with that folder's index.html.
+	// SinglePage makes the proxy serve a static folder's index.html when a browser requests a page that the folder does
+	// not have.
 	SinglePage bool  `json:"single_page,omitempty"`
-	RequestLog *bool `json:"request_log,omitempty"` // nil: true
+	RequestLog *bool `json:"request_log,omitempty"` // defaults to true
 }
 
-// LogsRequests is RequestLog or its default.
+// LogsRequests returns RequestLog or its default.
 func (p Proxy) LogsRequests() bool { return p.RequestLog == nil || *p.RequestLog }
 
 func (s Service) checkProxy() error {

@@ -1,4 +1,4 @@
-// The rules and defaults of service.yaml.
+// This file validates service.yaml and applies its defaults.
 
 package model
 
@@ -18,7 +18,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// The defaults of a service.
+// These are the defaults of a Service.
 const (
 	DefaultWithin  = time.Minute
 	DefaultSteady  = 2 * time.Second
@@ -26,10 +26,10 @@ const (
 	DefaultDrain   = 30 * time.Second
 )
 
-// NewRevision joins a release, its valid service and an environment's settings.
+// NewRevision combines a release, its validated service and an environment's settings into a revision.
 func NewRevision(version string, files []File, s Service, settings Settings) Revision {
 	s = s.withProcesses(settings)
-	if s.Protocol == ProtocolTCP && len(s.Volumes) > 0 { // two databases must not open the same files
+	if s.Protocol == ProtocolTCP && len(s.Volumes) > 0 { // Two database servers must not open the same files.
 		s.Switch = cmp.Or(s.Switch, StopFirst)
 	}
 	s.Health = s.Health.withDefaults()
@@ -46,7 +46,7 @@ func (h Health) withDefaults() Health {
 	return h
 }
 
-// Validate says what keeps the service from running from these files with these settings. The error begins with the
+// Validate returns an error if the service cannot run from these files with these settings. The error begins with the
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
 	if err := s.ValidateAlone(); err != nil {
@@ -98,8 +98,8 @@ func (s Service) Validate(files []File, settings Settings) error {
 	return s.eachCommand(func(field string, argv []string) error { return s.checkProgram(field, argv[0], files) })
 }
 
-// ValidateAlone says what is wrong with the service, whatever its release and its environment are. The error begins with the
-// field's path.
+// ValidateAlone performs the checks that depend neither on the release's files nor on the environment. The error begins
+// with the field's path.
 func (s Service) ValidateAlone() error {
 	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
 	switch {
@@ -119,7 +119,8 @@ func (s Service) ValidateAlone() error {
 		return fmt.Errorf("switch: %.40q is neither beside nor stop-first", s.Switch)
 	}
 	for i, name := range s.Secrets {
-		if !runs.ValidSecretName(name) { // not quoted: it may be the secret itself
+		// The error does not quote the name, because the user may have given the secret's value.
+		if !runs.ValidSecretName(name) {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; set the value with forgeyard secret set", i)
 		}
 	}
@@ -193,7 +194,7 @@ func (h Health) check() error {
 	return within("health.interval", h.Interval, time.Hour)
 }
 
-// Bounds of a service's settings.
+// These are limits on a service's settings.
 const (
 	minInterval = 100 * time.Millisecond
 	maxWritable = 64
@@ -217,7 +218,7 @@ func (s Service) checkWritable() error {
 	return nil
 }
 
-// eachCommand returns the first error that check finds in a command that is set.
+// eachCommand calls check for each command that is set, and returns the first error.
 func (s Service) eachCommand(check func(field string, argv []string) error) (err error) {
 	for _, c := range []struct {
 		field string
@@ -245,7 +246,8 @@ func checkArguments(field string, argv []string) error {
 }
 
 func (s Service) checkProgram(field, program string, files []File) error {
-	if s.Unpack != "" || s.Image != "" || path.IsAbs(program) || !strings.Contains(program, "/") { // only the host can tell
+	// Only the host can check that this program exists.
+	if s.Unpack != "" || s.Image != "" || path.IsAbs(program) || !strings.Contains(program, "/") {
 		return nil
 	}
 	switch f := fileNamed(files, path.Clean(program)); {
@@ -264,7 +266,7 @@ func fileNamed(files []File, name string) *File {
 	return nil
 }
 
-// FileNames names the first few files, for a message.
+// FileNames returns the names of the first few files, for use in a message.
 func FileNames(files []File) string {
 	const shown = 8
 	var names []string

@@ -1,4 +1,4 @@
-// An environment's settings, as an operator stores them.
+// This file defines and validates an environment's settings.
 
 package model
 
@@ -17,46 +17,48 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Settings say where and how a project's service runs. A change takes effect with the next rollout, except that a change of
-// the domains, the home or the backup takes effect at once.
+// Settings says where and how a project's service runs. A change takes effect with the next rollout, except that a
+// change of the domains, the home or the backup takes effect immediately.
 type Settings struct {
-	Name       string            `json:"name"`             // PROJECT/NAME
-	Hosts      []string          `json:"hosts"`            // a host must carry all these labels
+	Name       string            `json:"name"`             // in the form PROJECT/NAME
+	Hosts      []string          `json:"hosts"`            // the labels that a host must have
 	Listen     string            `json:"listen,omitempty"` // the public address of an HTTP service
 	Env        map[string]string `json:"env,omitempty"`
-	Follow     string            `json:"follow,omitempty"`  // a channel of the project, as PROJECT/CHANNEL
-	Service    string            `json:"service,omitempty"` // the release's file that describes the service; "": DefaultServiceFile
+	Follow     string            `json:"follow,omitempty"`  // a channel of the project to deploy from, as PROJECT/CHANNEL
+	Service    string            `json:"service,omitempty"` // the release's file that describes the service; defaults to DefaultServiceFile
 	Rollout    Policy            `json:"rollout,omitzero"`
-	Count      map[string]int    `json:"count,omitempty"`  // by process: its copies on each host, in place of the service's own
-	Limits     map[string]Limits `json:"limits,omitempty"` // by process, in place of the service's own
+	Count      map[string]int    `json:"count,omitempty"`  // overrides the number of copies on each host, by process
+	Limits     map[string]Limits `json:"limits,omitempty"` // overrides the service's limits, by process
 	Domains    []string          `json:"domains,omitempty"`
 	RedirectTo string            `json:"redirect_to,omitempty"` // one of Domains, to which the others redirect
 	TLS        TLS               `json:"tls,omitempty"`
 	Uses       map[string]string `json:"uses,omitempty"` // other environments, by the name under which the service reaches each
-	Home       *bool             `json:"home,omitempty"` // false: every host runs the service, on volumes of its own
+	Home       *bool             `json:"home,omitempty"` // if false, every host runs the service on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
 }
 
-// DefaultServiceFile describes the service of a release.
+// DefaultServiceFile is the default name of the release's file that describes its service.
 const DefaultServiceFile = "service.yaml"
 
-// Policy says how a rollout proceeds. The zero value is all at once, with no host absent.
+// Policy says how a rollout proceeds. The zero value deploys to all hosts at once, and requires all of them to be
+// connected.
 type Policy struct {
-	Canary    int       `json:"canary,omitempty"` // hosts that get traffic first
-	Soak      Duration  `json:"soak,omitempty"`   // how long the canaries get traffic before the other hosts follow
-	MaxErrors Amount    `json:"max_errors,omitempty"`
-	Batch     Amount    `json:"batch,omitempty"`  // hosts that are applied at a time; "": all
-	Absent    int       `json:"absent,omitempty"` // hosts that may be left out
-	Watch     *Duration `json:"watch,omitempty"`  // for how long a failure of a live revision causes a rollback; nil: DefaultWatch
+	Canary    int      `json:"canary,omitempty"` // the number of hosts that get traffic first
+	Soak      Duration `json:"soak,omitempty"`   // how long the canaries get traffic before the other hosts follow
+	MaxErrors Amount   `json:"max_errors,omitempty"`
+	Batch     Amount   `json:"batch,omitempty"`  // how many hosts are updated at a time; defaults to all
+	Absent    int      `json:"absent,omitempty"` // the number of disconnected hosts that may be left out
+	// Watch is how long after going live a failure of the revision causes a rollback. It defaults to DefaultWatch.
+	Watch *Duration `json:"watch,omitempty"`
 }
 
-// The defaults of a policy.
+// These are the defaults of a Policy.
 const (
 	DefaultWatch            = 30 * time.Second
 	DefaultMaxErrors Amount = "10%"
 )
 
-// WatchTime is Watch or its default.
+// WatchTime returns Watch or its default.
 func (p Policy) WatchTime() time.Duration {
 	if p.Watch == nil {
 		return DefaultWatch
@@ -64,13 +66,13 @@ func (p Policy) WatchTime() time.Duration {
 	return time.Duration(*p.Watch)
 }
 
-// ErrorShare is MaxErrors or its default, from 0 to 1.
+// ErrorShare returns MaxErrors or its default, as a fraction from 0 to 1.
 func (p Policy) ErrorShare() float64 {
 	n, _, _ := cmp.Or(p.MaxErrors, DefaultMaxErrors).parse()
 	return n / 100
 }
 
-// BatchSize is how many of so many hosts are applied at a time; at least one.
+// BatchSize returns how many of the given number of hosts are updated at a time. It is at least 1.
 func (p Policy) BatchSize(hosts int) int {
 	n, percent, _ := cmp.Or(p.Batch, "100%").parse()
 	if percent {
@@ -89,7 +91,7 @@ func (a Amount) parse() (n float64, percent, ok bool) {
 	if m == nil {
 		return 0, false, false
 	}
-	n, _ = strconv.ParseFloat(m[1], 64) // the pattern admits only numbers
+	n, _ = strconv.ParseFloat(m[1], 64) // The pattern matches only valid numbers.
 	return n, m[2] != "", m[2] == "" || n <= 100
 }
 
@@ -98,7 +100,7 @@ var (
 	hostName        = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 )
 
-// CheckName checks an environment's name.
+// CheckName returns an error unless name is a valid name for an environment.
 func CheckName(name string) error {
 	if !environmentName.MatchString(name) {
 		return ErrInvalid.Because("%.140q is not an environment's name", name).Hinted("write PROJECT/NAME in lower case, like shop/production")
@@ -106,7 +108,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckHostName checks the id of a host's certificate.
+// CheckHostName returns an error unless name is a valid name for a host, which is the id in its certificate.
 func CheckHostName(name string) error {
 	if !hostName.MatchString(name) || strings.Trim(name, ".") == "" {
 		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("it is the name that was given to: forgeyard pki issue host")
@@ -114,16 +116,16 @@ func CheckHostName(name string) error {
 	return nil
 }
 
-// Project is the project whose releases the environment runs.
+// Project returns the project whose releases the environment runs.
 func (s Settings) Project() string {
 	project, _, _ := strings.Cut(s.Name, "/")
 	return project
 }
 
-// maxVariableBytes bounds all names and values of an environment together.
+// maxVariableBytes limits the total size of the names and values of an environment's variables.
 const maxVariableBytes = 32 << 10
 
-// Validate says what is wrong with the settings. The error begins with the field's path.
+// Validate returns an error if the settings are invalid. The error begins with the field's path.
 func (s Settings) Validate() error {
 	switch {
 	case !environmentName.MatchString(s.Name):

@@ -1,4 +1,4 @@
-// The last hour's requests, as the CLI and the console show them.
+// This file defines the statistics of the last hour's requests, as the CLI and the console show them.
 
 package model
 
@@ -7,16 +7,17 @@ import (
 	"time"
 )
 
-// Traffic is what the proxies of all hosts have answered for an environment in the last hour.
+// Traffic summarises the requests that the proxies of all hosts have served for an environment in the last hour.
 type Traffic struct {
-	Until    time.Time `json:"until"` // the end of the present minute, by the database's clock
+	Until    time.Time `json:"until"` // the end of the current minute, by the database's clock
 	Requests int64     `json:"requests"`
-	Errors   int64     `json:"errors"`  // answers of 500 and above
-	Mean     float64   `json:"mean_ms"` // from a request to the header of its answer
-	// P50 is a time within which half of the requests were answered. It is one of ten bounds, and absent above 10 s.
+	Errors   int64     `json:"errors"`  // responses with a status of 500 or above
+	Mean     float64   `json:"mean_ms"` // the mean time from a request to its response header
+	// P50 is an upper bound for the median latency. It is the limit of one of ten histogram buckets, and is absent
+	// above 10 s.
 	P50     float64         `json:"p50_ms,omitempty"`
 	P95     float64         `json:"p95_ms,omitempty"` // the same for 95 % of the requests
-	Minutes []TrafficMinute `json:"minutes"`          // those with a request, oldest first
+	Minutes []TrafficMinute `json:"minutes"`          // the minutes that had requests, oldest first
 }
 
 // TrafficMinute counts the requests of one minute.
@@ -26,12 +27,12 @@ type TrafficMinute struct {
 	Errors   int64     `json:"errors"`
 }
 
-// Counts returns the requests and the errors in words.
+// Counts formats the numbers of requests and errors for display.
 func (t Traffic) Counts() string {
 	return fmt.Sprintf("%s, %s (%.1f%%)", counted(t.Requests, "request"), counted(t.Errors, "error"), 100*float64(t.Errors)/float64(max(1, t.Requests)))
 }
 
-// Latency returns the latency in words.
+// Latency formats the mean and the percentiles for display.
 func (t Traffic) Latency() string {
 	within := func(millis float64) string {
 		if millis == 0 {

@@ -1,4 +1,4 @@
-// Large amounts of the input and output of `env exec`, as plain bytes.
+// This file defines the binary encoding with which `env exec` transfers large amounts of input and output.
 
 package model
 
@@ -8,19 +8,20 @@ import (
 	"io"
 )
 
-// MaxTransfer bounds the bytes of input in one request, and the output that a host keeps until it is confirmed.
+// MaxTransfer is the maximum size of the input in one request, and of the output that a host buffers until the caller
+// confirms it.
 const MaxTransfer = 8 << 20
 
-// CommandInputProgress answers input that was sent as plain bytes.
+// CommandInputProgress is the response to input that was sent as raw bytes.
 type CommandInputProgress struct {
 	Meta
-	Offset int64 `json:"offset"` // the command has its input up to here; send the rest again
+	Offset int64 `json:"offset"` // how much of the input the command has received; send the rest again
 }
 
-// The first byte of a chunk's header.
+// These values of the first byte of a chunk's header identify its stream.
 const stdoutChunk, stderrChunk = 1, 2
 
-// WriteTo writes a byte that names the chunk's stream, its length in four bytes, and its data.
+// WriteTo writes the chunk as one byte for its stream, four bytes for its length, and its data.
 func (c Chunk) WriteTo(w io.Writer) (int64, error) {
 	header := []byte{stdoutChunk}
 	if c.Stderr {
@@ -34,7 +35,8 @@ func (c Chunk) WriteTo(w io.Writer) (int64, error) {
 	return int64(n + data), err
 }
 
-// ReadChunk reads what WriteTo has written into a buffer of MaxCommandData bytes. It returns io.EOF between two chunks.
+// ReadChunk reads a chunk that was written by [Chunk.WriteTo]. The buffer should have MaxCommandData bytes. ReadChunk
+// returns io.EOF if the input stops between two chunks.
 func ReadChunk(r io.Reader, buffer []byte) (Chunk, error) {
 	var header [5]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {

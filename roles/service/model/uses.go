@@ -1,4 +1,5 @@
-// The addresses of environments: a `listen` on the host's private address, and `uses`, which passes such an address on.
+// This file lets environments reach each other. One listens on its host's private address, and another names it in
+// `uses` to get that address.
 
 package model
 
@@ -12,14 +13,15 @@ import (
 // PrivateAddress stands for each host's own private address in `listen`, as in private:5432.
 const PrivateAddress = "private"
 
-// LocalAddress is the private address of a host that is in no private network. The host has it on its loopback device, so its
-// containers reach it and other hosts do not. The address is from a range that is not routed (RFC 2544).
+// LocalAddress is the private address of a host that is not in a private network. It is assigned to the host's loopback
+// device, so the host's containers can reach it and other hosts cannot. It is from a range that is not routed (RFC
+// 2544).
 const LocalAddress = "198.18.0.1"
 
 // ListensPrivately reports whether a `listen` names the host's private address.
 func ListensPrivately(listen string) bool { return strings.HasPrefix(listen, PrivateAddress+":") }
 
-// usedName is valid as a host name, and in capitals as the beginning of a variable's name.
+// usedName matches a name that is valid as a host name and, in upper case, as the prefix of a variable.
 var usedName = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
 func usedVariables(name string) (host, port string) {
@@ -49,12 +51,13 @@ func (s Settings) checkUses() error {
 	return nil
 }
 
-// UsedVariables returns the variables that tell a process where the environments are that it uses.
+// UsedVariables returns the variables NAME_HOST and NAME_PORT for each environment that the revision uses.
 func (r Revision) UsedVariables() map[string]string {
 	variables := map[string]string{}
 	for name, address := range r.Addresses {
 		hostVariable, portVariable := usedVariables(name)
-		variables[hostVariable], variables[portVariable], _ = net.SplitHostPort(address) // the coordinator has joined them
+		// The coordinator built the address, so it is valid.
+		variables[hostVariable], variables[portVariable], _ = net.SplitHostPort(address)
 	}
 	return variables
 }
@@ -63,7 +66,7 @@ func (r Revision) UsedVariables() map[string]string {
 func (r Revision) UsedHosts() map[string]string {
 	hosts := map[string]string{}
 	for name, address := range r.Addresses {
-		hosts[name], _, _ = net.SplitHostPort(address) // the coordinator has joined them
+		hosts[name], _, _ = net.SplitHostPort(address) // The coordinator built the address, so it is valid.
 	}
 	return hosts
 }

@@ -1,4 +1,4 @@
-// The volumes of a service: folders on each host that outlast its revisions.
+// This file validates a service's volumes, which are folders on each host that are kept across revisions.
 
 package model
 
@@ -10,15 +10,15 @@ import (
 	"strings"
 )
 
-// overlap reports whether two clean paths are the same, or one lies below the other.
+// overlap reports whether two clean paths are equal, or one is inside the other.
 func overlap(a, b string) bool {
 	return a == "." || b == "." || isBelow(a, b) || isBelow(b, a)
 }
 
-// isBelow reports whether a clean path is folder, or lies below folder.
+// isBelow reports whether a clean path is equal to folder or inside it.
 func isBelow(name, folder string) bool { return strings.HasPrefix(name+"/", folder+"/") }
 
-// validInImage reports whether a path can name a folder of an image.
+// validInImage reports whether a path is acceptable as a folder inside an image.
 func validInImage(name string) bool {
 	clean := path.Clean(name)
 	reserved := func(folder string) bool { return isBelow(clean, folder) }
@@ -49,7 +49,7 @@ func (s Service) checkVolumes() error {
 	return nil
 }
 
-// InVolume reports whether a file of the release lies where a volume takes its place.
+// InVolume reports whether a file of the release is inside a volume's path, and so is hidden by that volume.
 func (s Service) InVolume(file string) bool {
 	return slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(file, path.Clean(s.Volumes[name])) })
 }
@@ -71,7 +71,7 @@ func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	}
 	advice := fmt.Sprintf("add to service.yaml: volumes: {%s: %.200s}", name, lost[0])
 	for _, inner := range names(s.Volumes) {
-		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // volumes may not overlap
+		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // Volumes may not overlap.
 			advice = fmt.Sprintf("replace the volume %s, which keeps only a part, by {%s: %.200s}, and copy its files over", inner, name, lost[0])
 		}
 	}

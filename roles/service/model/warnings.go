@@ -1,5 +1,5 @@
-// The parts of a valid service file that probably do not do what their author meant. Files with them are in use, so
-// they are warnings and not errors.
+// This file finds the parts of a valid service file that probably do not do what their author meant. Such files are
+// already in use, so these are warnings and not errors.
 
 package model
 
@@ -23,10 +23,10 @@ func (r Revision) Warnings() []string {
 		}
 		return nil
 	}
-	if len(s.Processes) > 0 { // the service's own fields repeat those of web
+	if len(s.Processes) > 0 { // The service's top-level fields only repeat those of web.
 		s.Run, s.Args = nil, nil
 	}
-	_ = s.eachCommand(check) // check returns no error
+	_ = s.eachCommand(check) // check never returns an error.
 	_ = check("args", s.Args)
 	for _, name := range names(s.Processes) {
 		_ = check("processes."+name+".args", s.Processes[name].Args)
@@ -37,10 +37,12 @@ func (r Revision) Warnings() []string {
 	return warnings
 }
 
-// unexpandedVariable returns the first of the service's variables that a command names outside of a shell's script.
+// unexpandedVariable returns the first of the service's variables that a command refers to outside a shell script, or
+// "" if there is none.
 func (r Revision) unexpandedVariable(argv []string) string {
 	for i, arg := range argv {
-		isScript := i > 0 && argv[i-1] == "-c" && strings.Contains(arg, " ") // for an ENTRYPOINT that is a shell
+		// This is a script for an ENTRYPOINT that is a shell.
+		isScript := i > 0 && argv[i-1] == "-c" && strings.Contains(arg, " ")
 		if isScript || slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh"}, path.Base(arg)) {
 			return ""
 		}
