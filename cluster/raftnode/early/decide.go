@@ -1,9 +1,9 @@
 // Package early lets a voter campaign before its election timeout when the leader's process has certainly died.
 //
-// The port of a killed process refuses datagrams at once. But a new firewall rule or a restarting port can also cause
-// a refusal, and that must not depose a healthy leader. So no single signal or voter decides.
+// The port of a killed process refuses datagrams immediately. However, a new firewall rule or a restarting port can
+// also cause a refusal, and that must not depose a healthy leader. No single signal or voter therefore decides.
 //
-// This file has the decision rule, as pure functions.
+// The decision rule is in decide.go, as pure functions. [Watch] collects its inputs.
 package early
 
 import (
@@ -14,24 +14,24 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The time limits of the rule.
+// These are the time limits of the rule.
 const (
 	// Silence is how long after the last append a voter suspects its leader. The leader sends heartbeats at least
 	// every fifth of the heartbeat timeout.
 	Silence = 120 * time.Millisecond
 	// AskAfter is how long after the last append the leader's port is probed and a refusal counts. It is shorter than
-	// Silence for the reason given at fresh. An idle leader appends every 50 to 100 ms, so without a lifeline it is
-	// probed a few times a second.
+	// Silence for the reason given at refusalLife. An idle leader appends every 50 to 100 ms, so without a lifeline it
+	// is probed a few times a second.
 	AskAfter = 75 * time.Millisecond
 	// EchoAge is the longest time between an echo and a refusal that counts. Without a recent echo on the same socket,
 	// a refusal does not prove that a process has died.
 	EchoAge = 2 * time.Second
-	// Rest is the least time between two early campaigns, in any term.
+	// Rest is the minimum time between two early campaigns, in any term.
 	Rest = 10 * time.Second
-	// fresh is how long a refusal stays valid while nothing arrives from that leader. A new probe may get no answer:
-	// the kernel rate-limits refusals to a burst of six for each host and then one a second, and QUIC's
-	// retransmissions can use up the burst within Silence.
-	fresh = time.Second
+	// refusalLife is how long a refusal stays valid while nothing arrives from that leader. A new probe may get no
+	// answer, because the kernel limits refusals to a burst of six for each host and then one a second. QUIC's
+	// retransmissions can use up that burst within Silence.
+	refusalLife = time.Second
 	// inFlight is how long after a lifeline closes a buffered append may still arrive. A later append proves that the
 	// leader is alive.
 	inFlight = 10 * time.Millisecond
@@ -39,16 +39,16 @@ const (
 
 // Standing is a snapshot of a node's Raft state.
 type Standing struct {
-	Follows     bool // the node is a follower and is able to lead
+	Follows     bool // whether the node is a follower and is able to lead
 	Term        uint64
 	Leader      fsm.NodeID        // zero if no leader is known
-	Incarnation fsm.IncarnationID // the leader's process, by the committed view
+	Incarnation fsm.IncarnationID // the leader's process, according to the committed view
 	Voters      []fsm.NodeID
-	Appended    time.Time // when the newest append of the leader came; zero when none did
-	Position    Position  // the end of its log
+	Appended    time.Time // when the leader's newest append arrived, or zero if none has
+	Position    Position  // the end of this node's log
 }
 
-// Position is the end of a log.
+// Position is the term and index of a log's last entry.
 type Position struct {
 	Term  uint64 `cbor:"1,keyasint"`
 	Index uint64 `cbor:"2,keyasint"`
@@ -75,7 +75,8 @@ type Sight struct {
 	ClosedBy fsm.IncarnationID // the process at the other end of that lifeline
 }
 
-// closedFor reports whether the lifeline of the leader's process has closed, and nothing has come from it since.
+// closedFor reports whether the lifeline to the leader's process has closed, and nothing has arrived from that process
+// since.
 func (e Sight) closedFor(s Standing) bool {
 	return !e.Closed.IsZero() && e.ClosedBy == s.Incarnation && s.Appended.Sub(e.Closed) <= inFlight
 }
@@ -94,14 +95,14 @@ func (s Standing) about() Case {
 // Testimony is a voter's suspicion vote, with its own log position.
 type Testimony struct {
 	Case     Case     `cbor:"1,keyasint"`
-	Gone     bool     `cbor:"2,keyasint"` // this voter also got a refusal, and no append since
+	Gone     bool     `cbor:"2,keyasint"` // whether this voter also got a refusal, and no append since
 	Position Position `cbor:"3,keyasint"`
 }
 
 // Finding is a result of the rule.
 type Finding string
 
-// The findings, in the order in which the rule checks them.
+// These are the findings, in the order in which the rule checks them.
 const (
 	NotFollowing Finding = "this node follows no leader"
 	NoVote       Finding = "this node has no vote"
@@ -109,16 +110,16 @@ const (
 	NotRefused   Finding = "the leader's port does not refuse"
 	NoEcho       Finding = "this process of the leader has not echoed here in the last seconds"
 	Resting      Finding = "there was an early election a moment ago"
-	Gone         Finding = "the leader is gone" // by this voter's own evidence only
+	Gone         Finding = "the leader is gone" // according to this voter's own evidence only
 	Minority     Finding = "no majority sees it"
 	Behind       Finding = "another voter is to campaign"
 	Campaign     Finding = "a majority sees it"
 )
 
-// sees applies the rule to this node's own evidence.
-func sees(self fsm.NodeID, s Standing, eye Sight, rest Rested, now time.Time) Finding {
+// assess applies the rule to this node's own evidence.
+func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time) Finding {
 	// If the lifeline closed and a refusal followed, there is no need to wait for Silence.
-	closed := eye.closedFor(s) && eye.Refused.After(eye.Closed) && eye.Refused.After(s.Appended)
+	closed := sight.closedFor(s) && sight.Refused.After(sight.Closed) && sight.Refused.After(s.Appended)
 	switch {
 	case !s.Follows || s.Leader.IsZero() || s.Leader == self:
 		return NotFollowing
@@ -126,9 +127,9 @@ func sees(self fsm.NodeID, s Standing, eye Sight, rest Rested, now time.Time) Fi
 		return NoVote
 	case s.Appended.IsZero() || !closed && now.Sub(s.Appended) <= Silence:
 		return Appending
-	case eye.Refused.IsZero() || !closed && eye.Refused.Sub(s.Appended) <= AskAfter || now.Sub(eye.Refused) > fresh || eye.Echoed.After(eye.Refused):
+	case sight.Refused.IsZero() || !closed && sight.Refused.Sub(s.Appended) <= AskAfter || now.Sub(sight.Refused) > refusalLife || sight.Echoed.After(sight.Refused):
 		return NotRefused
-	case eye.EchoOf != s.Incarnation || s.Incarnation.IsZero() || eye.Refused.Sub(eye.Echoed) > EchoAge:
+	case sight.EchoOf != s.Incarnation || s.Incarnation.IsZero() || sight.Refused.Sub(sight.Echoed) > EchoAge:
 		return NoEcho
 	case rest.forbids(s.about(), now):
 		return Resting
@@ -136,9 +137,9 @@ func sees(self fsm.NodeID, s Standing, eye Sight, rest Rested, now time.Time) Fi
 	return Gone
 }
 
-// decide applies the rule to the votes of all voters. said must hold only the replies to this node's latest request.
-func decide(self fsm.NodeID, s Standing, eye Sight, said map[fsm.NodeID]Testimony, rest Rested, now time.Time) Finding {
-	if own := sees(self, s, eye, rest, now); own != Gone {
+// decide applies the rule to the votes of all voters. The votes must be only the replies to this node's latest request.
+func decide(self fsm.NodeID, s Standing, sight Sight, votes map[fsm.NodeID]Testimony, rest Rested, now time.Time) Finding {
+	if own := assess(self, s, sight, rest, now); own != Gone {
 		return own
 	}
 	if rest.campaigned(now) {
@@ -146,7 +147,7 @@ func decide(self fsm.NodeID, s Standing, eye Sight, said map[fsm.NodeID]Testimon
 	}
 	agree, first := 1, true
 	for _, v := range s.Voters {
-		t, ok := said[v]
+		t, ok := votes[v]
 		if v == self || v == s.Leader || !ok || !t.Gone || t.Case != s.about() {
 			continue
 		}
@@ -173,8 +174,8 @@ func (r Rested) campaigned(now time.Time) bool {
 	return !r.Campaigned.IsZero() && now.Sub(r.Campaigned) < Rest
 }
 
-// forbids reports whether c comes within Rest of a different case. The case that this node has already voted on stays
-// allowed, because other voters may not have detected it yet.
+// forbids reports whether c follows a different case by less than Rest. The case on which this node has already voted
+// stays allowed, because other voters may not have detected it yet.
 func (r Rested) forbids(c Case, now time.Time) bool {
 	return c != r.Case && (r.campaigned(now) || !r.Testified.IsZero() && now.Sub(r.Testified) < Rest)
 }

@@ -1,5 +1,5 @@
-// The lifeline, an idle TCP connection to the leader. While it is open the watch polls rarely; its end wakes the
-// watch.
+// This file maintains the lifeline, an idle TCP connection to the leader. The watch polls rarely while it is open, and
+// is woken when it closes.
 
 package early
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// The backoff between connection attempts. A firewall or an older leader may never accept one.
+// These limit the backoff between connection attempts. A firewall or an older leader may never accept a lifeline.
 const (
 	redialMin = time.Second
 	redialMax = 30 * time.Second
@@ -52,7 +52,7 @@ func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 	of := w.held
 	w.held = fsm.IncarnationID{}
 	if err == nil {
-		w.eye.Closed, w.eye.ClosedBy = w.now(), of
+		w.sight.Closed, w.sight.ClosedBy = w.now(), of
 	}
 	w.mu.Unlock()
 	if of.IsZero() {
@@ -69,12 +69,13 @@ func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 	return true
 }
 
-// lifeline reports whether a lifeline to the leader's process is open, and when it closed; zero if it has not.
+// lifeline reports whether a lifeline to the leader's process is open. It also returns when the lifeline closed, or
+// zero if it has not.
 func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.eye.closedFor(s) {
-		closed = w.eye.Closed
+	if w.sight.closedFor(s) {
+		closed = w.sight.Closed
 	}
 	return !w.held.IsZero() && w.held == s.Incarnation, closed
 }
@@ -83,16 +84,16 @@ func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 // voters notice the death at about the same time, so a Minority finding is retried soon.
 func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Duration {
 	begun := w.now()
-	pace := max(hurryPause, begun.Sub(closed)/4) // back off, to leave the CPU to the election
+	pace := max(hurryPause, begun.Sub(closed)/4) // Back off, to leave the CPU to the election.
 	w.mu.Lock()
-	refused := w.eye.Refused
+	refused := w.sight.Refused
 	w.mu.Unlock()
 	if !refused.After(closed) || !refused.After(s.Appended) {
 		// Use a short timeout: the kernel may close the lifeline before the UDP port, and a probe in between gets no
 		// answer.
-		w.question(min(echoWait, max(pace, 2*w.roundTrip)))
+		w.probePort(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
-	if w.judge(ctx) == Campaign { // other findings come too early to be logged as the cause of a slow election
+	if w.judge(ctx) == Campaign { // Any other finding comes too early to be logged as the cause of a slow election.
 		w.doubt = doubt{s.about(), Campaign}
 	}
 	return pace - w.now().Sub(begun)

@@ -1,4 +1,4 @@
-// A closed lifeline stands in for the silence, and for nothing else.
+// This file checks that a closed lifeline replaces the wait for silence, but no other condition of the rule.
 
 package early
 
@@ -15,34 +15,34 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestClosedLifelineInTheRule(t *testing.T) {
+func TestClosedLifelineReplacesOnlyTheWaitForSilence(t *testing.T) {
 	const ms = time.Millisecond
 	for name, change := range map[string]func(*scene){
 		"closed and refused":          func(*scene) {},
-		"an append was in flight":     func(c *scene) { c.s.Appended = c.eye.Closed.Add(ms) },
-		"not closed":                  func(c *scene) { c.eye.Closed, c.wants = time.Time{}, Appending },
-		"closed by another process":   func(c *scene) { c.eye.ClosedBy, c.wants = process(9), Appending },
-		"not refused":                 func(c *scene) { c.eye.Refused, c.wants = time.Time{}, Appending },
-		"refused before the close":    func(c *scene) { c.eye.Refused, c.wants = c.eye.Closed.Add(-ms), Appending },
-		"an append after the refusal": func(c *scene) { c.s.Appended, c.wants = c.eye.Refused.Add(1), Appending },
+		"an append was in flight":     func(c *scene) { c.s.Appended = c.sight.Closed.Add(ms) },
+		"not closed":                  func(c *scene) { c.sight.Closed, c.wants = time.Time{}, Appending },
+		"closed by another process":   func(c *scene) { c.sight.ClosedBy, c.wants = process(9), Appending },
+		"not refused":                 func(c *scene) { c.sight.Refused, c.wants = time.Time{}, Appending },
+		"refused before the close":    func(c *scene) { c.sight.Refused, c.wants = c.sight.Closed.Add(-ms), Appending },
+		"an append after the refusal": func(c *scene) { c.s.Appended, c.wants = c.sight.Refused.Add(1), Appending },
 		"appends go on, refused between them": func(c *scene) {
-			c.s.Appended = c.eye.Closed.Add(inFlight + 1)
-			c.eye.Refused, c.now, c.wants = c.s.Appended.Add(ms), c.s.Appended.Add(2*ms), Appending
+			c.s.Appended = c.sight.Closed.Add(inFlight + 1)
+			c.sight.Refused, c.now, c.wants = c.s.Appended.Add(ms), c.s.Appended.Add(2*ms), Appending
 		},
-		"no echo before":          func(c *scene) { c.eye.EchoOf, c.wants = fsm.IncarnationID{}, NoEcho },
-		"nobody else says so":     func(c *scene) { c.said, c.wants = nil, Minority },
+		"no echo before":          func(c *scene) { c.sight.EchoOf, c.wants = fsm.IncarnationID{}, NoEcho },
+		"nobody else says so":     func(c *scene) { c.votes, c.wants = nil, Minority },
 		"a campaign a moment ago": func(c *scene) { c.rest.Campaigned, c.wants = c.now.Add(-time.Second), Resting },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := gone()
-			c.eye.Closed, c.eye.ClosedBy, c.eye.Refused, c.now = zero.Add(5*ms), process(3), zero.Add(7*ms), zero.Add(8*ms)
+			c.sight.Closed, c.sight.ClosedBy, c.sight.Refused, c.now = zero.Add(5*ms), process(3), zero.Add(7*ms), zero.Add(8*ms)
 			change(&c)
 			require.Equal(t, c.wants, c.decide())
 		})
 	}
 }
 
-// lifelines gives a watch lifelines in memory, and closes the newest.
+// lifelines gives a watch in-memory lifelines, and can close the newest one.
 type lifelines struct{ far atomic.Pointer[net.Conn] }
 
 func (l *lifelines) attach(out *Outside) {
@@ -57,14 +57,14 @@ func (l *lifelines) attach(out *Outside) {
 
 func (l *lifelines) close() { _ = (*l.far.Load()).Close() }
 
-func TestDeathIsSeenAtOnceByItsLifeline(t *testing.T) {
+func TestLifelineDetectsADeadLeaderImmediately(t *testing.T) {
 	for alive := 1050 * time.Millisecond; alive < 3*time.Second; alive += 170 * time.Millisecond {
 		for _, portLater := range []time.Duration{0, 3 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
 				var l lifelines
 				sim, w, _, die := watch(t, l.attach)
 				<-time.After(alive)
-				if portLater > 0 { // the kernel closes the port after the lifeline
+				if portLater > 0 { // The kernel closes the port after the lifeline.
 					sim.CutOneWay(watches, leads)
 				}
 				die()
@@ -78,7 +78,7 @@ func TestDeathIsSeenAtOnceByItsLifeline(t *testing.T) {
 	}
 }
 
-func TestLivingLeaderOutlastsItsLifeline(t *testing.T) {
+func TestClosedLifelineDoesNotDeposeALiveLeader(t *testing.T) {
 	for name, fault := range map[string]func(*lone, func(bool)){
 		"it is paused":              func(engine *lone, _ func(bool)) { engine.fallSilent() },
 		"its questions are refused": func(_ *lone, reject func(bool)) { reject(true) },
@@ -101,8 +101,8 @@ func TestLivingLeaderOutlastsItsLifeline(t *testing.T) {
 	}
 }
 
-// A firewall, or a leader of an older build, allows no lifeline.
-func TestSilenceServesWithoutALifeline(t *testing.T) {
+// A firewall, or a leader with an older build, may not accept a lifeline.
+func TestEarlyElectionWorksWithoutALifeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int32
 		_, w, _, die := watch(t, func(out *Outside) {
@@ -116,7 +116,7 @@ func TestSilenceServesWithoutALifeline(t *testing.T) {
 	})
 }
 
-// busy takes the order to campaign only at its second attempt.
+// busy is an engine that accepts only the second request to campaign.
 type busy struct {
 	lone
 	orders int
@@ -130,10 +130,10 @@ func (b *busy) Campaign(ctx context.Context, _ Standing) error {
 	return ctx.Err()
 }
 
-func TestAnOrderThatTimedOutIsRepeated(t *testing.T) {
+func TestCampaignRequestIsRetriedAfterATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &busy{}
-		require.NoError(t, (&Watch{engine: engine}).order(t.Context(), Standing{}))
+		require.NoError(t, (&Watch{engine: engine}).requestCampaign(t.Context(), Standing{}))
 		require.Equal(t, 2, engine.orders)
 	})
 }

@@ -1,4 +1,4 @@
-// Watch monitors the leader's appends and its port, collects suspicion votes, and starts the campaign.
+// This file watches the leader's appends and its port, collects suspicion votes, and starts the campaign.
 
 package early
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Engine is what a Watch needs of Raft. Package raftnode implements it.
+// Engine is the part of a Raft node that a Watch uses. Package raftnode implements it.
 type Engine interface {
 	Standing() Standing
 	// Ask requests a voter's suspicion vote. An error counts as no vote.
@@ -32,21 +32,21 @@ type Outside struct {
 	Lifeline echo.DialLifeline
 }
 
-// The intervals of a watch. One echo a second satisfies EchoAge even if one is lost. Probes are frequent only while
-// the leader is suspected.
+// These are the intervals of a watch. One echo a second satisfies EchoAge even if one is lost. Probes are frequent only
+// while the leader is suspected.
 const (
-	idlePause  = 500 * time.Millisecond // without a leader to watch, and while a lifeline is held
+	idlePause  = 500 * time.Millisecond // used when there is no leader to watch, and while a lifeline is open
 	echoEvery  = time.Second
-	echoAgain  = 200 * time.Millisecond // after a probe that got no answer
+	echoAgain  = 200 * time.Millisecond // used after a probe that got no answer
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	hurryPause = 2 * time.Millisecond  // in place of doubtPause, for the length of Silence after a lifeline has closed
-	askWait    = 40 * time.Millisecond // timeout of the other voters' votes
-	orderWait  = 10 * time.Millisecond // timeout for the engine to accept the campaign request
+	hurryPause = 2 * time.Millisecond  // replaces doubtPause for the duration of Silence after a lifeline has closed
+	askWait    = 40 * time.Millisecond // the timeout for the other voters' votes
+	orderWait  = 10 * time.Millisecond // the timeout for the engine to accept the campaign request
 	orderTries = 3
 )
 
-// Watch watches whichever leader the engine follows. Run it once.
+// Watch watches whichever leader the engine follows. Its Run method may be called only once.
 type Watch struct {
 	self   fsm.NodeID
 	engine Engine
@@ -54,24 +54,24 @@ type Watch struct {
 	log    *slog.Logger
 	now    func() time.Time
 
-	mu   sync.Mutex
-	eye  Sight
-	rest Rested
-	held fsm.IncarnationID // the process to which a lifeline is open; zero if none is
-	wake chan struct{}     // a lifeline has ended
+	mu    sync.Mutex
+	sight Sight
+	rest  Rested
+	held  fsm.IncarnationID // the process to which a lifeline is open, or zero
+	wake  chan struct{}     // signalled when a lifeline has closed
 
-	// Only Run's goroutine uses these.
+	// These fields are used only by Run's goroutine.
 	socket *echo.Socket
 	at     target
 	asked  time.Time     // when the last probe was sent
 	pause  time.Duration // the interval to the next probe, while the leader appends
 	doubt  doubt
 
-	roundTrip time.Duration // of the last echo
-	release   func()        // ends the lifeline to at; nil when none is kept
+	roundTrip time.Duration // the round-trip time of the last echo
+	release   func()        // closes the lifeline to the current target; nil if there is none
 }
 
-// doubt is the latest finding about a silent leader; zero if none is suspected.
+// doubt is the latest finding about a silent leader. It is zero if no leader is suspected.
 type doubt struct {
 	of      Case
 	finding Finding
@@ -83,16 +83,16 @@ type target struct {
 	addr string
 }
 
-// New makes a watch for a node.
+// New returns a watch for a node.
 func New(self fsm.NodeID, engine Engine, out Outside, log *slog.Logger, now func() time.Time) *Watch {
 	return &Watch{self: self, engine: engine, out: out, log: log, now: now, wake: make(chan struct{}, 1)}
 }
 
 // Run watches until ctx ends.
 func (w *Watch) Run(ctx context.Context) {
-	defer w.turnTo(target{})
+	defer w.switchTarget(target{})
 	for {
-		pause := time.NewTimer(w.look(ctx))
+		pause := time.NewTimer(w.check(ctx))
 		select {
 		case <-ctx.Done():
 			pause.Stop()
@@ -104,11 +104,11 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-// look makes one check and returns the delay until the next.
-func (w *Watch) look(ctx context.Context) time.Duration {
+// check performs one check and returns the delay until the next.
+func (w *Watch) check(ctx context.Context) time.Duration {
 	s := w.engine.Standing()
 	w.conclude(s)
-	if f := sees(w.self, s, Sight{}, Rested{}, w.now()); f == NotFollowing || f == NoVote || !w.face(s.Leader) {
+	if f := assess(w.self, s, Sight{}, Rested{}, w.now()); f == NotFollowing || f == NoVote || !w.connectToLeader(s.Leader) {
 		return tasks.Aligned(idlePause)
 	}
 	now := w.now()
@@ -118,7 +118,7 @@ func (w *Watch) look(ctx context.Context) time.Duration {
 		return w.hurry(ctx, s, closed)
 	case held && quiet <= Silence:
 		if now.Sub(w.asked) > w.pause-idlePause/2 {
-			w.question(echoWait)
+			w.probePort(echoWait)
 		}
 		return tasks.Aligned(idlePause)
 	case quiet <= Silence:
@@ -130,7 +130,7 @@ func (w *Watch) look(ctx context.Context) time.Duration {
 			return min(due, Silence-quiet+time.Millisecond)
 		}
 	}
-	w.question(echoWait)
+	w.probePort(echoWait)
 	if quiet > Silence {
 		w.doubt = doubt{s.about(), w.judge(ctx)}
 		return doubtPause
@@ -154,20 +154,20 @@ func (w *Watch) conclude(s Standing) {
 	w.doubt = doubt{}
 }
 
-// face connects the socket to the leader, and reports whether that succeeded.
-func (w *Watch) face(leader fsm.NodeID) bool {
+// connectToLeader connects the socket to the leader, and reports whether that succeeded.
+func (w *Watch) connectToLeader(leader fsm.NodeID) bool {
 	addr, known := w.out.Resolve(leader)
 	if !known {
 		return false
 	}
 	if to := (target{leader, addr}); w.socket == nil || to != w.at {
-		w.turnTo(to)
+		w.switchTarget(to)
 	}
 	return w.socket != nil
 }
 
-// turnTo connects to a new target and discards the probe results, because an echo counts only for its own socket.
-func (w *Watch) turnTo(to target) {
+// switchTarget connects to a new target and discards the probe results, because an echo counts only for its own socket.
+func (w *Watch) switchTarget(to target) {
 	if w.socket != nil {
 		_ = w.socket.Close()
 	}
@@ -176,7 +176,7 @@ func (w *Watch) turnTo(to target) {
 	}
 	w.socket, w.at, w.asked, w.release = nil, to, time.Time{}, nil
 	w.mu.Lock()
-	w.eye = Sight{}
+	w.sight = Sight{}
 	w.mu.Unlock()
 	if to.addr == "" {
 		return
@@ -192,12 +192,12 @@ func (w *Watch) turnTo(to target) {
 	}
 }
 
-// question probes the port once and records the result.
-func (w *Watch) question(wait time.Duration) {
+// probePort probes the port once and records the result.
+func (w *Watch) probePort(wait time.Duration) {
 	reply, err := w.socket.Ask(wait)
 	w.asked = reply.Sent
 	if err != nil {
-		w.turnTo(target{})
+		w.switchTarget(target{})
 		return
 	}
 	w.pause = echoEvery
@@ -207,13 +207,13 @@ func (w *Watch) question(wait time.Duration) {
 	case echo.Silent:
 		w.pause = echoAgain
 	case echo.Echoed:
-		if w.eye.Closed.Before(reply.Sent) {
-			w.eye = Sight{}
+		if w.sight.Closed.Before(reply.Sent) {
+			w.sight = Sight{}
 		}
-		w.eye.Echoed, w.eye.EchoOf, w.eye.Refused = reply.Sent, reply.Incarnation, time.Time{}
+		w.sight.Echoed, w.sight.EchoOf, w.sight.Refused = reply.Sent, reply.Incarnation, time.Time{}
 		w.roundTrip = w.now().Sub(reply.Sent)
 	case echo.Refused:
-		w.eye.Refused = reply.Sent
+		w.sight.Refused = reply.Sent
 	}
 }
 
@@ -223,11 +223,11 @@ func (w *Watch) judge(ctx context.Context) Finding {
 	if f, _ := w.finding(s); f != Gone {
 		return f
 	}
-	said := w.ask(ctx, s)
+	votes := w.ask(ctx, s)
 	// Reread the state, which may have changed while the votes were collected.
 	s = w.engine.Standing()
 	w.mu.Lock()
-	found := decide(w.self, s, w.eye, said, w.rest, w.now())
+	found := decide(w.self, s, w.sight, votes, w.rest, w.now())
 	if found == Campaign {
 		w.rest.Campaigned = w.now()
 	}
@@ -237,15 +237,15 @@ func (w *Watch) judge(ctx context.Context) Finding {
 	}
 	w.log.Info("campaigning early: the leader's process is gone", "leader", s.Leader, "incarnation", s.Incarnation, "term", s.Term,
 		"silent", w.now().Sub(s.Appended).Round(time.Millisecond))
-	if err := w.order(ctx, s); err != nil {
+	if err := w.requestCampaign(ctx, s); err != nil {
 		w.log.Info("no early campaign", "error", err)
 	}
 	return found
 }
 
-// order asks the engine to campaign. It retries, because a busy machine can exceed orderWait. The engine rechecks the
-// leader each time.
-func (w *Watch) order(ctx context.Context, s Standing) (err error) {
+// requestCampaign asks the engine to campaign. It retries, because a busy machine can exceed orderWait. The engine
+// checks the leader again each time.
+func (w *Watch) requestCampaign(ctx context.Context, s Standing) (err error) {
 	for range orderTries {
 		try, cancel := context.WithTimeout(ctx, orderWait)
 		err = w.engine.Campaign(try, s)
@@ -262,7 +262,7 @@ func (w *Watch) finding(s Standing) (Finding, Position) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.now()
-	f := sees(w.self, s, w.eye, w.rest, now)
+	f := assess(w.self, s, w.sight, w.rest, now)
 	if f == Gone && w.rest.Case != s.about() {
 		w.rest.Case, w.rest.Testified = s.about(), now
 	}
@@ -282,7 +282,7 @@ func (w *Watch) ask(ctx context.Context, s Standing) map[fsm.NodeID]Testimony {
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	said := map[fsm.NodeID]Testimony{}
+	votes := map[fsm.NodeID]Testimony{}
 	for _, v := range s.Voters {
 		if v == w.self || v == s.Leader {
 			continue
@@ -294,9 +294,9 @@ func (w *Watch) ask(ctx context.Context, s Standing) map[fsm.NodeID]Testimony {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			said[v] = t
+			votes[v] = t
 		})
 	}
 	wg.Wait()
-	return said
+	return votes
 }

@@ -1,4 +1,4 @@
-// The watch on a simulated network: what it has seen of a port by the time that its holder dies.
+// This file runs a watch on a simulated network, and checks what evidence it has when the leader's process dies.
 
 package early
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// lone follows a leader that appends until it falls silent; no other voter answers it.
+// lone is an engine whose leader appends until fallSilent is called. No other voter answers it.
 type lone struct{ silent atomic.Pointer[time.Time] }
 
 func (l *lone) fallSilent() {
@@ -41,8 +41,8 @@ func (*lone) Campaign(context.Context, Standing) error           { return net.Er
 
 const leads, watches = "10.0.0.3:1", "10.0.0.1:1"
 
-// watch has a voter watch a leader on a simulated network for the length of a test. The
-// leader's process ends with the last of what is returned.
+// watch makes a voter watch a leader on a simulated network until the test ends. The last result ends the leader's
+// process.
 func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watch, engine *lone, die func()) {
 	sim = netsim.New(1)
 	sim.Delay(time.Millisecond, time.Millisecond)
@@ -77,8 +77,8 @@ func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watc
 	}
 }
 
-// One answer that is lost must not blind a voter: whenever its leader dies then, the refusals count.
-func TestOneLostAnswerIsMadeGood(t *testing.T) {
+// One lost echo must not disable the rule. Refusals must still count, no matter when the leader dies afterwards.
+func TestOneLostEchoDoesNotDisableTheRule(t *testing.T) {
 	for later := 100 * time.Millisecond; later < 2*time.Second; later += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			sim, w, _, die := watch(t)
@@ -95,8 +95,8 @@ func TestOneLostAnswerIsMadeGood(t *testing.T) {
 	}
 }
 
-// A kernel refuses few datagrams at a stroke, and others than the watch's come to the port, too. So the
-// watch hears a refusal before they are used up, and needs no other one.
+// The kernel sends only a few refusals in a burst, and other senders use them up too. The watch must get a refusal
+// before that happens, and must not need a second one.
 func TestFewRefusalsAreEnough(t *testing.T) {
 	for alive := time.Second; alive < 2*time.Second; alive += 70 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -112,7 +112,8 @@ func TestFewRefusalsAreEnough(t *testing.T) {
 	}
 }
 
-// A port that is refused for a moment, as while a filter is loaded, and held all the same proves nothing.
+// A port may refuse datagrams briefly while its process is alive, for example while firewall rules are loaded. That
+// must prove nothing.
 func TestAnEchoUndoesARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, w, engine, _ := watch(t)
@@ -132,8 +133,8 @@ func TestAnEchoUndoesARefusal(t *testing.T) {
 	})
 }
 
-// Whoever asks why it took the timers to replace a dead leader finds it in the log.
-func TestSuccessorByTimersIsExplained(t *testing.T) {
+// If a dead leader was replaced by the ordinary timers, the log must say why there was no early election.
+func TestLogExplainsWhyThereWasNoEarlyElection(t *testing.T) {
 	var text strings.Builder
 	w := New(node(1), &lone{}, Outside{}, slog.New(slog.NewTextHandler(&text, nil)), time.Now)
 	silent := gone().s

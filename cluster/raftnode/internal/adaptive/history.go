@@ -1,4 +1,5 @@
-// One node's count of failed elections and of lapses.
+// This file counts a node's failed elections and lapses. A lapse is a short time in which an owner of roles had no
+// current confirmation of its view.
 
 package adaptive
 
@@ -8,9 +9,10 @@ import (
 )
 
 const (
-	// LapseMemory is how long a lapse counts.
+	// LapseMemory is how long a lapse is remembered.
 	LapseMemory = 5 * time.Minute
-	// longestLapse separates a pause, with the election that it causes, from an outage that no patience would bridge.
+	// longestLapse distinguishes a pause, including the election that it causes, from an outage that longer timers
+	// would not help with.
 	longestLapse = 5 * time.Second
 	// electionMemory is how long a term must have had a leader before the failed elections are forgotten.
 	electionMemory = time.Minute
@@ -20,20 +22,20 @@ const (
 type Observation struct {
 	Now         time.Time
 	Term        uint64
-	AppliedTerm uint64    // of the newest entry that is applied
+	AppliedTerm uint64    // the term of the newest applied entry
 	Confirmed   time.Time // the newest confirmation of the view
-	Overdue     bool      // that confirmation is too old for a node that is not patient
+	Overdue     bool      // whether that confirmation is too old under the configured timers
 	OwnsRole    bool
 }
 
-// History accumulates observations. The zero value has seen none.
+// History accumulates observations. The zero value is ready to use.
 type History struct {
 	started   bool
 	term      uint64
 	termBegan time.Time
-	electing  bool      // this term is not known to have had a leader
+	electing  bool      // whether this term is not yet known to have had a leader
 	elected   time.Time // when electing last ended
-	failed    int       // terms before this one that ended while electing
+	failed    int       // the number of earlier terms that ended without a leader
 
 	lapseBegan time.Time // the last confirmation before the current lapse; zero outside a lapse
 	lapses     []time.Time
@@ -91,6 +93,6 @@ func (h *History) FailedElections() int {
 }
 
 // Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and soon
-// regained it. A process that has died reports none. Lapses that patience has bridged count too, so the fleet stays
-// patient while they go on.
+// regained it. A process that has died reports none. Lapses that the longer timers made harmless count too, so the
+// fleet stays patient for as long as they keep occurring.
 func (h *History) Lapses() int { return len(h.lapses) }

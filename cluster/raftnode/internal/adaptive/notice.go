@@ -1,17 +1,18 @@
-// The order in which a fleet becomes patient: the followers first, and then the leader.
+// This file makes the followers lengthen their timers before the leader does.
 
 package adaptive
 
 import "time"
 
-// noticeTime is two intervals of the pings by which followers learn the leader's count of lapses.
+// noticeTime is two intervals of the pings from which followers learn the leader's count of lapses.
 const noticeTime = 500 * time.Millisecond
 
-// Notice delays a leader's patience until the followers have heard of it. Otherwise a leader that is cut off in between would
-// keep its roles running while the others elect a successor. The zero value is ready.
+// Notice delays the lengthening of a leader's timers until the followers have learned of it. Otherwise a leader that is
+// cut off in between would keep its roles running while the others elect a successor. The zero value is ready to use.
 type Notice struct{ since time.Time }
 
-// Lapses returns the count by which this node sets its timers. confirmed is the time of its last contact with a majority.
+// Lapses returns the count from which this node derives its timers. The argument confirmed is the time of its last
+// contact with a majority.
 func (n *Notice) Lapses(fleet int, leads bool, now, confirmed time.Time) int {
 	if fleet < troubleLimit {
 		n.since = time.Time{}

@@ -1,4 +1,4 @@
-// When a leader becomes patient.
+// This file tests when a leader becomes patient.
 
 package adaptive
 

@@ -1,5 +1,7 @@
-// Package adaptive decides how long a node waits before it gives up on an election, a leader or its own roles. It is
-// pure. Safety comes from the fence, so these timers decide only how available the fleet is.
+// Package adaptive decides how long a node waits before it gives up on an election, a leader or its own roles. A node
+// that has lengthened these timers is called patient.
+//
+// The package is pure. Safety comes from the fence, so these timers affect only the fleet's availability.
 package adaptive
 
 import (
@@ -8,43 +10,45 @@ import (
 )
 
 const (
-	// syncsPerElection exceeds the synced writes of one election: six on the candidate, and then six on a voter.
+	// syncsPerElection is an upper bound on the synced writes of one election, which are six on the candidate and then
+	// six on a voter.
 	syncsPerElection = 16
-	// syncsPerCommit exceeds the synced writes by which a follower can lag behind a commit: the entry and the next one.
+	// syncsPerCommit is an upper bound on the synced writes by which a follower can lag behind a commit: those of the
+	// entry and of the next one.
 	syncsPerCommit = 6
-	// syncStep is the precision of a disk's latency. Faster disks change no timer.
+	// syncStep is the resolution of a disk's latency. Disks that are faster than this change no timer.
 	syncStep = 25 * time.Millisecond
 
-	// troubleLimit is the number of lapses, or of failed elections, from which a node is patient.
+	// troubleLimit is the number of lapses, or of failed elections, at which a node becomes patient.
 	troubleLimit = 3
-	// patientTimeout is the least heartbeat timeout and lease of a patient node.
+	// patientTimeout is the minimum heartbeat timeout and lease of a patient node.
 	patientTimeout = 2 * time.Second
 
-	// The bounds of the growth. Longer timers in the settings are not shortened.
+	// These limit the growth of the timers. Timers that are configured to be longer are not shortened.
 	maxElection  = 16 * time.Second
 	maxDiskGrace = 4 * time.Second
 )
 
 // Timers are the timeouts that adapt.
 type Timers struct {
-	Heartbeat time.Duration // silence after which a follower campaigns
+	Heartbeat time.Duration // how long a follower waits for the leader before it campaigns
 	Election  time.Duration // how long a campaign, and each of its votes, may take
-	Lease     time.Duration // silence of a majority after which a leader steps down
+	Lease     time.Duration // how long a leader waits for a majority before it steps down
 	// Confirmation is how old the confirmation of the view may be before the node's roles stop.
 	Confirmation time.Duration
 }
 
 // Trouble is the evidence that the configured timers are too short.
 type Trouble struct {
-	Sync            time.Duration // what an fsync takes on this node
-	FailedElections int           // recent terms in which no leader confirmed this node's view
-	Lapses          int           // in the whole fleet; see History.Lapses
+	Sync            time.Duration // the latency of an fsync on this node
+	FailedElections int           // the number of recent terms in which no leader confirmed this node's view
+	Lapses          int           // the number of lapses in the whole fleet; see History.Lapses
 }
 
-// Patient reports whether leaders are lost so often, without having died, that silence must be tolerated for longer.
+// Patient reports whether live leaders are lost so often that the node must tolerate a longer silence.
 func (t Trouble) Patient() bool { return max(t.Lapses, t.FailedElections) >= troubleLimit }
 
-// Adapt returns the timers for a node with that trouble. Without trouble they are the configured ones.
+// Adapt returns the timers for a node with the given trouble. Without trouble, they equal the configured timers.
 func Adapt(configured Timers, trouble Trouble) Timers {
 	t := configured
 	if trouble.Patient() {
@@ -61,7 +65,7 @@ func Adapt(configured Timers, trouble Trouble) Timers {
 	return t
 }
 
-// Describe tells an operator why a node is patient; "" if it is not.
+// Describe explains to an operator why a node is patient. It returns "" if the node is not.
 func Describe(trouble Trouble, timers Timers) string {
 	if !trouble.Patient() {
 		return ""

@@ -1,4 +1,4 @@
-// How the timers grow with trouble and return without it.
+// This file checks that the timers grow with trouble, and return to normal without it.
 
 package adaptive
 
@@ -73,7 +73,7 @@ func TestFailedElectionsAreCountedAndForgotten(t *testing.T) {
 	require.Zero(t, o.FailedElections())
 }
 
-func TestQuickTransfersAreNoFailedElections(t *testing.T) {
+func TestQuickTransfersDoNotCountAsFailedElections(t *testing.T) {
 	o := newObserved(false)
 	for range 10 {
 		o.AppliedTerm = o.Term

@@ -29,13 +29,13 @@ type Assessment struct {
 	Lapses int              `cbor:"2,keyasint,omitempty"`
 }
 
-// Report is what a member's newest ping has carried.
+// Report is the content of a member's newest ping.
 type Report struct {
 	cluster.NodeReport
 	Measurements Measurements
 }
 
-// Store is the leader's memory of its members' health, cleared with every new leadership.
+// Store holds the leader's record of its members' health. It is cleared at the start of every leadership.
 type Store struct {
 	mu   sync.Mutex
 	byID map[fsm.NodeID]Report

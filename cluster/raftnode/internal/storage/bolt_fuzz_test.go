@@ -1,4 +1,5 @@
-// Fuzzing of what reads a bolt file before bolt does: whatever it accepts, bolt opens, reads and writes without a panic.
+// This file fuzzes the checks that run before bolt opens a file. Bolt must be able to open, read and write every file
+// that they accept.
 
 package storage
 
@@ -19,12 +20,12 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// smallPage keeps the inputs short; bolt takes it as it takes the machine's own.
+// smallPage keeps the inputs short. Bolt handles it like the machine's own page size.
 const smallPage = 512
 
 var boltOptions = bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, PageSize: smallPage, NoSync: true, NoGrowSync: true}
 
-// boltFileOf is a log store with so many entries, without the pages that are not in use.
+// boltFileOf returns a log store with the given number of entries, without its unused pages.
 func boltFileOf(f *testing.F, entries int) []byte {
 	f.Helper()
 	path := filepath.Join(f.TempDir(), LogFile)
@@ -43,7 +44,8 @@ func boltFileOf(f *testing.F, entries int) []byte {
 	b, err := os.ReadFile(path)
 	require.NoError(f, err)
 	pages := binary.NativeEndian.Uint64(newestMeta(b)[boltHighPageAt:])
-	return append(b[:pages*smallPage], make([]byte, max(0, 4096-int(pages)*smallPage))...) // bolt reads its first 4096 bytes at once
+	// Bolt reads the first 4096 bytes in one call.
+	return append(b[:pages*smallPage], make([]byte, max(0, 4096-int(pages)*smallPage))...)
 }
 
 func newestMeta(b []byte) []byte {
@@ -54,7 +56,7 @@ func newestMeta(b []byte) []byte {
 	return first
 }
 
-// sealMetas gives both meta pages a valid checksum, so that what is behind it is reached.
+// sealMetas gives both meta pages a valid checksum, so that the fuzzer reaches the later checks.
 func sealMetas(b []byte) {
 	seal := func(at int) (meta []byte) {
 		if at < 0 || at+boltMetaPageRead > len(b) {
@@ -78,7 +80,7 @@ func FuzzBoltFile(f *testing.F) {
 		change(b)
 		return b
 	}
-	pageOf := func(b []byte, flags uint16) int { // the first page of a kind
+	pageOf := func(b []byte, flags uint16) int { // Find the first page with these flags.
 		for at := 2 * smallPage; at < len(b); at += smallPage {
 			if binary.NativeEndian.Uint16(b[at+8:]) == flags && binary.NativeEndian.Uint16(b[at+10:]) > 1 {
 				return at
@@ -108,7 +110,7 @@ func FuzzBoltFile(f *testing.F) {
 		binary.NativeEndian.PutUint64(b[branch+boltPageHeader+8:], uint64(branch/smallPage))
 	}), false)
 	corpus.Add(f, "two buckets on one page", changed(func(b []byte) {
-		// The root page has conf and logs, each with the page of its own root in front of its value.
+		// The root page holds the buckets conf and logs. Each value begins with the number of that bucket's root page.
 		at := binary.NativeEndian.Uint64(newestMeta(b)[boltRootAt:]) * smallPage
 		_, buckets, err := elements(b[at:at+smallPage], boltLeafPage, 2)
 		require.NoError(f, err)
@@ -138,7 +140,7 @@ func FuzzBoltFile(f *testing.F) {
 			return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error { return b.ForEach(func(_, _ []byte) error { return nil }) })
 		}))
 		require.NoError(t, db.Close())
-		if bolt, err := OpenBolt(path, false); err == nil { // it adds the buckets that are missing
+		if bolt, err := OpenBolt(path, false); err == nil { // Opening it for writing adds the missing buckets.
 			require.NoError(t, Guarded(path, func() error { return bolt.Set([]byte(keyStable), []byte("x")) }))
 			require.NoError(t, bolt.Close())
 			require.NoError(t, checkBoltFile(path), "what bolt wrote on top")

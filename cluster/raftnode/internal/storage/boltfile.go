@@ -1,5 +1,5 @@
-// Checks a bolt file's meta pages before bolt opens it. Bolt panics on a truncated file, and silently uses the older
-// meta page when the newer one is damaged.
+// This file checks a bolt file's meta pages before bolt opens it. Bolt panics on a truncated file, and silently uses
+// the older meta page when the newer one is damaged.
 
 package storage
 
@@ -13,7 +13,8 @@ import (
 	"os"
 )
 
-// The layout of a bolt meta page: a page header, then the meta struct with its checksum last.
+// These constants describe a bolt meta page, which is a page header followed by the meta struct. The checksum comes
+// last.
 const (
 	boltPageHeader   = 16
 	boltMagic        = 0xED0CDAED
@@ -31,12 +32,12 @@ const (
 	boltMetaPageRead = boltPageHeader + boltMetaSize
 )
 
-// boltMeta is what a meta page states.
+// boltMeta is the content of a meta page.
 type boltMeta struct {
 	pageSize uint64
 	root     uint64 // root page of the newest tree
-	freelist uint64 // page of the list of free pages
-	pages    uint64 // pages in use
+	freelist uint64 // the page that holds the list of free pages
+	pages    uint64 // the number of pages in use
 	txid     uint64
 }
 
@@ -80,7 +81,7 @@ func checkBoltFile(path string) error {
 	return walk.tree(newest.root, nil, nil, 0)
 }
 
-// readBoltMeta returns what the meta page at offset at states.
+// readBoltMeta reads the meta page at the given offset.
 func readBoltMeta(r io.ReaderAt, at int64) (m boltMeta, err error) {
 	var page [boltMetaPageRead]byte
 	if _, err := r.ReadAt(page[:], at); err != nil {
@@ -101,7 +102,8 @@ func readBoltMeta(r io.ReaderAt, at int64) (m boltMeta, err error) {
 		return m, errors.New("not a bolt file")
 	case binary.NativeEndian.Uint64(meta[boltChecksumAt:]) != sum.Sum64():
 		return m, errors.New("checksum mismatch")
-	case binary.NativeEndian.Uint16(page[8:]) != boltMetaPage || binary.NativeEndian.Uint64(page[:]) != m.txid%2: // not under the checksum
+	// The checksum does not cover these fields.
+	case binary.NativeEndian.Uint16(page[8:]) != boltMetaPage || binary.NativeEndian.Uint64(page[:]) != m.txid%2:
 		return m, errors.New("another header")
 	case m.pageSize < 512 || m.pageSize > boltMaxPageSize || m.pageSize&(m.pageSize-1) != 0 || m.pages > 1<<40:
 		return m, errors.New("impossible sizes")

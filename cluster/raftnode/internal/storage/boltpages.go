@@ -1,5 +1,5 @@
-// Walks the page tree of a bolt file before bolt does: bolt checks its meta pages only, and a damaged page makes it panic,
-// recurse without end, lose entries or overwrite live ones.
+// This file walks the page tree of a bolt file before bolt does. Bolt checks only its meta pages, and a damaged page
+// makes it panic, recurse forever, lose entries or overwrite live ones.
 
 package storage
 
@@ -11,29 +11,29 @@ import (
 	"io"
 )
 
-// The layout of bolt's pages: a header (id 8, flags 2, count 2, overflow 4), one
-// element for each key, then keys and values back to back in the same order.
+// These constants describe bolt's pages. A page has a header (8 bytes of ID, 2 of flags, 2 of count and 4 of overflow),
+// then one element for each key, and then the keys and values without gaps, in the same order.
 const (
 	boltElement      = 16
 	boltBranchPage   = 0x01
 	boltLeafPage     = 0x02
 	boltMetaPage     = 0x04
-	boltBucketLeaf   = 0x01 // flag of a leaf element: the value is a bucket
-	boltBucketHeader = 16   // root page 8, sequence 8
+	boltBucketLeaf   = 0x01 // set in a leaf element whose value is a bucket
+	boltBucketHeader = 16   // 8 bytes for the root page and 8 for the sequence
 	boltMaxDepth     = 32
 )
 
 var errBoltPage = errors.New("damaged page")
 
-// boltWalk reads each page that can be reached, once.
+// boltWalk reads every reachable page once.
 type boltWalk struct {
 	file     io.ReaderAt
 	pageSize uint64
-	pages    uint64 // pages in use
+	pages    uint64 // the number of pages in use
 	seen     map[uint64]bool
 }
 
-// tree checks the page and all below it; low and high bound its keys (nil: no bound).
+// tree checks a page and all pages below it. Its keys must lie between low and high, where nil means no bound.
 func (w *boltWalk) tree(id uint64, low, high []byte, depth int) error {
 	page, err := w.read(id, depth)
 	if err != nil {
@@ -104,7 +104,7 @@ func (w *boltWalk) page(page []byte, name string, low, high []byte, depth int) e
 	return nil
 }
 
-// bucket checks what the value of a bucket's key points at.
+// bucket checks the bucket that is stored in a value.
 func (w *boltWalk) bucket(value []byte, name string, depth int) error {
 	if len(value) < boltBucketHeader {
 		return fmt.Errorf("%w: %s has no header", errBoltPage, name)

@@ -1,19 +1,19 @@
-// The errors of Open that package cluster does not define.
+// This file defines the errors of Open that package cluster does not define.
 
 package storage
 
 import "github.com/forgeyard/forgeyard/cluster"
 
-// Package raftnode exports them under the same names.
+// Package raftnode exports these errors under the same names.
 var (
-	// ErrStoreBackwards: the log store is older than this node's marks prove it once was.
+	// ErrStoreBackwards means that the log store is older than this node's marks say it was.
 	ErrStoreBackwards = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-004", Message: "the log store went backwards",
 		Hint: "an old copy was put in its place; restore the newest one, or remove the node, run forgeyard node reset and join under a new identity"}
-	// ErrStoreUnmarked: the log store holds state but the identity marker is gone.
+	// ErrStoreUnmarked means that the log store holds state, but the identity marker is missing.
 	ErrStoreUnmarked = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-006",
 		Message: "the log store holds state but the identity marker is missing",
 		Hint:    "restore the identity directory that belongs to this log store"}
-	// ErrBootstrapTwice: bootstrap over existing state.
+	// ErrBootstrapTwice means that Bootstrap was requested for a store that already has state.
 	ErrBootstrapTwice = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-BOOT-001", Message: "this node already belongs to a cluster",
 		Hint: "start without --bootstrap"}
 )

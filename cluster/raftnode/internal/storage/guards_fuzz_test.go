@@ -1,4 +1,4 @@
-// Fuzzing of the files and checksums that guard the log store.
+// This file fuzzes the files and checksums that guard the log store.
 
 package storage
 
@@ -17,9 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Marker, high-water mark and tail mark: what cannot be read is an error, never
-// a node without a past. Half of the inputs get a valid checksum and reach the
-// decoder behind it.
+// An unreadable marker, high-water mark or tail mark must be an error, and must never make the node look new. Half of
+// the inputs get a valid checksum, so that they reach the decoder.
 func FuzzGuardFiles(f *testing.F) {
 	for name, s := range map[string]string{
 		"marker": `{"cluster_id":"00000000000000000000000001","node_id":"00000000000000000000000002","created":"2026-11-29T00:00:00Z"}`,
@@ -58,7 +57,7 @@ func FuzzGuardFiles(f *testing.F) {
 	})
 }
 
-// An entry of the log that reads well is the one that was stored.
+// A log entry that passes its check must equal the entry that was stored.
 func FuzzUnsealEntry(f *testing.F) {
 	sealed := func(e raft.Log) []byte {
 		return binary.BigEndian.AppendUint32(bytes.Clone(e.Extensions), entrySum(&e))

@@ -1,4 +1,4 @@
-// Bridges the library's hclog lines into slog.
+// This file passes the library's hclog output to slog.
 
 package storage
 
@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// logBridge is an hclog.Logger over slog. Raft says at info level what an
-// operator needs once per election; debug lines come per vote.
+// logBridge is an hclog.Logger that writes to slog. The library logs what an operator needs at info level, once per
+// election. It logs each vote at debug level.
 type logBridge struct {
 	to   *slog.Logger
 	name string
@@ -76,7 +76,7 @@ func (b logBridge) With(args ...any) hclog.Logger {
 func (b logBridge) Named(name string) hclog.Logger      { return b.ResetNamed(b.name + "." + name) }
 func (b logBridge) ResetNamed(name string) hclog.Logger { b.name = name; return b }
 
-// SetLevel does nothing: slog's handler decides.
+// SetLevel does nothing, because slog's handler decides the level.
 func (b logBridge) SetLevel(hclog.Level)  {}
 func (b logBridge) GetLevel() hclog.Level { return hclog.NoLevel }
 

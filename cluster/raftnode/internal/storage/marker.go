@@ -1,5 +1,5 @@
-// The identity marker and the high-water mark. They live outside the Raft directory, to detect a log store that was
-// emptied or replaced by an older copy.
+// This file stores the identity marker and the high-water mark. They are outside the Raft directory, in order to detect
+// a log store that was emptied or replaced by an older copy.
 
 package storage
 
@@ -51,10 +51,10 @@ func writeMarker(dir string, self cluster.Identity, now time.Time) error {
 // HighWater keeps the mark on disk. A new term is written at once, because it guards against voting twice. The applied
 // index is kept in memory until Flush. mu is never held during a write, so an apply never waits for the disk.
 type HighWater struct {
-	path  string
-	there bool // the file existed at open
+	path    string
+	existed bool // whether the file existed when it was opened
 
-	turn    chan struct{} // the write lock; capacity 1
+	turn    chan struct{} // the write lock; its capacity is 1
 	Writing func()        // called before a write, so that a test can simulate a hung disk
 
 	mu      sync.Mutex
@@ -62,7 +62,7 @@ type HighWater struct {
 	written Mark // changed only while turn is held
 }
 
-// createHighWater writes the mark of an empty log store; an existing one stays.
+// createHighWater writes the mark of an empty log store, unless a mark already exists.
 func createHighWater(dir string) error {
 	path := filepath.Join(dir, MarkFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -74,7 +74,7 @@ func createHighWater(dir string) error {
 func openHighWater(dir string) (*HighWater, error) {
 	h := &HighWater{path: filepath.Join(dir, MarkFile), turn: make(chan struct{}, 1), Writing: func() {}}
 	var err error
-	if h.there, err = ReadSealed(h.path, &h.written); err != nil {
+	if h.existed, err = ReadSealed(h.path, &h.written); err != nil {
 		return nil, err
 	}
 	h.current = h.written
@@ -124,7 +124,8 @@ func (h *HighWater) Flush() error {
 	return nil
 }
 
-// ReadSealed returns false when the file does not exist. Its second line is the checksum of the first.
+// ReadSealed decodes a file whose second line is the checksum of its first. It returns false if the file does not
+// exist.
 func ReadSealed(path string, into any) (bool, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

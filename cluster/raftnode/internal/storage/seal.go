@@ -1,4 +1,5 @@
-// Checksums for the data in the bolt file. Bolt has none, and a node must stop if a vote or an entry was corrupted.
+// This file adds checksums to the data in the bolt file. Bolt has none, and a node must stop if a vote or an entry was
+// corrupted.
 
 package storage
 
@@ -40,7 +41,7 @@ func (s sealedLog) StoreLogs(entries []*raft.Log) error {
 	}
 	sealed := make([]*raft.Log, len(entries))
 	for i, entry := range entries {
-		c := *entry // copy, because the library's other goroutines still use the original
+		c := *entry // Copy the entry, because the library's other goroutines still use the original.
 		c.Extensions = binary.BigEndian.AppendUint32(append([]byte(nil), c.Extensions...), entrySum(entry))
 		sealed[i] = &c
 	}
@@ -70,7 +71,7 @@ func (s sealedLog) DeleteRange(low, high uint64) error {
 		if err != nil {
 			return err
 		}
-		left := uint64(0) // the whole log goes
+		left := uint64(0) // The whole log is deleted.
 		if first < low {
 			left = low - 1
 		}
@@ -81,7 +82,7 @@ func (s sealedLog) DeleteRange(low, high uint64) error {
 	return s.LogStore.DeleteRange(low, high)
 }
 
-// unsealEntry verifies an entry read at index and takes its checksum off.
+// unsealEntry verifies an entry that was read at index, and removes its checksum.
 func unsealEntry(index uint64, entry *raft.Log) error {
 	n := len(entry.Extensions) - sealSize
 	if n < 0 {
@@ -98,7 +99,7 @@ func unsealEntry(index uint64, entry *raft.Log) error {
 	return nil
 }
 
-// entrySum covers every field, and the length of each variable-length field.
+// entrySum returns a checksum of every field, and of the length of each variable-length field.
 func entrySum(entry *raft.Log) uint32 {
 	b := make([]byte, 0, 64)
 	for _, v := range []uint64{entry.Index, entry.Term, uint64(entry.Type), uint64(len(entry.Data)), uint64(len(entry.Extensions))} {
@@ -114,9 +115,9 @@ func entrySum(entry *raft.Log) uint32 {
 // keyStable is the one key under which sealedStable keeps everything.
 const keyStable = "stable"
 
-// keyOwner, inside that record, names the node that cast the votes. Another node's store, copied under this node's
-// marker, may pass the checks of term and entries. But it lacks this node's vote, so this node could vote twice in one
-// term.
+// keyOwner is the key in that record that names the node that cast the votes. If another node's store is copied under
+// this node's marker, it may pass the checks of the term and the entries. It lacks this node's vote, however, so this
+// node could vote twice in one term.
 const keyOwner = "Owner"
 
 func ownerOf(self cluster.Identity) string {
@@ -140,7 +141,7 @@ const (
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// openStable reads the record; a store without one holds nothing yet.
+// openStable reads the record. A store without one is empty.
 func openStable(bolt *raftboltdb.BoltStore) (*sealedStable, error) {
 	s := &sealedStable{bolt: bolt, values: map[string][]byte{}}
 	b, err := bolt.Get([]byte(keyStable))
@@ -171,13 +172,13 @@ func unsealStable(b []byte) (values map[string][]byte, err error) {
 	if err := cbor.Unmarshal(b[sealSize:], &values); err != nil {
 		return nil, err
 	}
-	if values == nil { // CBOR null decodes to a nil map, which cannot store a vote
+	if values == nil { // CBOR null decodes to a nil map, which cannot store a vote.
 		return nil, errors.New("no record")
 	}
 	return values, nil
 }
 
-// owner is empty in a store that was not opened for writing yet.
+// owner returns the node that owns the store, or "" if the store has never been opened for writing.
 func (s *sealedStable) owner() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,7 +223,7 @@ func (s *sealedStable) Get(key []byte) ([]byte, error) {
 	defer s.mu.Unlock()
 	value, ok := s.values[string(key)]
 	if !ok {
-		return nil, raftboltdb.ErrKeyNotFound // the library compares its text
+		return nil, raftboltdb.ErrKeyNotFound // The library compares this error's text.
 	}
 	return append([]byte(nil), value...), nil
 }

@@ -1,5 +1,5 @@
-// The snapshot store. It wraps the library's file store, and adds a checksum of the metadata, directory syncs, a size
-// limit, and cleanup after a failed write.
+// This file implements the snapshot store. It wraps the library's file store, and adds a checksum of the metadata,
+// directory syncs, a size limit, and cleanup after a failed write.
 
 package storage
 
@@ -31,7 +31,7 @@ import (
 // snapshotsKept is how many snapshots stay on disk, so that a start can fall back to an older intact one.
 const snapshotsKept = 3
 
-// The file store's layout, and the file that this one adds to each snapshot.
+// These are the names of the library's files, and of the checksum file that this package adds to each snapshot.
 const (
 	SnapshotsDir       = "snapshots"
 	UnfinishedSnapshot = ".tmp"
@@ -42,7 +42,7 @@ const (
 
 var (
 	errSnapshotTooLarge = errors.New("snapshot exceeds the limit")
-	crcTable            = crc64.MakeTable(crc64.ECMA) // of the file store
+	crcTable            = crc64.MakeTable(crc64.ECMA) // the same table that the file store uses
 )
 
 // Snapshots wraps the library's file store. That store checksums only the state, and would trust a snapshot's index,
@@ -71,7 +71,7 @@ func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
 // foundSnapshot is a snapshot on disk: intact, damaged, or unreadable because of an I/O error. An unreadable one may
 // be intact, so no older snapshot may replace it.
 type foundSnapshot struct {
-	Meta *raft.SnapshotMeta // only id, term and index if Err is set
+	Meta *raft.SnapshotMeta // has only the ID, term and index if Err is set
 	Err  error              // nil if it is intact
 }
 
@@ -83,44 +83,45 @@ func (s *Snapshots) All() (list []foundSnapshot, err error) {
 	}
 	for _, e := range entries {
 		if e.IsDir() && !strings.HasSuffix(e.Name(), UnfinishedSnapshot) {
-			list = append(list, s.look(e.Name()))
+			list = append(list, s.examine(e.Name()))
 		}
 	}
-	slices.SortFunc(list, func(a, b foundSnapshot) int { // as the file store does
+	slices.SortFunc(list, func(a, b foundSnapshot) int { // Sort them in the same order as the file store.
 		return cmp.Or(cmp.Compare(b.Meta.Term, a.Meta.Term), cmp.Compare(b.Meta.Index, a.Meta.Index), cmp.Compare(b.Meta.ID, a.Meta.ID))
 	})
 	return list, nil
 }
 
-func (s *Snapshots) look(id string) foundSnapshot {
-	var said struct { // as the file store writes it
+func (s *Snapshots) examine(id string) foundSnapshot {
+	var stored struct { // This is the format that the file store writes.
 		raft.SnapshotMeta
 		CRC []byte
 	}
 	b, err := os.ReadFile(filepath.Join(s.dir, id, MetaFile))
 	if err == nil {
-		err = json.NewDecoder(bytes.NewReader(b)).Decode(&said)
+		err = json.NewDecoder(bytes.NewReader(b)).Decode(&stored)
 	}
-	if err == nil && (said.ID != id || said.Version > raft.SnapshotVersionMax) {
+	if err == nil && (stored.ID != id || stored.Version > raft.SnapshotVersionMax) {
 		err = errors.New("not described by its file")
 	}
 	var state []byte
 	if err == nil {
-		state, err = s.checkSeal(&said.SnapshotMeta)
+		state, err = s.checkSeal(&stored.SnapshotMeta)
 	}
 	// The seal does not cover the file store's own checksum, which must also match for the store to open the snapshot.
-	if err == nil && !bytes.Equal(said.CRC, binary.BigEndian.AppendUint64(nil, crc64.Checksum(state, crcTable))) {
+	if err == nil && !bytes.Equal(stored.CRC, binary.BigEndian.AppendUint64(nil, crc64.Checksum(state, crcTable))) {
 		err = errUnsealed
 	}
 	if err == nil {
-		return foundSnapshot{Meta: &said.SnapshotMeta}
+		return foundSnapshot{Meta: &stored.SnapshotMeta}
 	}
 	named := &raft.SnapshotMeta{ID: id}
-	_, _ = fmt.Sscanf(id, "%d-%d-", &named.Term, &named.Index) // as the file store names it; another name sorts last
+	// The file store names snapshots in this way. Any other name sorts last.
+	_, _ = fmt.Sscanf(id, "%d-%d-", &named.Term, &named.Index)
 	return foundSnapshot{Meta: named, Err: fmt.Errorf("snapshot %s: %w", id, err)}
 }
 
-// Newest is the newest snapshot that is not damaged, by id, term and index; nil when there is none.
+// Newest returns the ID, term and index of the newest snapshot that is not damaged, or nil if there is none.
 func (s *Snapshots) Newest() (*raft.SnapshotMeta, error) {
 	all, err := s.All()
 	for _, found := range all {
@@ -178,7 +179,7 @@ func (s *Snapshots) checkSeal(meta *raft.SnapshotMeta) (state []byte, err error)
 	return state, nil
 }
 
-// snapshotSeal covers what the library reads of a snapshot, and its bytes.
+// snapshotSeal returns a checksum of a snapshot's state, and of the metadata that the library reads.
 func snapshotSeal(meta raft.SnapshotMeta, state []byte) (string, error) {
 	b, err := json.Marshal(struct {
 		Version       raft.SnapshotVersion
@@ -272,7 +273,7 @@ func (s *snapshotSink) discard(dir string) error {
 	return nil
 }
 
-// restore decodes the state of a snapshot, or says what is wrong with it.
+// restore decodes the state of a snapshot.
 func (s *Snapshots) restore(found foundSnapshot) (*fsm.State, error) {
 	if found.Err != nil {
 		return nil, found.Err
@@ -288,7 +289,7 @@ func (s *Snapshots) restore(found foundSnapshot) (*fsm.State, error) {
 	return state, nil
 }
 
-// ReadSnapshot decodes at most the permitted size.
+// ReadSnapshot decodes a snapshot, reading no more than the permitted size.
 func ReadSnapshot(r io.Reader) (*fsm.State, error) {
 	b, err := io.ReadAll(io.LimitReader(r, fsm.MaxSnapshot+1))
 	if err != nil {

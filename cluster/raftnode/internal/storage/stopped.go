@@ -1,4 +1,4 @@
-// Reads a store without opening it for writing.
+// This file reads a store without opening it for writing.
 
 package storage
 
@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Paths lists the store's directory and its marks, whether they exist or not.
+// Paths lists the store's directory and its marks, whether or not they exist.
 func Paths(dir, identityDir string) []string {
 	return []string{dir, filepath.Join(identityDir, MarkerFile), filepath.Join(identityDir, MarkFile), tailPath(identityDir)}
 }
 
-// CheckUnused refuses a store that a process has open. A missing or damaged one is unused.
+// CheckUnused returns an error if a process has the store open. A missing or damaged store counts as unused.
 func CheckUnused(dir string) error {
 	path := filepath.Join(dir, LogFile)
 	if exists, err := storeExists(path); err != nil || !exists {
@@ -55,7 +55,7 @@ func ReadAll(dir string, self cluster.Identity) (contents, error) {
 	return found, errors.Join(err, bolt.Close())
 }
 
-// ListSnapshots returns every snapshot, whole or not, newest first.
+// ListSnapshots returns every snapshot, including damaged ones, newest first.
 func ListSnapshots(dir string) ([]foundSnapshot, error) {
 	return (&Snapshots{dir: filepath.Join(dir, SnapshotsDir)}).All()
 }

@@ -1,5 +1,5 @@
-// Package storage is the durable state of one Raft node: log, term, vote, snapshots, and the marks that guard them. If
-// any check fails at open, it returns a typed error and changes no file.
+// Package storage holds the durable state of one Raft node: the log, the term, the vote, the snapshots, and the marks
+// that guard them. If any check fails, [Open] returns a typed error and changes no file.
 package storage
 
 import (
@@ -32,12 +32,12 @@ const (
 // lockTimeout bounds the wait for another process that holds the log store.
 const lockTimeout = 2 * time.Second
 
-// Options say where a store is and whose it is. All but Bootstrap are required.
+// Options specify where a store is and which node owns it. All fields except Bootstrap are required.
 type Options struct {
 	Self        cluster.Identity
-	Dir         string // log, stable store and snapshots
-	IdentityDir string // identity marker, high-water mark and tail mark
-	Bootstrap   bool   // refuse a store that holds state
+	Dir         string // holds the log, the stable store and the snapshots
+	IdentityDir string // holds the identity marker, the high-water mark and the tail mark
+	Bootstrap   bool   // whether to refuse a store that holds state
 	Logger      *slog.Logger
 	Now         func() time.Time
 }
@@ -52,16 +52,16 @@ type Membership struct {
 type contents struct {
 	Term        uint64
 	First, Last uint64
-	Snapshot    *raft.SnapshotMeta // newest whole one, nil when there is none
-	overtaken   bool               // the log does not lead to the snapshot, whose installation was interrupted
+	Snapshot    *raft.SnapshotMeta // the newest intact snapshot, or nil
+	overtaken   bool               // whether the log was replaced by the snapshot, whose installation was interrupted
 	State       *fsm.State         // the state as of the high-water mark
 
-	Configuration *Membership // the newest one known to be committed, nil when there is none
+	Configuration *Membership // the newest configuration that is known to be committed, or nil
 }
 
 func (c contents) empty() bool { return c.Term == 0 && c.Last == 0 && c.Snapshot == nil }
 
-// Held is the newest entry that is in the log or a snapshot.
+// Held returns the index of the newest entry that is in the log or in a snapshot.
 func (c contents) Held() uint64 {
 	if c.Snapshot != nil {
 		return max(c.Last, c.Snapshot.Index)
@@ -81,8 +81,8 @@ type Store struct {
 
 func (s *Store) Close() error { return errors.Join(s.Bolt.Close(), s.Log.tail.close()) }
 
-// Open checks marker, marks, log store and snapshots against each other,
-// and only then opens the log store for writing.
+// Open checks the marker, the marks, the log store and the snapshots against each other. Only then does it open the log
+// store for writing.
 func Open(cfg Options) (*Store, error) {
 	for _, dir := range []string{cfg.Dir, cfg.IdentityDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -98,8 +98,8 @@ func Open(cfg Options) (*Store, error) {
 			cfg.Dir, m.Node, m.Cluster, cfg.Self.Node, cfg.Self.Cluster)
 	}
 	high, err := openHighWater(cfg.IdentityDir)
-	if err == nil && marked && !high.there {
-		err = fs.ErrNotExist // it is written before the marker
+	if err == nil && marked && !high.existed {
+		err = fs.ErrNotExist // It is written before the marker, so it must exist.
 	}
 	if err != nil {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)
@@ -132,7 +132,7 @@ func Open(cfg Options) (*Store, error) {
 		return nil, ErrStoreUnmarked.Because("%s holds state, but %s has no marker", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
 		return nil, ErrBootstrapTwice.Because("%s holds state of term %d", cfg.Dir, found.Term)
-	case found.Held() < tail: // after an installed snapshot the log may be empty
+	case found.Held() < tail: // After an installed snapshot, the log may be empty.
 		return nil, ErrStoreBackwards.Because("%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
@@ -328,7 +328,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		}
 		if c.Snapshot != nil && i == c.Snapshot.Index && entry.Term != c.Snapshot.Term {
 			c.overtaken = true
-			return nil // the log conflicts with the snapshot here, so no later entry was committed
+			return nil // The log conflicts with the snapshot here, so no later entry was committed.
 		}
 		if i < from || i > applied {
 			continue
@@ -339,17 +339,17 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		case raft.LogCommand:
 			p, err := fsm.DecodeProposal(entry.Data)
 			if err != nil {
-				applied = 0 // stop replaying; the state machine will reach the same entry and report it
+				applied = 0 // Stop replaying. The state machine will reach the same entry and report it.
 				continue
 			}
-			_, _ = state.Apply(entry.Index, entry.Term, p) // a rejection is deterministic and changes nothing
+			_, _ = state.Apply(entry.Index, entry.Term, p) // A rejection is deterministic and changes nothing.
 		}
 	}
 	return nil
 }
 
-// OpenBolt opens the log store: bounded wait for its lock, no free list on disk
-// (bolt would rewrite all of it with every commit), fsync on.
+// OpenBolt opens the log store with fsync enabled and a timeout for its lock. It stores no list of free pages, because
+// bolt would rewrite the whole list with every commit.
 func OpenBolt(path string, readOnly bool) (bolt *raftboltdb.BoltStore, err error) {
 	err = Guarded(path, func() (err error) {
 		bolt, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
@@ -367,7 +367,7 @@ func Guarded(path string, f func() error) (err error) {
 	defer func() {
 		switch r := recover(); r.(type) {
 		case nil:
-		case interface{ Addr() uintptr }: // an I/O error while reading a page of the mapped file
+		case interface{ Addr() uintptr }: // An I/O error occurred while reading a page of the mapped file.
 			err = cluster.ErrStoreFailed.Wrap(fmt.Errorf("%v", r), "read %s", path)
 		default:
 			err = cluster.ErrStoreCorrupt.Wrap(fmt.Errorf("%v", r), "%s", path)
@@ -380,14 +380,14 @@ func Guarded(path string, f func() error) (err error) {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return cluster.ErrStoreInUse.Because("%s is in use by another process", filepath.Dir(path))
 	case strings.HasPrefix(err.Error(), "file sync error: "), strings.HasPrefix(err.Error(), "file resize error: "):
-		return cluster.ErrStoreFailed.Wrap(err, "%s", path) // when growing the file fails, bolt reports the errno only as text
+		return cluster.ErrStoreFailed.Wrap(err, "%s", path) // When bolt cannot grow the file, it reports the errno only as text.
 	}
 	return Classify(cluster.ErrStoreCorrupt, err, "%s", path)
 }
 
-// Classify gives err a type, unless it has one. An I/O error becomes ErrStoreFailed and not damage, because the data
-// may be intact and must not be discarded. A missing file does count as damage, because each file is written before
-// the one that refers to it.
+// Classify converts err to a cluster.Error, unless it already is one. An I/O error becomes ErrStoreFailed and is not
+// reported as damage, because the data may be intact and must not be discarded. A missing file does count as damage,
+// because each file is written before the one that refers to it.
 func Classify(otherwise *cluster.Error, err error, format string, args ...any) error {
 	var typed *cluster.Error
 	if errors.As(err, &typed) {
@@ -399,8 +399,8 @@ func Classify(otherwise *cluster.Error, err error, format string, args ...any) e
 	return otherwise.Wrap(err, format, args...)
 }
 
-// refusedByKernel reports whether err is a system call error other than a missing file. err should concern one file:
-// of several joined errors, the first decides.
+// refusedByKernel reports whether err is a system call error other than a missing file. The error should concern one
+// file, because only the first of several joined errors is examined.
 func refusedByKernel(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)

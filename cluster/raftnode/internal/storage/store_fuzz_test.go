@@ -1,4 +1,5 @@
-// Fuzzing of what a node reads back from its own disk: the record of term and vote, and a snapshot's description with its seal.
+// This file fuzzes two things that a node reads from its own disk: the record of its term and vote, and a snapshot's
+// metadata.
 
 package storage
 
@@ -20,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Term and vote: what reads well can be asked, changed and read again. Half of the
-// inputs get a valid checksum and reach the decoder behind it.
+// A record that passes its check must be readable, changeable and readable again. Half of the inputs get a valid
+// checksum, so that they reach the decoder.
 func FuzzSealedStable(f *testing.F) {
 	voted := map[string][]byte{
 		keyOwner: []byte("node a of cluster b"), KeyCurrentTerm: {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteTerm": {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteCand": []byte("candidate"),
@@ -69,9 +70,8 @@ func FuzzSealedStable(f *testing.F) {
 	})
 }
 
-// A snapshot: one that is listed as whole opens, is what was sealed, and its index,
-// term and voters are those that stood under the seal. With reseal the seal fits what
-// the description says, whatever that is.
+// A snapshot that is listed as intact must open, and must have the state, index, term and voters that were sealed. If
+// reseal is set, the checksum is recomputed to match the fuzzed metadata.
 func FuzzSnapshotMeta(f *testing.F) {
 	const id = "2-9-1796000000000"
 	dir := f.TempDir()
@@ -90,7 +90,7 @@ func FuzzSnapshotMeta(f *testing.F) {
 	require.NoError(f, err)
 	text, err := os.ReadFile(filepath.Join(store.dir, sink.ID(), MetaFile))
 	require.NoError(f, err)
-	meta := bytes.ReplaceAll(text, []byte(sink.ID()), []byte(id)) // its own id tells the time
+	meta := bytes.ReplaceAll(text, []byte(sink.ID()), []byte(id)) // The original ID contains a timestamp.
 	original.ID = id
 	sealed := func(t require.TestingT, m raft.SnapshotMeta, state []byte) string {
 		sum := sha256.Sum256(state)
@@ -147,7 +147,7 @@ func FuzzSnapshotMeta(f *testing.F) {
 		require.NoError(t, r.Close())
 		require.Equal(t, listed[0], opened)
 		if seal == first {
-			opened.Peers = original.Peers // of an older version, and not under the seal
+			opened.Peers = original.Peers // This field belongs to an older format, and the checksum does not cover it.
 			require.Equal(t, original, opened, "another snapshot under this seal")
 			require.True(t, bytes.Equal(kept, state))
 		}

@@ -1,4 +1,5 @@
-// The tail mark: the index of the newest entry, kept outside the bolt file, so that a log that lost its end is noticed.
+// This file stores the tail mark, which is the index of the newest entry. It is kept outside the bolt file, in order to
+// detect a log that has lost its last entries.
 
 package storage
 
@@ -16,11 +17,12 @@ import (
 
 const (
 	TailFile   = "raft-tail"
-	tailFormat = "%020d %08x\n" // less than a disk sector, so it is written whole or not at all
+	tailFormat = "%020d %08x\n" // shorter than a disk sector, so it is written completely or not at all
 )
 
-// tailMark never exceeds the log. It is raised after the entries are durable, and lowered durably before the newest
-// entry is deleted. Raising it needs no sync, because a power cut only leaves an older mark.
+// tailMark holds an index that never exceeds the log's last index. It is raised after the entries are durable, and
+// lowered durably before the newest entry is deleted. Raising it needs no sync, because a power cut only leaves an
+// older mark.
 type tailMark struct {
 	file *os.File
 
@@ -30,7 +32,7 @@ type tailMark struct {
 
 func tailPath(dir string) string { return filepath.Join(dir, TailFile) }
 
-// createTail writes the mark of an empty log; an existing one stays.
+// createTail writes the mark of an empty log, unless a mark already exists.
 func createTail(dir string) error {
 	if _, err := os.Stat(tailPath(dir)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -75,7 +77,7 @@ func (t *tailMark) load() uint64 {
 	return t.last
 }
 
-// follow notes that the entry at last is durable.
+// follow records that the entry at index last is durable.
 func (t *tailMark) follow(last uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

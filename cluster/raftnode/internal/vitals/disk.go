@@ -1,4 +1,4 @@
-// Whether a daemon could store a vote, judged by the probes of its disk.
+// This file decides from a disk's probes whether its daemon could store a vote.
 
 package vitals
 
@@ -20,7 +20,7 @@ type Probe struct {
 // DiskState classifies a disk by its probes.
 type DiskState int
 
-// The states of a disk. A daemon can store a vote only in the first.
+// These are the states of a disk. A daemon can store a vote only in the first.
 const (
 	DiskHealthy DiskState = iota
 	DiskHung

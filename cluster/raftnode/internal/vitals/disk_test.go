@@ -1,4 +1,4 @@
-// When a disk counts as hung or failed.
+// This file tests when a disk counts as hung or failed.
 
 package vitals
 

@@ -1,4 +1,4 @@
-// The recent samples of one latency.
+// This file keeps the recent samples of one latency.
 
 package vitals
 
@@ -15,7 +15,7 @@ const (
 	Interval = time.Second
 
 	samplesPerPeriod = int(Period / Interval)
-	// smoothing is the number of samples whose median counts, so that a single outlier changes nothing.
+	// smoothing is the number of samples of which the median is taken, so that a single outlier changes nothing.
 	smoothing = 5
 )
 
@@ -35,7 +35,7 @@ func (r Range) usual() time.Duration { return cmp.Or(r.Median, r.Worst) }
 type Series struct {
 	recent   []time.Duration
 	smoothed []time.Duration
-	missed   int // consecutive samples
+	missed   int // the number of consecutive failed measurements
 }
 
 // Add appends a sample; 0 means that the measurement has failed. Several failures in a row are an outage, which other

@@ -8,20 +8,20 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The latencies from which a daemon can be sick. docs/operations.md lists them.
+// These are the latencies above which a daemon can be sick. docs/operations.md lists them.
 const (
 	slowDisk     = 250 * time.Millisecond
 	slowPostgres = 50 * time.Millisecond
 	slowLinks    = 100 * time.Millisecond
-	// muchWorse is the least ratio of a sick daemon's best latency to the median latency of the others.
+	// muchWorse is the minimum ratio of a sick daemon's best latency to the median latency of the others.
 	muchWorse = 5
 )
 
 // Vitals are a daemon's latencies during the last Period.
 type Vitals struct {
-	Disk     Range `cbor:"1,keyasint"` // of an fsync
-	Postgres Range `cbor:"2,keyasint"` // of a small write
-	Links    Range `cbor:"3,keyasint"` // of a round trip to the nearest other voter
+	Disk     Range `cbor:"1,keyasint"` // the latency of an fsync
+	Postgres Range `cbor:"2,keyasint"` // the latency of a small write
+	Links    Range `cbor:"3,keyasint"` // the round-trip time to the nearest other voter
 }
 
 // ForFeature returns the vitals without the fields that may not be sent while feature version f is active.
@@ -32,11 +32,11 @@ func (v Vitals) ForFeature(f fsm.FeatureVersion) Vitals {
 	return v
 }
 
-// Daemon is a voter that has reported lately.
+// Daemon is a voter that has reported recently.
 type Daemon struct {
 	Node    fsm.NodeID
 	Vitals  Vitals
-	CanWork bool // it could lead and run roles
+	CanWork bool // whether it could lead and run roles
 }
 
 // Diagnosis names the sick daemon. It is zero if there is none.

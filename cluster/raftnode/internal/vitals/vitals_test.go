@@ -1,4 +1,4 @@
-// Which daemon is sick, given the latencies that each has measured second by second.
+// This file tests which daemon is sick, given the latencies that each one has measured second by second.
 
 package vitals
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// lasting returns one sample of so many milliseconds for each second.
+// lasting returns one sample of the given latency for each second.
 func lasting(seconds int, milliseconds time.Duration) []time.Duration {
 	return slices.Repeat([]time.Duration{milliseconds * time.Millisecond}, seconds)
 }
