@@ -94,7 +94,7 @@ func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, e
 	}
 	return in.applyChange(ctx, nil, func(f setup.Fleet) error {
 		more.Dir = f.Dir
-		if err := more.Describe(); err != nil || !needsKey {
+		if err := more.Add(); err != nil || !needsKey {
 			return err
 		}
 		if f.Dir == in.Folder.Dir {

@@ -51,15 +51,27 @@ func (f Fleet) hasAddressFlag() bool {
 	return slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
 }
 
-// giveLocalAddress lets the only host of a new fleet use `listen: private:` although it is in no private network.
-func (f Fleet) giveLocalAddress() error {
-	if len(f.DeployHosts) != 1 || f.privateAddress(f.DeployHosts[0]) != "" {
+// giveLocalAddresses lets hosts that are in no private network use `listen: private:`.
+func (f Fleet) giveLocalAddresses(hosts []string) error {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return f.privateAddress(host) != "" })
+	if len(hosts) == 0 {
 		return nil
 	}
 	return editDescription(f.Dir, func(top *yaml.Node) {
-		entry := valueOf(valueOf(top, "private_addresses", yaml.MappingNode), f.DeployHosts[0], yaml.ScalarNode)
-		entry.Value = cmp.Or(entry.Value, localAddress)
+		for _, host := range hosts {
+			entry := valueOf(valueOf(top, "private_addresses", yaml.MappingNode), host, yaml.ScalarNode)
+			entry.Value = cmp.Or(entry.Value, localAddress)
+		}
 	})
+}
+
+// Add adds the fleet's machines to fleet.yaml. A deploy host that is not installed yet gets a local address, unless it has a private one.
+func (f Fleet) Add() error {
+	installed := func(host string) bool { return slices.Contains(f.Installed(host), DeployHost) }
+	if err := f.Describe(); err != nil {
+		return err
+	}
+	return f.giveLocalAddresses(slices.DeleteFunc(slices.Clone(f.DeployHosts), installed))
 }
 
 func (d description) checkPrivateAddresses() error {

@@ -36,9 +36,21 @@ func TestPrivateAddressesInTheKeepersUnit(t *testing.T) {
 
 func TestOnlyHostGetsALocalAddressUntilItIsRemoved(t *testing.T) {
 	f := Fleet{Dir: t.TempDir(), Hosts: []string{"a"}, DeployHosts: []string{"203.0.113.7"}}
-	require.NoError(t, errors.Join(f.Describe(), f.giveLocalAddress(), f.readDescription()))
+	require.NoError(t, errors.Join(f.Add(), f.readDescription()))
 	require.True(t, f.HostFiles().page("203.0.113.7").HasLocalAddress())
 	require.NoError(t, os.WriteFile(filepath.Join(f.Dir, "founder.json"), []byte("{}"), 0o600))
 	require.NoError(t, errors.Join(f.Forget("203.0.113.7"), f.readDescription()))
 	require.Empty(t, f.privateAddresses)
+}
+
+func TestNewHostsWithoutAPrivateAddressGetALocalOne(t *testing.T) {
+	dir := t.TempDir()
+	const text = "daemons: [a]\ndeploy_hosts: [installed.example, chosen.example]\nprivate_addresses: {chosen.example: 10.1.0.1}\n"
+	require.NoError(t, os.WriteFile(descriptionFile(dir), []byte(text), 0o600))
+	f := Fleet{Dir: dir, DeployHosts: []string{"installed.example", "chosen.example", "10.0.0.31", "one.example", "two.example"}}
+	certificate := f.Certificates().File("installed.example", DeployHost)
+	require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(certificate), 0o700), os.WriteFile(certificate, nil, 0o600)))
+
+	require.NoError(t, errors.Join(f.Add(), f.readDescription()))
+	require.Equal(t, map[string]string{"chosen.example": "10.1.0.1", "one.example": localAddress, "two.example": localAddress}, f.privateAddresses)
 }

@@ -299,10 +299,10 @@ func (f Fleet) renameInDescription(host, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := f.readDescription(); err != nil || !hadAddress {
+	if err := f.readDescription(); err != nil || !hadAddress || !f.Has(name, DeployHost) {
 		return err
 	}
-	return f.giveLocalAddress()
+	return f.giveLocalAddresses([]string{name})
 }
 
 // HostDir is a host's folder.

@@ -115,11 +115,11 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 // WriteFiles is the part of Write that needs no database.
 func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	again := exists(settingsFile(f.Dir))
-	if err := errors.Join(f.writeOperator(ca, newFleet), f.Describe()); err != nil {
+	if err := errors.Join(f.writeOperator(ca, newFleet), f.Add()); err != nil {
 		return Fleet{}, err
 	}
 	if !again { // an older folder gets them from fleet apply, which can ask the daemons
-		if err := errors.Join(f.SecretKeys().Enable(), f.giveLocalAddress()); err != nil {
+		if err := f.SecretKeys().Enable(); err != nil {
 			return Fleet{}, err
 		}
 	}
