@@ -126,6 +126,7 @@ var coverage = map[string]struct {
 	"FY-SVC-032":     {failure, model.ServiceFailing, "RequestsFailing", ""},
 	"FY-SVC-033":     {note, "", "", advice},
 	"FY-SVC-034":     {note, "", "", advice},
+	"FY-SVC-035":     {failure, model.ServiceFailing, "CopyMissing", ""},
 	"FY-SVC-040":     {warning, model.TaskFailed, "TaskFailed", ""},
 	"FY-SVC-050":     {failure, model.HostLost, "HomeLost", ""},
 	"FY-SVC-051":     {warning, "", "", advice},

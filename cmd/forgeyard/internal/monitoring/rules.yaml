@@ -183,6 +183,13 @@ groups:
         annotations:
           summary: "A host does not serve what is live."
           runbook: forgeyard explain FY-SVC-021
+      - alert: ForgeyardCopyMissing
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-035"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A host lacks a service that its processes use."
+          runbook: forgeyard explain FY-SVC-035
       - alert: ForgeyardHostsHold
         expr: max by (job) (forgeyard_service_problems{code="FY-SVC-022"}) > 0
         for: 5m
@@ -275,7 +282,7 @@ groups:
           summary: "The artifact store is full, or nearly full."
           runbook: forgeyard explain FY-CHECK-049
       - alert: ForgeyardOtherFinding
-        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-8]|3[02]|49)|SVC-0(2[0128]|3[12]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
+        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-8]|3[02]|49)|SVC-0(2[0128]|3[125]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -317,6 +317,16 @@ tests:
             exp_annotations: {summary: "A host does not serve what is live.", runbook: forgeyard explain FY-SVC-021}
   - interval: 1m
     input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-035"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardCopyMissing, eval_time: 8m}
+      - alertname: ForgeyardCopyMissing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A host lacks a service that its processes use.", runbook: forgeyard explain FY-SVC-035}
+  - interval: 1m
+    input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-022"}', values: '0x5 1x60'}
     alert_rule_test:
       - {alertname: ForgeyardHostsHold, eval_time: 8m}

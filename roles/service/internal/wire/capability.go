@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/forgeyard/forgeyard/fsm"
@@ -47,6 +48,8 @@ const (
 	CanDormant           Capability = "stopped-commands"   // it obeys Order.Dormant
 
 	CanVerifyBackups Capability = "verified-backups" // it obeys Repository.Origin and Repository.Doubts
+
+	CanOwnCopy Capability = "own-copy" // it resolves an OwnCopyAddress
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -63,9 +66,12 @@ var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanD
 // feature7 lists what the keepers of feature version 7 can do besides.
 var feature7 = []Capability{CanVerifyBackups}
 
+// feature9 lists what the keepers of feature version 9 can do besides.
+var feature9 = []Capability{CanOwnCopy}
+
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, feature5, feature6, feature7)
+	return slices.Concat(feature4, feature5, feature6, feature7, feature9)
 }
 
 // Feature returns the feature version from which all daemons carry the fields of a capability.
@@ -79,6 +85,8 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature6
 	case slices.Contains(feature7, c):
 		return fsm.Feature7
+	case slices.Contains(feature9, c):
+		return fsm.Feature9
 	}
 	return fsm.LatestFeature()
 }
@@ -111,6 +119,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanContainerSettings, s.HasContainerSettings())
 	need(CanBackups, !s.Backup.IsZero())
 	need(CanAddresses, len(r.Uses) > 0 || model.ListensPrivately(r.Listen))
+	need(CanOwnCopy, slices.ContainsFunc(slices.Collect(maps.Values(r.Addresses)), IsOwnCopy))
 	return needs
 }
 

@@ -149,8 +149,8 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 }
 
 // planData returns what a plan says about the data and the addresses of a revision on some hosts.
-func (p place) planData(revision model.Revision, labels, hosts []string) (problems, notes []string) {
-	_, unknown := p.Addresses(revision.Uses)
+func (p place) planData(revision model.Revision, labels, hosts []string, feature fsm.FeatureVersion) (problems, notes []string) {
+	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)), feature)
 	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}
 	for _, name := range hosts {
 		if model.ListensPrivately(revision.Listen) && wire.PrivateAddressOf(p.Host(name)) == "" {

@@ -80,7 +80,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)
-		problems, notes := p.planData(revision, selector, present)
+		problems, notes := p.planData(revision, selector, present, a.View().Feature)
 		plan.Problems, plan.Notes = slices.Compact(append(problems, plan.Problems...)), append(plan.Notes, notes...)
 	}
 	if err == nil && back == nil && p.Settings.Follow != "" {

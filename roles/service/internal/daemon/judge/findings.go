@@ -25,6 +25,7 @@ const (
 	CodeDiskLow       = "FY-SVC-030"
 	CodeDiskFull      = "FY-SVC-031"
 	CodeRequests      = "FY-SVC-032"
+	CodeMissingCopy   = "FY-SVC-035"
 	CodeTask          = "FY-SVC-040"
 	CodeHomeBlocked   = "FY-SVC-050"
 	CodeHostWaits     = "FY-SVC-051"
@@ -45,6 +46,7 @@ var kinds = []health.Finding{
 	{Code: CodeCrashing, Severity: failure, Summary: "services that crash or are unhealthy", Fix: "forgeyard env logs"},
 	{Code: CodeNotSwitched, Severity: failure, Summary: "hosts that do not serve what is live", Fix: "forgeyard env status"},
 	{Code: CodeHolds, Severity: failure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
+	{Code: CodeMissingCopy, Severity: failure, Summary: "environments with a host that lacks a service which they use", Fix: "forgeyard env status"},
 	{Code: CodeDomainFailing, Severity: failure, Summary: "domains whose visitors get an error", Fix: "forgeyard env status"},
 	{Code: CodeAbsent, Severity: warning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
 	{Code: CodeDiskLow, Severity: warning, Summary: "disks of hosts that are nearly full"},

@@ -100,6 +100,7 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 		p.judgeRequests(&j, counts)
 		p.judgeData(&j)
 		p.judgeDisks(&j)
+		p.judgeCopies(&j)
 	}
 	slices.SortStableFunc(j.Problems, func(a, b Problem) int { return a.urgency() - b.urgency() })
 	return j
@@ -116,6 +117,13 @@ func (p Problem) urgency() int {
 		return len(kinds)
 	}
 	return rank(p.Code)
+}
+
+// judgeCopies finds the hosts that lack a copy of a used environment. A plan refuses that, but labels can change afterwards.
+func (p Place) judgeCopies(j *Judgement) {
+	for _, missing := range p.MissingCopies(p.Live, namesOf(p.members())) {
+		j.add(Problem{Code: CodeMissingCopy, Detail: missing, Topic: TopicService})
+	}
 }
 
 // judgeWork finds the rollouts and the tasks that do not happen. A task's own transaction announces its failure.

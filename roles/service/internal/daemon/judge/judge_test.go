@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -188,4 +189,29 @@ func TestSinglePointsOfFailure(t *testing.T) {
 		fault(p)
 		require.Equal(t, "shop/live on web1", SinglePoints(p.Snapshot)[0].Evidence)
 	}
+}
+
+func TestWhatIfCountsOnlyTheCopyOnTheSameHost(t *testing.T) {
+	used, user := healthy(), healthy()
+	used.Name, used.Live.Selector = "api/live", []string{"api"}
+	user.Live.Revision.Uses, user.Live.Progress.Addresses = map[string]string{"api": used.Name}, map[string]string{"api": wire.OwnCopyAddress("7000")}
+	s := user.Snapshot
+	s.Hosts = []model.Host{
+		{Name: "web1", Labels: []string{"web", "api"}, Present: true}, {Name: "web2", Labels: []string{"web", "api"}, Present: true},
+		{Name: "spare", Labels: []string{"api"}, Present: true},
+	}
+	used.Reports["spare"] = used.Reports["web1"]
+	used.NoteSelected(s.Hosts)
+	s.Environments = []*record.Environment{used.Environment, user.Environment}
+	impacts := func(lost string) (all []diagnosis.Impact) {
+		for _, effect := range Without(s, []string{lost}) {
+			all = append(all, effect.Impact)
+		}
+		return all
+	}
+	require.Equal(t, []diagnosis.Impact{diagnosis.ImpactDegraded, diagnosis.ImpactDegraded}, impacts("web1"))
+	require.Equal(t, []diagnosis.Impact{diagnosis.ImpactDegraded}, impacts("spare"))
+
+	used.Reports["web2"] = wire.Report{Decision: "r", Serving: "i", Problem: "exit status 1"}
+	require.Equal(t, []diagnosis.Impact{diagnosis.ImpactDegraded, diagnosis.ImpactIndirect}, impacts("web1"), "the copy on spare does not help web2")
 }

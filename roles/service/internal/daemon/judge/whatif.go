@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -31,6 +32,15 @@ func Without(s record.Snapshot, lost []string) (effects []diagnosis.EnvironmentE
 	for _, e := range s.Environments {
 		if byName[e.Name].Impact == diagnosis.ImpactDown {
 			failUsers(s, e.Name, byName)
+		}
+	}
+	for _, e := range s.Environments {
+		if effect := byName[e.Name]; effect.Impact == diagnosis.ImpactDegraded {
+			if reason := (Place{e, s}).lacksWorkingCopy(); reason != "" {
+				effect.Effect = diagnosis.Effect{Impact: diagnosis.ImpactIndirect, Reason: reason}
+				byName[e.Name] = effect
+				failUsers(s, e.Name, byName)
+			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -63,6 +73,27 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	present, absent := p.Place(p.Environment, p.Settings.Hosts) // the next rollout takes the labels of the settings
 	effect.Obstacle = cmp.Or(record.Obstacle(p.Settings.Hosts, present, absent, p.Settings.Rollout.Absent), p.Unplaced(present, p.Live.Revision.Service))
 	return effect
+}
+
+// lacksWorkingCopy says why none of the present hosts has working copies of the environments that its processes reach on their
+// own host. It returns "" if one host has them all.
+func (p Place) lacksWorkingCopy() string {
+	present, _ := p.Place(p.Environment, p.Live.Selector)
+	candidates := slices.Clone(present)
+	for _, name := range slices.Sorted(maps.Keys(p.Live.Progress.Addresses)) {
+		i := slices.IndexFunc(p.Environments, func(e *record.Environment) bool { return e.Name == p.Live.Revision.Uses[name] })
+		if i < 0 || !wire.IsOwnCopy(p.Live.Progress.Addresses[name]) {
+			continue
+		}
+		used := Place{p.Environments[i], p.Snapshot}
+		candidates = slices.DeleteFunc(candidates, func(host string) bool {
+			return !used.live() || !used.Member(p.Host(host)) || used.hasStopped(used.Reports[host])
+		})
+		if len(candidates) == 0 {
+			return fmt.Sprintf("it uses %s, which has no working copy on %s", used.Name, record.Names(present))
+		}
+	}
+	return ""
 }
 
 // failUsers marks the environments that use a broken one, directly or through others.

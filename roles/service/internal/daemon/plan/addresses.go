@@ -18,10 +18,19 @@ import (
 // readdressPause is how long after a failed restart the next one is requested.
 const readdressPause = 2 * time.Minute
 
+// presentAddresses returns the addresses that the hosts of a rollout would get now.
+func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]string, problem string) {
+	hosts := slices.Concat(p.snapshot.Place(p.Environment, r.Selector))
+	if r.Restore != nil && r != p.Live {
+		hosts = []string{r.Restore.To}
+	}
+	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
+}
+
 // addresses returns the addresses for a rollout. A restore or a rollback keeps the last address of an environment that has
 // none now, because two environments that use each other may have lost their host together.
 func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, problem string) {
-	addresses, problem = p.snapshot.Addresses(r.Revision.Uses)
+	addresses, problem = p.presentAddresses(r)
 	if recovers := r.Restore != nil || r.Wins(); problem == "" || !recovers || p.Served == nil {
 		return addresses, problem
 	}
@@ -43,7 +52,7 @@ func (p *Planner) newAddresses() map[string]string {
 	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
 		return nil
 	}
-	if addresses, problem := p.snapshot.Addresses(p.Live.Revision.Uses); problem == "" && !maps.Equal(addresses, p.Live.Progress.Addresses) {
+	if addresses, problem := p.presentAddresses(p.Live); problem == "" && !maps.Equal(addresses, p.Live.Progress.Addresses) {
 		return addresses
 	}
 	return nil
@@ -72,7 +81,7 @@ func (p *Planner) addressesInPlace(host string) string {
 	if sent == "" && (p.newAddresses() == nil || !p.watched()) {
 		return ""
 	}
-	if addresses, problem := p.snapshot.Addresses(p.Live.Revision.Uses); problem == "" {
+	if addresses, problem := p.presentAddresses(p.Live); problem == "" {
 		return record.JoinAddresses(addresses)
 	}
 	return sent

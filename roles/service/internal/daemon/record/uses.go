@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -77,12 +78,100 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 	return addresses, problem
 }
 
-func (s Snapshot) addressOf(environment string) (string, error) {
+// AddressesOn is like Addresses, for the processes on the given hosts. It also counts an environment on several hosts as missing
+// if one of the given hosts could not reach a copy of its own.
+func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fsm.FeatureVersion) (addresses map[string]string, problem string) {
+	addresses, problem = s.Addresses(uses)
+	for _, name := range slices.Sorted(maps.Keys(addresses)) {
+		if !wire.IsOwnCopy(addresses[name]) {
+			continue
+		}
+		if obstacle := s.ownCopyObstacle(uses[name], hosts, feature); obstacle != "" {
+			problem = fmt.Sprintf("uses.%s: %s", name, obstacle)
+			delete(addresses, name)
+		}
+	}
+	return addresses, problem
+}
+
+// ownCopyObstacle says why one of the hosts could not reach its own copy of an environment, or returns "".
+func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fsm.FeatureVersion) string {
+	if needed := wire.CanOwnCopy.Feature(); feature < needed {
+		return fmt.Sprintf("%s runs on several hosts, and using it needs feature version %d; upgrade the fleet, and run: forgeyard cluster activate",
+			environment, needed)
+	}
+	if missing := s.missingCopy(environment, hosts); missing != "" {
+		return missing
+	}
+	// An absent host may return with another keeper or address. The gateway and the keeper check both then.
+	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
+	for _, host := range present {
+		if wire.PrivateAddressOf(s.Host(host)) == "" {
+			return fmt.Sprintf("%s has no private address; %s", host, SetPrivateAddress)
+		}
+	}
+	return s.Incapable(present, []wire.Capability{wire.CanOwnCopy})
+}
+
+// missingCopy names the hosts that do not run an environment, and returns "" if all of them do.
+func (s Snapshot) missingCopy(environment string, hosts []string) string {
+	used, _ := s.used(environment)
+	copies := s.hostsOf(used)
+	lacking := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(copies, host) })
+	if len(lacking) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("each process reaches the copy of %s on its own host, and there is none on %s; "+
+		"add one with: forgeyard host label %s %s", environment, Names(lacking), lacking[0], strings.Join(used.Selector, " "))
+}
+
+// MissingCopies describes each environment that the processes of a rollout expect on their own host, and that one of the hosts
+// does not run.
+func (s Snapshot) MissingCopies(r *Rollout, hosts []string) (problems []string) {
+	for _, name := range slices.Sorted(maps.Keys(r.Progress.Addresses)) {
+		if _, exists := s.used(r.Revision.Uses[name]); !exists || !wire.IsOwnCopy(r.Progress.Addresses[name]) {
+			continue
+		}
+		if missing := s.missingCopy(r.Revision.Uses[name], hosts); missing != "" {
+			problems = append(problems, fmt.Sprintf("uses.%s: %s", name, missing))
+		}
+	}
+	return problems
+}
+
+func (s Snapshot) used(environment string) (_ UsedEnvironment, found bool) {
 	i := slices.IndexFunc(s.Used, func(u UsedEnvironment) bool { return u.Name == environment })
 	if i < 0 {
+		return UsedEnvironment{}, false
+	}
+	return s.Used[i], true
+}
+
+func (s Snapshot) addressOf(environment string) (string, error) {
+	used, found := s.used(environment)
+	if !found {
 		return "", fmt.Errorf("there is no environment %s; create it first", environment)
 	}
-	return s.address(s.Used[i])
+	return s.address(used)
+}
+
+// shareAnAddress reports whether a name that leads to a also leads to b.
+func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
+	addressA, errA := s.address(a)
+	addressB, errB := s.address(b)
+	if errA != nil || errB != nil {
+		return false
+	}
+	ipA, _, _ := net.SplitHostPort(addressA)
+	ipB, _, _ := net.SplitHostPort(addressB)
+	if ipA == ipB && ipA != model.PrivateAddress && ipA != model.LocalAddress {
+		return true
+	}
+	// The other addresses are equal only on a host that runs both environments.
+	return slices.ContainsFunc(s.hostsOf(a), func(host string) bool {
+		own := []string{model.PrivateAddress, wire.PrivateAddressOf(s.Host(host))}
+		return slices.Contains(s.hostsOf(b), host) && (ipA == ipB || slices.Contains(own, ipA) && slices.Contains(own, ipB))
+	})
 }
 
 // OtherPorts lists the ports of other environments to which the names under an environment's `uses` also lead. likely has those
@@ -91,11 +180,12 @@ func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, l
 	addresses, _ := s.Addresses(uses) // a name without an address leads nowhere
 	intended := append(slices.Collect(maps.Values(uses)), environment)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
-		ip, usedPort, _ := net.SplitHostPort(addresses[name])
+		used, _ := s.used(uses[name])
+		_, usedPort, _ := net.SplitHostPort(addresses[name])
 		for _, other := range s.Used {
 			address, _ := s.address(other)
-			otherIP, port, _ := net.SplitHostPort(address)
-			if otherIP != ip || port == usedPort || slices.Contains(intended, other.Name) {
+			_, port, _ := net.SplitHostPort(address)
+			if port == usedPort || slices.Contains(intended, other.Name) || !s.shareAnAddress(used, other) {
 				continue
 			}
 			found := wire.OtherPort{Name: name, Used: uses[name], UsedPort: usedPort, Other: "an environment of another project", Port: port}
@@ -122,8 +212,11 @@ func (s Snapshot) address(used UsedEnvironment) (string, error) {
 		return used.Listen, nil
 	}
 	hosts := s.hostsOf(used)
-	if len(hosts) != 1 {
-		return "", fmt.Errorf("%s has no home and %d hosts, so it has no single address", environment, len(hosts))
+	if len(hosts) == 0 {
+		return "", fmt.Errorf("%s has no address, because no host has its labels: %s", environment, strings.Join(used.Selector, ", "))
+	}
+	if len(hosts) > 1 {
+		return wire.OwnCopyAddress(port), nil
 	}
 	if ip = wire.PrivateAddressOf(s.Host(hosts[0])); ip == "" {
 		return "", fmt.Errorf("%s runs on %s, which is gone or has no private address; %s", environment, hosts[0], SetPrivateAddress)

@@ -41,6 +41,14 @@ func newAddresses(h *host) *addresses {
 	return a
 }
 
+// current returns the host's private IP address, or "" if it has none.
+func (a *addresses) current() string {
+	if all := a.ports.Private(); len(all) > 0 {
+		return all[0]
+	}
+	return ""
+}
+
 // change makes an address the current one, and returns when the environments have opened their ports there.
 func (a *addresses) change(address string, all []*environment) error {
 	if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {

@@ -74,4 +74,6 @@ type host struct {
 	addresses *addresses
 	listeners *domains.Listeners
 	inherited *process.Inherited // nil unless this binary has replaced another
+
+	dependencies dependencies
 }

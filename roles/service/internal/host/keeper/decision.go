@@ -128,6 +128,14 @@ func (d *decision) intend(in *intent) {
 	}
 }
 
+// wanted returns the instance of a newer decision that the host has not adopted yet, or nil.
+func (d *decision) wanted() *wire.Instance {
+	if d.convergence == nil {
+		return nil
+	}
+	return d.convergence.decision.Instance
+}
+
 // converging reports whether the host is on its first attempt to reach a newer decision.
 func (d *decision) converging() bool { return d.convergence != nil && d.convergence.failures == 0 }
 

@@ -39,7 +39,8 @@ type environment struct {
 	loop             *eventloop.Loop
 	output, requests *output.Log
 	file             stateFile
-	released         chan struct{} // closed once the environment has stopped needing the host's tcp services
+	released         chan struct{} // closed once the environment has stopped needing the host's other services
+	dependencies     *dependencies
 
 	processes *process.Set
 	revisions *revisions.Store
@@ -55,8 +56,9 @@ type environment struct {
 	authority
 	order     *wire.Order // nil until the first one since the keeper's start
 	bootUntil time.Time   // the base is not started before this; zero afterwards
-	heard     bool        // the daemon has said what it wants
-	resend    bool        // an order was refused, so the daemon lacks the report
+	first     firstStart
+	heard     bool // the daemon has said what it wants
+	resend    bool // an order was refused, so the daemon lacks the report
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
@@ -64,9 +66,14 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	limits := output.Limits{Keep: h.LogSize, DiskFree: h.Machine.DiskFree}
 	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
-	e.released = make(chan struct{})
+	e.released, e.dependencies = make(chan struct{}), &h.dependencies
+	// Until its loop has read the stored state, the environment counts as starting.
+	e.dependencies.publish(name, dependency{starting: true, wake: loop.Wake})
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
-	runner := &process.Runner{Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out, Inherited: h.inherited}
+	runner := &process.Runner{
+		Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out, Inherited: h.inherited,
+		PrivateAddress: h.addresses.current,
+	}
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
@@ -90,7 +97,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 }
 
 // run is the loop. inherited says that the processes of the stored state are running already.
-func (e *environment) run(inherited bool, awaitClients func()) {
+func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	s, found, err := e.file.load()
 	e.data.Load(data.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
 	if err != nil {
@@ -99,6 +106,7 @@ func (e *environment) run(inherited bool, awaitClients func()) {
 		if !inherited {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
+		e.first.allowed = inherited && s.Base != nil
 		e.authority, e.serving.activated = s.authority, s.Activated
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
@@ -108,6 +116,7 @@ func (e *environment) run(inherited bool, awaitClients func()) {
 		}
 		e.reconcile()
 	}
+	e.publishDependencies()
 	defer e.shutDown(awaitClients, e.recorder.start())
 	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
@@ -117,13 +126,13 @@ func (e *environment) run(inherited bool, awaitClients func()) {
 }
 
 // shutDown stops the processes and leaves the state as it is, so that the next keeper finds what a reboot would leave.
-func (e *environment) shutDown(awaitClients, stopRecorder func()) {
+func (e *environment) shutDown(awaitClients func(*environment), stopRecorder func()) {
 	if e.servesTCP() {
 		close(e.released)
-		awaitClients()
 	} else {
 		defer close(e.released)
 	}
+	awaitClients(e)
 	e.serving.close()
 	e.domains.Close()
 	e.loop.Wait()
@@ -222,6 +231,7 @@ func (e *environment) reconcile() {
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.NewerCertificates = e.domains.Newer()
+	e.publishDependencies()
 	e.link.Report(r, e.resend)
 	e.resend = false
 }
@@ -235,6 +245,7 @@ func (e *environment) pass() {
 	if e.booting() && (e.heard && !e.decision.converging() || e.loop.Due(e.bootUntil)) {
 		e.bootUntil = time.Time{}
 	}
+	e.orderFirstStart()
 	in := e.intent()
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
@@ -249,7 +260,13 @@ func (e *environment) pass() {
 func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
 
 // intent returns what is to run now.
-func (e *environment) intent() intent { return e.wishes().within(e.data.Permit()) }
+func (e *environment) intent() intent {
+	in := e.wishes().within(e.data.Permit())
+	if e.first.waiting() {
+		in.booting, in.converging = true, nil
+	}
+	return in
+}
 
 // wishes returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
 func (e *environment) wishes() intent {
@@ -321,7 +338,7 @@ func (e *environment) erase() bool {
 // If so it saves the state for the new binary, and returns false if that fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
-	return e.rollout.idle() && e.decision.idle() && !e.booting() && !e.busy() &&
+	return e.rollout.idle() && e.decision.idle() && !e.booting() && !e.first.waiting() && !e.busy() &&
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 

@@ -103,6 +103,7 @@ func (es *environments) forget(name string) {
 			es.mu.Lock()
 			defer es.mu.Unlock()
 			delete(es.byName, name)
+			e.dependencies.remove(name)
 			e.loop.End()
 		}
 	})

@@ -1,8 +1,10 @@
-// The order in which a stopping keeper ends its environments: tcp services last, because the others may be their clients.
+// This file orders the stops of a host's environments. Each stops after those that use it, and tcp services stop last,
+// because any other service may be their client.
 
 package keeper
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -22,11 +24,18 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients returns once no environment needs the tcp services of this host any more, or after awaitClientsLimit.
-func (es *environments) awaitClients() {
-	limit := time.NewTimer(awaitClientsLimit)
+// awaitClients returns once no other environment of this host needs server any more, or after a limit. The limit of a
+// service that is not tcp is shorter, because it still has to drain, and tcp services wait for that.
+func (es *environments) awaitClients(server *environment) {
+	clients, patience := es.all(), awaitClientsLimit
+	if !server.servesTCP() {
+		users := server.dependencies.clients(server.name)
+		clients = slices.DeleteFunc(clients, func(e *environment) bool { return !slices.Contains(users, e.name) })
+		patience = model.DefaultDrain
+	}
+	limit := time.NewTimer(patience)
 	defer limit.Stop()
-	for _, e := range es.all() {
+	for _, e := range clients {
 		select {
 		case <-e.released:
 		case <-limit.C:

@@ -31,6 +31,8 @@ type Runner struct {
 	Secrets           Secrets
 	Output            *output.Log
 	Inherited         *Inherited // may be nil
+	// PrivateAddress returns the host's current private IP address, or "". It may be nil if the host has none.
+	PrivateAddress func() string
 
 	mu      sync.Mutex
 	maskers []recentMasker        // newest first
@@ -41,6 +43,13 @@ type Runner struct {
 func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *output.Tail) error {
 	values, err := r.values(rev, c.Key)
 	if err != nil {
+		return err
+	}
+	privateIP := ""
+	if r.PrivateAddress != nil {
+		privateIP = r.PrivateAddress()
+	}
+	if rev, err = wire.ResolveOwnCopies(rev, privateIP); err != nil {
 		return err
 	}
 	r.remember(values)

@@ -1,0 +1,104 @@
+// This file orders the starts and stops of the environments of one host that name each other under `uses`.
+
+package keeper
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// awaitUsedLimit is how long an environment's first start waits for the environments that it uses. It is bounded, because
+// the environment may be useful without them.
+const awaitUsedLimit = time.Minute
+
+// dependencies records which environments of the host use which, and which of them are still starting. It is safe for
+// concurrent use, and its zero value is empty.
+type dependencies struct {
+	mu     sync.Mutex
+	byName map[string]dependency
+}
+
+// dependency is the published state of one environment.
+type dependency struct {
+	uses []string
+	// starting is set while the environment has an instance to run that is not healthy yet.
+	starting bool
+	// wake makes the environment's loop run. It must not block.
+	wake func()
+}
+
+// publish stores an environment's state, and wakes all environments if that may allow one of them to start.
+func (d *dependencies) publish(name string, state dependency) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.byName == nil {
+		d.byName = map[string]dependency{}
+	}
+	old := d.byName[name]
+	d.byName[name] = state
+	if old.starting != state.starting || !slices.Equal(old.uses, state.uses) {
+		for _, user := range d.users(name) {
+			d.byName[user].wake()
+		}
+	}
+}
+
+// remove forgets an environment that has left the host.
+func (d *dependencies) remove(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.byName, name)
+}
+
+// awaited returns those of uses that the environment name must wait for. Environments that use each other start together.
+func (d *dependencies) awaited(name string, uses []string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(uses), func(used string) bool { return !d.byName[used].starting || d.reaches(used, name) })
+}
+
+// clients returns the environments that should stop before the named one. Environments that use each other stop together.
+func (d *dependencies) clients(name string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(d.users(name), func(user string) bool { return d.reaches(name, user) })
+}
+
+// users returns the environments that use the named one directly. The caller holds d.mu.
+func (d *dependencies) users(name string) (users []string) {
+	for user, state := range d.byName {
+		if slices.Contains(state.uses, name) {
+			users = append(users, user)
+		}
+	}
+	return users
+}
+
+// reaches reports whether from uses to, directly or through other environments of this host. The caller holds d.mu.
+func (d *dependencies) reaches(from, to string) bool {
+	seen := map[string]bool{}
+	var visit func(name string) bool
+	visit = func(name string) bool {
+		if seen[name] {
+			return false
+		}
+		seen[name] = true
+		return slices.ContainsFunc(d.byName[name].uses, func(used string) bool { return used == to || visit(used) })
+	}
+	return visit(from)
+}
+
+// usedBy returns the sorted environments that any of the instances uses. An instance may be nil.
+func usedBy(instances ...*wire.Instance) (names []string) {
+	for _, i := range instances {
+		if i != nil {
+			names = slices.AppendSeq(names, maps.Values(i.Revision.Uses))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

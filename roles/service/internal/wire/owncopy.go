@@ -1,0 +1,34 @@
+// This file handles the address of a used environment that runs on several hosts. Each process reaches the copy on its own host,
+// so the stored address is private:PORT, and the keeper fills in the host's private address when it starts a process.
+
+package wire
+
+import (
+	"fmt"
+	"maps"
+	"net"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// OwnCopyAddress returns the address that stands for a port on the private address of whichever host runs the process.
+func OwnCopyAddress(port string) string { return net.JoinHostPort(model.PrivateAddress, port) }
+
+// IsOwnCopy reports whether an address is an OwnCopyAddress.
+func IsOwnCopy(address string) bool { return model.ListensPrivately(address) }
+
+// ResolveOwnCopies returns the revision with privateIP in each OwnCopyAddress. It fails if there is one and privateIP is empty.
+func ResolveOwnCopies(r model.Revision, privateIP string) (model.Revision, error) {
+	r.Addresses = maps.Clone(r.Addresses)
+	for name, address := range r.Addresses {
+		if !IsOwnCopy(address) {
+			continue
+		}
+		if privateIP == "" {
+			return r, fmt.Errorf("uses.%s: this host has no private address; start its keeper with --private-address", name)
+		}
+		_, port, _ := net.SplitHostPort(address) // OwnCopyAddress has joined them.
+		r.Addresses[name] = net.JoinHostPort(privateIP, port)
+	}
+	return r, nil
+}
