@@ -1,0 +1,117 @@
+// This file is the command forgeyard recipe, which writes commented files for common set-ups.
+
+package cli
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
+)
+
+type recipeDocument struct {
+	APIVersion string           `json:"apiVersion"`
+	Kind       string           `json:"kind"`
+	Files      []recipe.Outcome `json:"files"`
+	Next       []recipe.Step    `json:"next"`
+}
+
+func (a *app) recipeCommand() *cobra.Command {
+	c := shell.Group(&cobra.Command{
+		Use: "recipe", Short: "Write commented files for a common set-up",
+		Long: "A recipe writes commented files with your names and addresses, and prints the next commands. It contacts no machine. " +
+			"The files then belong to you: a recipe overwrites nothing, and repeating it creates only the files that are missing. " +
+			"Passwords and keys go into the folder secrets, which Git ignores.",
+	})
+	c.AddCommand(a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand())
+	return c
+}
+
+func (a *app) patroniRecipeCommand() *cobra.Command {
+	const example = "forgeyard recipe patroni --name shop --address 10.0.0.11,10.0.0.12,10.0.0.13 --dumps s3:https://s3.example.org/backups/dumps"
+	var p recipe.Patroni
+	var dir string
+	c := &cobra.Command{
+		Use: "patroni", Short: "Write the files for PostgreSQL with failover", Args: shell.NoArguments,
+		Long: "Write the files for Patroni and etcd on machines with Debian 13, for an HAProxy on each host that follows the primary, " +
+			"and for hourly dumps. The application then reaches its database as db:5432.",
+		Example: "  " + strings.Replace(example, " --dumps", " \\\n      --dumps", 1),
+		RunE: func(*cobra.Command, []string) error {
+			if err := p.Check(); err != nil {
+				return shell.Usagef("for example: "+example, "%s", err.Error())
+			}
+			return a.writeRecipe(dir, p)
+		},
+	}
+	flags := c.Flags()
+	flags.StringVar(&p.Name, "name", "", "`name` of the application's database and role")
+	flags.StringSliceVar(&p.Addresses, "address", nil, "private IPv4 `address` of a machine; repeat it or use commas")
+	flags.StringSliceVar(&p.Labels, "label", []string{"env=production"}, "`labels` of the application's hosts")
+	flags.StringVar(&p.Repository, "dumps", "", "restic `repository` in an S3 bucket, for the dumps")
+	flags.StringVar(&dir, "dir", "patroni", "`directory` to write")
+	return c
+}
+
+func (a *app) copyDatabaseRecipeCommand() *cobra.Command {
+	var dir string
+	c := &cobra.Command{
+		Use: "copy-database", Short: "Write a script that copies a database to another server", Args: shell.NoArguments,
+		Long: "Write a script that copies the database of a PostgreSQL environment to another server, in one transaction. " +
+			"It refuses a target with an older major version or another collation, and keeps the password out of every process's arguments.",
+		Example: "  forgeyard recipe copy-database",
+		RunE:    func(*cobra.Command, []string) error { return a.writeRecipe(dir, recipe.CopyDatabase{}) },
+	}
+	c.Flags().StringVar(&dir, "dir", ".", "`directory` to write")
+	return c
+}
+
+func (a *app) writeRecipe(dir string, r recipe.Recipe) error {
+	if dir == "" {
+		return shell.Usagef("name a directory, or leave the flag out", "--dir is empty")
+	}
+	dir = filepath.Clean(dir)
+	files, err := recipe.Write(dir, r)
+	if err != nil {
+		return err
+	}
+	doc := recipeDocument{APIVersion: shell.APIVersion, Kind: "Recipe", Files: files, Next: r.Next(shellPath(dir))}
+	var names []string
+	for _, f := range files {
+		names = append(names, "file/"+f.Path)
+	}
+	return a.Print(shell.Result{Doc: doc, Names: names, Draw: doc.draw})
+}
+
+var plainPath = regexp.MustCompile(`^[\w./][\w./-]*$`)
+
+// shellPath returns a path as one word of a shell, which no command takes for a flag.
+func shellPath(path string) string {
+	if plainPath.MatchString(path) {
+		return path
+	}
+	if strings.HasPrefix(path, "-") {
+		path = "./" + path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
+
+func (d recipeDocument) draw(p *shell.Painter) {
+	for _, f := range d.Files {
+		if f.State == recipe.Kept {
+			p.Line("%s       %s (it differs from the recipe)", p.Warn(string(f.State)), f.Path)
+		} else {
+			p.Line("%-10s %s", string(f.State), f.Path)
+		}
+	}
+	for _, step := range d.Next {
+		p.Line("")
+		p.Prose("%s:", step.Purpose)
+		for _, command := range step.Commands {
+			p.Line("  %s", command)
+		}
+	}
+}

@@ -1,0 +1,33 @@
+// This file tests what forgeyard recipe prints.
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+func TestRecipePrintsItsFilesAndTheNextCommands(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "our files")
+	args := []string{"recipe", "patroni", "--name", "shop", "--dumps", "s3:https://s3.example.org/dumps", "--dir", dir, "--address", "10.0.0.11,10.0.0.12"}
+	s := invoke(t, nil, nil, args...)
+	require.Equal(t, shell.ExitUsage, s.code)
+	require.Contains(t, s.err.String(), "three or five machines")
+	require.NoDirExists(t, dir)
+
+	args = append(args, "--address", "10.0.0.13")
+	s = invoke(t, nil, nil, args...)
+	require.Zero(t, s.code, s.err.String())
+	require.Contains(t, s.out.String(), "written    "+dir+"/proxy/haproxy.cfg\n")
+	require.Contains(t, s.out.String(), "\n  '"+dir+"'/install.sh new\n")
+
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "env"), nil, 0o644))
+	s = invoke(t, nil, nil, args...)
+	require.Contains(t, s.out.String(), "kept       "+dir+"/env (it differs from the recipe)\n")
+	require.Contains(t, s.out.String(), "unchanged  "+dir+"/install.sh\n")
+}

@@ -1,0 +1,161 @@
+// This file is the recipe for PostgreSQL with failover: Patroni and etcd on each machine, HAProxy on each host, and hourly dumps.
+
+package recipe
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+var errLostSecrets = &cluster.Error{
+	Kind: cluster.StorageFailure, Code: "FY-RECIPE-002", Message: "the recipe's secrets are missing or damaged",
+	Hint: "restore the folder secrets from your password manager; for a new installation, choose another folder with --dir",
+}
+
+// databaseName needs no quotes in SQL, YAML, a URL or a shell.
+var databaseName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
+
+// bucketAddress matches what follows "s3:". It excludes s3://, which restic does not understand, and anything that needs quotes.
+var bucketAddress = regexp.MustCompile(`^\w[\w.:/@%+=-]*$`)
+
+// reservedNames are roles or databases that exist already, and words that SQL or pg_hba.conf reserves and that could pass for a name.
+var reservedNames = []string{
+	"postgres", "replicator", "replication", "template0", "template1", "forgeyard", "forgeyard_owner", "forgeyard_app", "public", "none", "all",
+}
+
+const authorityCertificatePath = "proxy/ca.crt"
+
+// Patroni describes a cluster of PostgreSQL servers.
+type Patroni struct {
+	// Name is that of the cluster, and of the application's database and role.
+	Name string
+	// Addresses are the private IPv4 addresses of the machines.
+	Addresses []string
+	// Labels select the hosts that run the application, and so HAProxy and the dumps.
+	Labels []string
+	// Repository is restic's address for the dumps.
+	Repository string
+}
+
+// Check returns an error that names the flag of the first invalid field.
+func (p Patroni) Check() error {
+	if !databaseName.MatchString(p.Name) {
+		return fmt.Errorf("--name: %.60q is not a lower-case letter followed by up to 39 letters, digits and underscores", p.Name)
+	}
+	if slices.Contains(reservedNames, p.Name) || strings.HasPrefix(p.Name, "pg_") {
+		return fmt.Errorf("--name: PostgreSQL, Patroni or Forgeyard already uses the name %s", p.Name)
+	}
+	if n := len(p.Addresses); n != 3 && n != 5 {
+		return fmt.Errorf("--address: etcd needs three or five machines to survive a loss, and %d were given", n)
+	}
+	vpnRange := netip.MustParsePrefix("100.64.0.0/10")
+	for i, text := range p.Addresses {
+		switch address, err := netip.ParseAddr(text); {
+		case err != nil || !address.Is4():
+			return fmt.Errorf("--address: %.60q is not an IPv4 address without a port", text)
+		case !address.IsPrivate() && !vpnRange.Contains(address):
+			return fmt.Errorf("--address: %s is not in a private network, which Patroni's unencrypted API needs", text)
+		case slices.Contains(p.Addresses[:i], text):
+			return fmt.Errorf("--address: %s is given twice", text)
+		}
+	}
+	if len(p.Labels) == 0 {
+		return errors.New("--label: the hosts of the application need at least one label")
+	}
+	if err := runs.ValidateLabels(p.Labels); err != nil {
+		return fmt.Errorf("--label: %w", err)
+	}
+	return checkRepository(p.Repository)
+}
+
+// Servers returns each address between a prefix and a suffix, separated by commas.
+func (p Patroni) Servers(prefix, suffix string) string {
+	return prefix + strings.Join(p.Addresses, suffix+","+prefix) + suffix
+}
+
+// Files implements Recipe. It issues a new server certificate if only that file is missing, which is how one is renewed.
+func (p Patroni) Files(existing fs.FS) ([]File, error) {
+	// The authority's certificate is written last of the secrets. If it exists, new secrets would not match the machines.
+	_, err := fs.Stat(existing, authorityCertificatePath)
+	firstRun := err != nil
+	once := func(name string, generate func() ([]byte, error)) (File, error) {
+		return secret(existing, name, func() ([]byte, error) {
+			if !firstRun {
+				return nil, errLostSecrets.Because("the folder has the files of an earlier run, but not %s/%s", secretsDir, name)
+			}
+			return generate()
+		})
+	}
+	passwords, err := once("passwords.env", generatePasswords)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	authorityFile, err := once("authority.pem", func() ([]byte, error) { return newAuthority(p.Name, now) })
+	if err != nil {
+		return nil, err
+	}
+	ca, err := parseAuthority(authorityFile.Content)
+	if err != nil {
+		return nil, errLostSecrets.Wrap(err, "%s is damaged", authorityFile.Path)
+	}
+	server, err := secret(existing, "server.pem", func() ([]byte, error) { return ca.issue(p.Name, p.Addresses, now) })
+	if err != nil {
+		return nil, err
+	}
+	rendered, err := render("patroni", p)
+	return append([]File{ignoreSecrets(), passwords, authorityFile, server, {Path: authorityCertificatePath, Content: ca.certificatePEM()}}, rendered...), err
+}
+
+func generatePasswords() (text []byte, _ error) {
+	for _, name := range []string{"SUPERUSER", "REPLICATION", "API", "APPLICATION"} {
+		text = fmt.Appendf(text, "%s_PASSWORD=%s\n", name, rand.Text())
+	}
+	return text, nil
+}
+
+// Next implements Recipe.
+func (p Patroni) Next(dir string) []Step {
+	return []Step{
+		{"Put " + dir + "/secrets into your password manager. Then install the machines, and create the application's database", []string{
+			dir + "/install.sh new",
+			". " + dir + "/env",
+			fmt.Sprintf(`psql "$admin" <<<"CREATE ROLE \"%s\" LOGIN PASSWORD '$password'; CREATE DATABASE \"%[1]s\" OWNER \"%[1]s\""`, p.Name),
+		}},
+		{"Once the fleet has its hosts and none of them uses the port 5432, start HAProxy", []string{
+			"forgeyard env set " + dir + "/proxy/environment.yaml",
+			"forgeyard ship patroni/production --service " + dir + "/proxy/service.yaml --file " + dir + "/proxy",
+		}},
+		{"Add uses: {db: patroni/production} to the application's environment, and give it its URL", []string{
+			fmt.Sprintf(`forgeyard secret set DATABASE_URL --env ENV <<<"postgres://%s:$password@db:5432/%[1]s"`, p.Name),
+		}},
+		{"Start the dumps; backup.env has RESTIC_PASSWORD and the bucket's keys", []string{
+			"forgeyard env set " + dir + "/dumps/environment.yaml",
+			`echo "PGPASSWORD=$password" | cat - backup.env | forgeyard secret import - --env dumps/production`,
+			"forgeyard ship dumps/production --service " + dir + "/dumps/service.yaml",
+			"forgeyard env exec dumps/production -- restic init",
+		}},
+	}
+}
+
+// checkRepository refuses a repository that lies on one host, and one whose address would put a password into Git.
+func checkRepository(repository string) error {
+	kind, rest, _ := strings.Cut(repository, ":")
+	switch {
+	case kind != "s3" || !bucketAddress.MatchString(rest):
+		return errors.New("--dumps: give restic's address of an S3 bucket, such as s3:https://s3.example.org/backups/dumps")
+	case strings.Contains(rest, "@"):
+		return errors.New("--dumps: the address must not contain credentials, because it is written into a file for Git")
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+// Package recipe writes commented files from templates in the binary. The files then belong to the user, so no file is ever
+// overwritten.
+//
+// To add a recipe, put its templates into a folder below templates, implement Recipe, and add a subcommand to `forgeyard recipe`.
+//
+// This file renders templates and writes their files.
+package recipe
+
+import (
+	"bytes"
+	"embed"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"text/template"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+//go:embed templates
+var templates embed.FS
+
+var errFolder = &cluster.Error{
+	Kind: cluster.StorageFailure, Code: "FY-RECIPE-001", Message: "the recipe's folder cannot be used",
+	Hint: "no file was overwritten; correct the cause, or choose another folder with --dir",
+}
+
+// secretsDir is the folder, below a recipe's own, for the files that must stay out of Git.
+const secretsDir = "secrets"
+
+// Recipe is a set of files for one purpose.
+type Recipe interface {
+	// Files returns all files of the recipe. existing is the destination, which may hold the secrets of an earlier run.
+	Files(existing fs.FS) ([]File, error)
+	// Next returns what the user does once the files are in dir, which is quoted for a shell.
+	Next(dir string) []Step
+}
+
+// File is one file of a recipe.
+type File struct {
+	// Path is relative to the recipe's folder, and is separated by slashes.
+	Path    string
+	Content []byte
+}
+
+// Step is a group of commands with their purpose.
+type Step struct {
+	Purpose  string   `json:"purpose"`
+	Commands []string `json:"commands"`
+}
+
+// State says what Write did with a file.
+type State string
+
+// The states of a file.
+const (
+	Written   State = "written"
+	Unchanged State = "unchanged" // The file exists with the recipe's content.
+	Kept      State = "kept"      // The file exists with other content.
+)
+
+// Outcome is the state of one file after Write.
+type Outcome struct {
+	Path  string `json:"path"`
+	State State  `json:"state"`
+}
+
+// Write creates those files of a recipe that dir lacks. Repeating it completes an interrupted run.
+func Write(dir string, r Recipe) ([]Outcome, error) {
+	files, err := r.Files(os.DirFS(dir))
+	if err != nil {
+		return nil, err
+	}
+	var outcomes []Outcome
+	for _, f := range files {
+		name := filepath.Join(dir, filepath.FromSlash(f.Path))
+		state, err := f.create(name)
+		if err != nil {
+			return nil, errFolder.Wrap(err, "%s cannot be written", name)
+		}
+		outcomes = append(outcomes, Outcome{Path: name, State: state})
+	}
+	return outcomes, nil
+}
+
+func (f File) create(name string) (State, error) {
+	// Lstat also finds a link that leads nowhere, which is the user's file too.
+	if _, err := os.Lstat(name); err == nil {
+		if present, err := os.ReadFile(name); err == nil && bytes.Equal(present, f.Content) {
+			return Unchanged, nil
+		}
+		return Kept, nil
+	}
+	dirMode, mode := fs.FileMode(0o755), fs.FileMode(0o644)
+	if path.Dir(f.Path) == secretsDir {
+		dirMode, mode = 0o700, 0o600
+	} else if bytes.HasPrefix(f.Content, []byte("#!")) {
+		mode = 0o755
+	}
+	parent := filepath.Dir(name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(parent), 0o755), os.MkdirAll(parent, dirMode)); err != nil {
+		return "", err
+	}
+	return Written, atomicfile.Write(name, f.Content, mode)
+}
+
+// render executes each template below templates/folder with the recipe as its data.
+func render(folder string, r Recipe) (files []File, err error) {
+	root := path.Join("templates", folder)
+	err = fs.WalkDir(templates, root, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		t, err := template.New(entry.Name()).Funcs(template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll}).ParseFS(templates, name)
+		if err != nil {
+			return err
+		}
+		var content bytes.Buffer
+		if err := t.Execute(&content, r); err != nil {
+			return err
+		}
+		files = append(files, File{Path: strings.TrimPrefix(name, root+"/"), Content: content.Bytes()})
+		return nil
+	})
+	return files, err
+}
+
+// secret returns a file of secretsDir. It has the content of an earlier run if there was one, and otherwise that of generate.
+func secret(existing fs.FS, name string, generate func() ([]byte, error)) (File, error) {
+	name = path.Join(secretsDir, name)
+	content, err := fs.ReadFile(existing, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		content, err = generate()
+	} else if err != nil {
+		err = errFolder.Wrap(err, "%s cannot be read", name)
+	}
+	return File{Path: name, Content: content}, err
+}
+
+// ignoreSecrets keeps secretsDir out of Git. It must be written before any secret.
+func ignoreSecrets() File {
+	return File{Path: path.Join(secretsDir, ".gitignore"), Content: []byte("# Keep this folder in your password manager, and not in Git.\n*\n")}
+}

@@ -1,0 +1,84 @@
+#!/usr/bin/env bash
+# Copies the database of a PostgreSQL environment into an empty database on another server, in one transaction.
+#
+#   copy-database.sh [OPTION...] ENV <<<"postgres://USER:PASSWORD@HOST/DATABASE"
+#
+#   --database NAME           the database to copy, if it is not the one that the image has created
+#   --allow-older-server      copy although the target has an older major version
+#   --allow-other-collation   copy although the target has another encoding or sorts text differently
+#
+# Stop the application first, because rows that it writes during the copy are not copied. The source is never changed.
+set -euo pipefail
+
+fail() {
+	echo "copy-database.sh: $*" >&2
+	exit 2
+}
+
+environment='' database='' allow_older=false allow_collation=false
+while [ $# -gt 0 ]; do
+	case $1 in
+	--database) database=${2:?needs a name} && shift ;;
+	--allow-older-server) allow_older=true ;;
+	--allow-other-collation) allow_collation=true ;;
+	*://*) fail "give the URL on standard input, where other users cannot see its password" ;;
+	-*) fail "unknown option $1; the first lines of this script list them" ;;
+	*) [ -z "$environment" ] && environment=$1 || fail "name only one environment" ;;
+	esac
+	shift
+done
+[ -n "$environment" ] || fail 'usage: copy-database.sh ENV <<<"$URL"'
+
+# Split the password off the URL, so that it appears in no process's arguments.
+IFS= read -r url || true
+url=${url%$'\r'}
+pattern='^(postgres(ql)?://[^:@/]+):([^@/]+)@([^@]+)$'
+[[ $url =~ $pattern ]] || fail "standard input must be postgres://USER:PASSWORD@HOST/DATABASE; in the password, write @ as %40 and / as %2F"
+target="${BASH_REMATCH[1]}@${BASH_REMATCH[4]}" password=${BASH_REMATCH[3]}
+password=${password//\\/%5C}
+printf -v password %b "${password//%/\\x}"
+
+# This part runs in a container of the environment, which has the programs of the source's version.
+IFS= read -r -d '' copy <<'END' || true
+set -eu
+target=$1 allow_older=$3 allow_collation=$4
+user=${POSTGRES_USER:-postgres}
+database=${2:-${POSTGRES_DB:-$user}}
+IFS= read -r password
+
+ask_source() { psql -XAt -U "$user" -d "$database" -c "$1"; }
+ask_target() { PGPASSWORD=$password psql -XAtw -d "$target" -c "$1"; }
+refuse() { printf '%s\n' "$@" "Nothing was copied." >&2; exit 1; }
+
+major="SELECT current_setting('server_version_num')::int / 10000"
+from=$(ask_source "$major")
+to=$(ask_target "$major")
+if [ "$to" -lt "$from" ] && ! $allow_older; then
+	refuse "The source is PostgreSQL $from, and the target is the older PostgreSQL $to." \
+		"Use a target of version $from. Or add --allow-older-server, and test the application against the copy:" \
+		"a table that needs the newer version fails the copy, but a function or a query that needs it fails only when it runs."
+fi
+
+# The settings in the words of CREATE DATABASE. The column with the locale of ICU has another name in each version.
+collation="SELECT format('ENCODING %L LC_COLLATE %L LC_CTYPE %L', pg_encoding_to_char(encoding), datcollate, datctype) ||
+	CASE to_jsonb(d)->>'datlocprovider'
+		WHEN 'i' THEN format(' LOCALE_PROVIDER icu ICU_LOCALE %L', coalesce(to_jsonb(d)->>'datlocale', to_jsonb(d)->>'daticulocale'))
+		WHEN 'b' THEN format(' LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', to_jsonb(d)->>'datlocale')
+		ELSE '' END
+	FROM pg_database d WHERE datname = current_database()"
+from=$(ask_source "$collation")
+to=$(ask_target "$collation")
+normalize() { echo "$1" | tr -d - | tr A-Z a-z; } # en_US.UTF-8 and en_US.utf8 are the same.
+if [ "$(normalize "$from")" != "$(normalize "$to")" ] && ! $allow_collation; then
+	refuse "The target would sort or compare text differently." "  source: $from" "  target: $to" \
+		"Drop the target's database, and create it with: CREATE DATABASE NAME OWNER ROLE TEMPLATE template0 $from" \
+		"If the application does not depend on the difference, add --allow-other-collation instead."
+fi
+
+# If pg_dump fails, pg_restore finds an incomplete archive and rolls back.
+pg_dump -U "$user" -d "$database" -Fc -Z0 |
+	PGPASSWORD=$password pg_restore -w --single-transaction --no-owner --no-privileges --no-comments -d "$target"
+echo "The database $database has been copied."
+END
+
+forgeyard env exec "$environment" -i --limit 24h -- sh -c "$copy" sh "$target" "$database" $allow_older $allow_collation <<<"$password"
