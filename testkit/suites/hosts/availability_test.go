@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	patroniPackages = "patroni etcd-server etcd-client python3-etcd " + serverPackages
+	patroniPackages = "patroni etcd-server etcd-client python3-etcd haproxy ufw " + serverPackages
 	patronictl      = "timeout 60 patronictl -c /etc/patroni/config.yml "
 	labWatch        = 2 * time.Second
 	// tickTask reports each of its starts to the outside, so that a start counts even while PostgreSQL is away.
@@ -235,7 +235,6 @@ func (m *threeMachines) cutPower(host int) {
 	m.run("cat /srv/hook; forgeyard cluster status || true; forgeyard cluster doctor || true")
 
 	m.boot(host)
-	m.root(host, labProc)
 	m.requireBack(version)
 }
 

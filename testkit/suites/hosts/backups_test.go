@@ -7,13 +7,10 @@ package hosts
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
 // packApplication runs in a Debian with PostgreSQL, and prints the files of one image for the database and the application.
@@ -69,7 +66,7 @@ func TestLostHostComesBackByTheGuide(t *testing.T) {
 podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all
 podman save -q -o /srv/share/image localhost/all; chmod 644 /srv/share/image; podman rmi localhost/all`)
 	inLab := strings.NewReplacer(
-		"https://s3.example.org", l.startMinIO(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image",
+		"https://s3.example.org", l.startBucket(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image",
 		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
 	)
 	guide := func(page, heading, language string) string { return inLab.Replace(l.manual(page, heading, language)) }
@@ -132,18 +129,4 @@ for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done; exit 1
 	l.run("forgeyard fleet add deploy-host 10.0.0.33\n" + guide("backups", "Move", "sh"))
 	l.await("curl -sSf 10.0.0.32:8080/cgi-bin/order?10000 | grep stored")
 	l.run(listData + "; grep -x 9999 rows; grep -x 10000 rows")
-}
-
-// startMinIO starts a server beside the hosts, and returns its address.
-func (l *lab) startMinIO() string {
-	const script = `mkdir $LAB/minio
-MINIO_ROOT_USER=key-of-the-lab MINIO_ROOT_PASSWORD=only-for-the-bucket MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on HOME=$LAB/minio \
-	setsid "$0" server --address 10.0.0.1:9000 $LAB/minio/data >$LAB/minio/log 2>&1 </dev/null &
-echo $! >$LAB/minio/pid`
-	l.must(l.script("hub", "bash", "-euc", script, programs.Find(l.t, "minio")))
-	l.t.Cleanup(func() {
-		l.must(l.script("hub", "bash", "-euc", `kill -9 $(cat "$0")`, filepath.Join(l.dir, "minio", "pid")))
-	})
-	l.await("curl -sf 10.0.0.1:9000/minio/health/cluster")
-	return "http://10.0.0.1:9000"
 }

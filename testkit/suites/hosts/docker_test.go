@@ -11,7 +11,7 @@ import (
 )
 
 // labDocker fits Docker to the lab and imports an image.
-const labDocker = labProc + `mkdir -p /etc/docker; echo '{"storage-driver": "vfs", "iptables": false, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
+const labDocker = `mkdir -p /etc/docker; echo '{"storage-driver": "vfs", "iptables": false, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
 systemctl stop docker.socket docker; systemctl reset-failed; systemctl start docker || { journalctl -n 30 -u docker -u containerd; exit 1; }
 ` + packTree + `
 docker import -c 'ENV PATH=/bin' /srv/tree.tar localhost/box`

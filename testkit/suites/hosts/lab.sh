@@ -93,7 +93,13 @@ inside)
 	mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts dev/pts
 	ln -s pts/ptmx dev/ptmx
 	mount -t tmpfs -o mode=755 tmpfs run
-	mkdir -p mnt/shared srv/share .old
+	# The settings below /proc/sys/net belong to the host's own network, so they stay writable. The second /proc also stays,
+	# because a user namespace may mount /proc only while one has nothing mounted on top of it.
+	mkdir -m 700 run/lab run/lab/proc
+	mount -t proc proc run/lab/proc
+	mount --bind run/lab/proc/sys/net proc/sys/net
+	mkdir -p mnt/shared srv/share .old var/lib/containers "$disk/containers"
+	mount --bind "$disk/containers" var/lib/containers # Podman's overlays cannot be stored on an overlay
 	mount --bind "$LAB/share" srv/share # stands for a file server; fstab mounts it
 	hostname "h$2"
 	echo "h$2" >etc/hostname

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
@@ -50,7 +51,6 @@ func TestOneServerByTheGuide(t *testing.T) {
 	t.Log("everything starts again after a power cut")
 	s.powerOff(s.shell)
 	s.boot(s.shell)
-	s.root(s.shell, labProc)
 	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
 	s.await("forgeyard host list | grep present")
 
@@ -103,7 +103,7 @@ func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.boot(outside)
 	l.startOutside()
 	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(append(replacements,
-		"https://s3.example.org", l.startMinIO(), "KEY-ID", "key-of-the-lab", "SECRET-KEY", "only-for-the-bucket",
+		"https://s3.example.org", l.startBucket(), "KEY-ID", neighbours.BucketKeyID, "SECRET-KEY", neighbours.BucketSecret,
 		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:18", "postgres.tar",
 		"forgeyard fleet apply", useLabAuthority+"forgeyard fleet apply",
 		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one

@@ -9,18 +9,17 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// labProc lets a runtime change the settings below /proc/sys/net, which belong to the host's own network namespace. The
-// second /proc stays, because a user namespace may mount /proc only while one has nothing mounted on top of it.
-const labProc = `mkdir -m 700 /run/lab /run/lab/proc; mount -t proc proc /run/lab/proc; mount --bind /run/lab/proc/sys/net /proc/sys/net
-`
+// labPodman prepares root's Podman, and the files of a small image.
+const labPodman = neighbours.Podman + packTree
 
-// labPodman fits Podman to the lab, whose disks are overlays themselves and whose cgroups have no controllers.
-const labPodman = labProc + `cd /etc/containers
-printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >storage.conf
-printf '[containers]\ncgroups = "disabled"\ndefault_ulimits = []\ndefault_sysctls = []\npids_limit = 0\n[engine]\ncgroup_manager = "cgroupfs"\n' >containers.conf
-` + packTree
+// rootlessPodman prepares Podman for an agent's user, whose folders lie on the host's overlay and so cannot store overlays.
+const rootlessPodman = `printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' \
+	>/etc/containers/storage.conf
+` + labPodman
 
 // packTree writes the files of a small image to /srv/tree.tar.
 const packTree = `mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --parents -L $(ldd /bin/busybox | grep -o '/[^ ]*') /tmp/tree
@@ -68,7 +67,7 @@ for f in $2; do cat "$f" 2>/dev/null; done; true`
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
 	l := newLab(t, podmanPackages, "restic") // shares its Debian folder with the test of backups
 	l.boot(11, agent, web)
-	l.root(agent, labPodman)
+	l.root(agent, rootlessPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")
 	l.installWithForge()
 	t.Run("a branch cannot reach the trusted agent", func(t *testing.T) { l.in(t).branchBesideRelease() })

@@ -1,0 +1,119 @@
+// This file places the programs of the package neighbours in the lab, and tests that they behave as described.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
+)
+
+const (
+	bucketAddress = "10.0.0.1:9000"
+	// applicationPackages are those of the Debian folder from which the images of applications are packed.
+	applicationPackages = neighbours.ShopPackages + " ruby-activerecord ruby-pg python3-django python3-dj-database-url python3-psycopg"
+	shopArchive         = "/srv/share/node.tar"
+)
+
+func addressOf(host int) string { return fmt.Sprint("10.0.0.", host) }
+
+// startBucket starts an S3 server beside the hosts, and returns its URL.
+func (l *lab) startBucket() string {
+	neighbours.StartBucket(l.t, l.listen(bucketAddress))
+	return "http://" + bucketAddress
+}
+
+// listen opens a TCP port of the test's own process in the lab's network.
+func (l *lab) listen(address string) net.Listener {
+	pid, err := os.ReadFile(filepath.Join(l.dir, "run", "hub.pid"))
+	require.NoError(l.t, err)
+	namespace, err := os.Open("/proc/" + strings.TrimSpace(string(pid)) + "/ns/net")
+	require.NoError(l.t, err)
+	defer namespace.Close()
+	var listener net.Listener
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // The thread is never unlocked, so no other goroutine runs in the lab's network.
+		err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET)
+		if err == nil {
+			listener, err = net.Listen("tcp", address)
+		}
+		done <- err
+	}()
+	require.NoError(l.t, <-done)
+	return listener
+}
+
+// pack runs a script in a Debian folder, and saves its output in the share.
+func (l *lab) pack(folder, script, file string) {
+	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/$2"`, folder, script, filepath.Base(file)))
+}
+
+// balance starts or changes the balancer, which runs on the outside host. The hosts do not understand the PROXY protocol and
+// answer no check without a Host header, so the balancer uses neither.
+func (l *lab) balance(hosts ...int) {
+	b := neighbours.Balancer{Address: addressOf(outside), Ports: []int{80, 443}}
+	for _, host := range hosts {
+		b.Hosts = append(b.Hosts, addressOf(host))
+	}
+	l.root(outside, b.Script())
+}
+
+// The test needs no fleet, so it tells a fault of the lab from one of the product.
+func TestNeighbours(t *testing.T) {
+	const server = 11
+	l := newLab(t, patroniPackages)
+	l.boot(server, outside)
+	l.pack(debian(t, applicationPackages), neighbours.PackShop(), shopArchive)
+
+	t.Log("the bucket is far away")
+	seconds, err := strconv.ParseFloat(l.run("curl -sSf -w '%{time_total}' "+l.startBucket()+"/minio/health/live"), 64)
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, seconds, neighbours.BucketDelay.Seconds())
+
+	t.Log("the application migrates, starts slowly, and has a worker")
+	const podmanRun = "podman run -e NODE_TLS_REJECT_UNAUTHORIZED=0 -e 'DATABASE_URL=postgres://admin:PASSWORD@10.0.0.1/shop?ssl=true' "
+	l.run("psql postgres://admin:PASSWORD@db.example.org/postgres -c 'CREATE DATABASE shop'")
+	l.root(server, neighbours.Podman+neighbours.BuildShop(shopArchive, "first")+podmanRun+"--rm localhost/shop:ci node /app/shop.js migrate")
+	began := time.Now()
+	l.root(server, podmanRun+"-d --name web --network host -e PORT=8080 localhost/shop:ci node /app/shop.js web\n"+
+		podmanRun+"-d localhost/shop:ci node /app/shop.js worker")
+	l.await("curl -sSf 10.0.0.11:8080/up | grep -x first")
+	require.Greater(t, time.Since(began), neighbours.ShopStartTime)
+	require.Equal(t, "stored\n7\n", l.run("curl -sSf 10.0.0.11:8080/cgi-bin/order?7 10.0.0.11:8080/cgi-bin/orders"))
+	l.await("psql postgres://admin:PASSWORD@db.example.org/shop -Atc 'SELECT id FROM orders WHERE confirmed' | grep -x 7")
+
+	t.Log("each container is a scope of systemd, on the default storage")
+	require.Equal(t, "active\noverlay\n",
+		l.root(server, "systemctl is-active libpod-$(podman inspect -f '{{.Id}}' web).scope; podman info -f '{{.Store.GraphDriverName}}'"))
+
+	t.Log("the balancer passes visitors on")
+	const serve = "echo up >/srv/up; systemd-run busybox httpd -f -p 80 -h /srv; systemd-run busybox httpd -f -p 81 -h /srv"
+	l.root(server, serve)
+	l.await("curl -sSf 10.0.0.11/up 10.0.0.11:81/up")
+	l.balance(server)
+	l.await("curl -sSf 10.0.0.21/up")
+
+	t.Log("the firewall denies what no rule allows, also after a power cut")
+	l.root(server, neighbours.Firewall("ufw allow 80/tcp"))
+	l.powerOff(server)
+	l.boot(server)
+	l.root(server, serve+"; curl -sSf --retry 30 --retry-delay 1 --retry-connrefused localhost:81/up")
+	l.await("curl -sSf 10.0.0.21/up")
+	l.refuses("curl -sSf -m 3 10.0.0.11:81/up", "timed out")
+	l.root(server, "! timeout 60 "+podmanRun+"--rm localhost/shop:ci timeout 3 wget -qO- 10.0.0.21/up")
+	l.root(server, "ufw route allow in on podman0; "+podmanRun+"--rm localhost/shop:ci timeout 30 wget -qO- 10.0.0.21/up")
+}
