@@ -8,11 +8,17 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 type (
 	ActivateRequest = model.ActivateRequest
 	Activation      = model.Activation
+	// Support is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.Support].
 	Support      = model.Support
 	Certificates = model.Certificates
+	// NodeCertificate is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.NodeCertificate].
 	NodeCertificate = model.NodeCertificate
+	// AgentCertificate is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.AgentCertificate].
 	AgentCertificate   = model.AgentCertificate
 	RevokeRequest      = model.RevokeRequest
@@ -23,6 +29,8 @@ type (
 	Owner              = model.Owner
 	Maintenance        = model.Maintenance
 	MaintenanceRequest = model.MaintenanceRequest
+	// MaintenanceChange is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.MaintenanceChange].
 	MaintenanceChange = model.MaintenanceChange
 	RotateRequest     = model.RotateRequest

@@ -6,10 +6,16 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 
 // Types that package model defines and documents.
 type (
+	// Support is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.PairSupport].
 	Support = model.PairSupport
+	// Pair is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.VersionPair].
 	Pair = model.VersionPair
+	// Member is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.MemberVersion].
 	Member = model.MemberVersion
 	Report = model.Versions

@@ -13,6 +13,8 @@ type (
 	Quorum         = model.Quorum
 	Verdict        = model.Verdict
 	TrustRequest   = model.TrustRequest
+	// Trusted is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.Trusted].
 	Trusted = model.Trusted
 )

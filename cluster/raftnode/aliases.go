@@ -8,6 +8,8 @@ import "github.com/forgeyard/forgeyard/cluster/model"
 // These types are defined and documented in package model.
 type (
 	Position = model.Position
+	// StoredSnapshot is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.StoredSnapshot].
 	StoredSnapshot = model.StoredSnapshot
 )

@@ -6,13 +6,21 @@ import "github.com/forgeyard/forgeyard/roles/migration/model"
 
 // Types that package model defines and documents.
 type (
+	// Kind is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.Kind].
 	Kind = model.Kind
+	// State is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.State].
 	State = model.State
+	// Progress is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.Progress].
 	Progress   = model.Progress
 	StepStatus = model.StepStatus
+	// Schema is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.Schema].
 	Schema = model.Schema
 	Status = model.Status

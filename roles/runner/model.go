@@ -13,6 +13,8 @@ type (
 	JobSpec  = model.JobSpec
 	JobState = model.JobState
 	Lease    = model.Lease
+	// LeaseState is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.LeaseState].
 	LeaseState = model.LeaseState
 	Outcome    = model.Outcome
@@ -21,6 +23,8 @@ type (
 	RunSpec    = model.RunSpec
 	RunState   = model.RunState
 	Step       = model.Step
+	// When is an alias that is kept for older programs.
+	//
 	// Deprecated: use [model.When].
 	When = model.When
 
