@@ -111,7 +111,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 		}
 	}
 	o.requireHealthyVoters(3)
-	o.expect(0, `"replaced"`, "audit", "list", "-o", "json")
+	o.expect(0, "reason: replaced", "audit", "list", "-o", "json")
 	o.expect(0, "transferred leadership to node-c", "cluster", "transfer-leader", "node-c", "--yes")
 	o.expect(0, "replaced", "run", "exec", "--", "echo", "replaced")
 }
