@@ -127,7 +127,8 @@ func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time
 		return NoVote
 	case s.Appended.IsZero() || !closed && now.Sub(s.Appended) <= Silence:
 		return Appending
-	case sight.Refused.IsZero() || !closed && sight.Refused.Sub(s.Appended) <= AskAfter || now.Sub(sight.Refused) > refusalLife || sight.Echoed.After(sight.Refused):
+	case sight.Refused.IsZero() || !closed && sight.Refused.Sub(s.Appended) <= AskAfter ||
+		now.Sub(sight.Refused) > refusalLife || sight.Echoed.After(sight.Refused):
 		return NotRefused
 	case sight.EchoOf != s.Incarnation || s.Incarnation.IsZero() || sight.Refused.Sub(sight.Echoed) > EchoAge:
 		return NoEcho

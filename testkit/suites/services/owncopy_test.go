@@ -89,7 +89,7 @@ func TestEachHostStartsItsCopyBeforeTheApplication(t *testing.T) {
 }
 
 func TestApplicationStartsAfterAMinuteWithoutItsCopy(t *testing.T) {
-	sample.Long(t)
+	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator, broken := &pipeline{w: w}, w.Hosts[2]
 		for _, h := range w.Hosts {

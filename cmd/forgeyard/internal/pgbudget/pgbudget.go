@@ -38,7 +38,8 @@ func (b Budget) Advice() string {
 		return fmt.Sprintf("set postgres.connections to %d or less, or %s", fits, raise)
 	}
 	if b.PerDaemon > config.MinConnections {
-		return fmt.Sprintf("%s; with postgres.connections set to its minimum of %d, they need %d in all", raise, config.MinConnections, b.Daemons*config.MinConnections)
+		least := b.Daemons * config.MinConnections
+		return fmt.Sprintf("%s; with postgres.connections set to its minimum of %d, they need %d in all", raise, config.MinConnections, least)
 	}
 	return raise
 }
