@@ -3,8 +3,11 @@
 package storesite
 
 import (
+	"context"
 	"errors"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -33,25 +36,62 @@ func TestProbeIsRepeatedSoonOnlyAfterTrouble(t *testing.T) {
 	}
 }
 
-func TestOnlyTheLeaderPollsABucketForQuestions(t *testing.T) {
-	self, other := fsm.NodeID{1}, fsm.NodeID{2}
-	view := func(leader fsm.NodeID, feature fsm.FeatureVersion) (v cluster.View) {
-		v.KnownLeader, v.Feature = leader, feature
-		return v
+// flakyNotes keeps notes in memory, and fails a number of reads of the question.
+type flakyNotes struct {
+	mu                sync.Mutex
+	notes             map[string][]byte
+	reads, toBeFailed int
+}
+
+func (n *flakyNotes) ReadNote(_ context.Context, name string) ([]byte, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if name == questionNote {
+		if n.reads++; n.toBeFailed > 0 {
+			n.toBeFailed--
+			return nil, errors.New("503")
+		}
 	}
-	for name, c := range map[string]struct {
-		view  cluster.View
-		stale bool
-		since time.Duration
-		want  bool
-	}{
-		"the leader":                  {view(self, fsm.Feature9), false, bucketPoll, true},
-		"the leader, too early":       {view(self, fsm.Feature9), false, bucketPoll - time.Second, false},
-		"a follower":                  {view(other, fsm.Feature9), false, time.Hour, false},
-		"a follower that is cut off":  {view(other, fsm.Feature9), true, bucketPoll, true},
-		"no leader":                   {view(fsm.NodeID{}, fsm.Feature9), false, bucketPoll, true},
-		"beside the previous release": {view(other, fsm.Feature8), false, time.Second, true},
-	} {
-		require.Equal(t, c.want, pollsBucket(c.view, self, c.stale, c.since), name)
-	}
+	return n.notes[name], nil
+}
+
+func (n *flakyNotes) WriteNote(_ context.Context, name string, text []byte) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.notes[name] = text
+	return nil
+}
+
+func (n *flakyNotes) RemoveNote(ctx context.Context, name string) error {
+	return n.WriteNote(ctx, name, nil)
+}
+
+func TestFollowerAnswersThroughABucketDespiteAFailedRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		notes := &flakyNotes{notes: map[string][]byte{}}
+		follower := &Keeper{
+			URL: "s3://bucket", notes: notes, Self: cluster.Identity{Name: "b", Node: fsm.NodeID{2}, Incarnation: fsm.IncarnationID{2}},
+			View: func() (v cluster.View) {
+				v.KnownLeader, v.Feature = fsm.NodeID{1}, fsm.Feature9
+				return v
+			},
+		}
+		go follower.Answer(t.Context())
+		time.Sleep(4*bucketPoll + 1500*time.Millisecond) // A poll has just been made.
+		notes.mu.Lock()
+		idle := notes.reads
+		notes.toBeFailed = 1
+		notes.mu.Unlock()
+		require.InDelta(t, 5, idle, 1, "an idle daemon reads once in each bucketPoll")
+
+		user, err := ask(t.Context(), notes, func() []fsm.IncarnationID { return nil }, bucketPatience)
+		require.NoError(t, err)
+		require.Equal(t, "daemon b", user)
+		require.Zero(t, notes.toBeFailed)
+	})
+}
+
+func TestBucketIsPolledEachSecondBesideThePreviousRelease(t *testing.T) {
+	require.True(t, pollsBucket(fsm.Feature8, time.Second))
+	require.False(t, pollsBucket(fsm.Feature9, time.Second))
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
@@ -28,19 +27,17 @@ const (
 	lookEvery = 100 * time.Millisecond
 )
 
-// Each request to a bucket is billed, so a site looks for a question only every bucketPoll, and the asker waits longer.
+// Each request to a bucket is billed, so a daemon looks for a question only every bucketPoll, and the asker waits longer.
 const (
 	bucketPoll     = 15 * time.Second
 	bucketPatience = bucketPoll + 5*time.Second
 )
 
-// pollsBucket reports whether a daemon that last looked for a question so long ago must look again. The leader answers for
-// its site, and so does every daemon that knows of none.
-func pollsBucket(v cluster.View, self fsm.NodeID, stale bool, since time.Duration) bool {
-	if v.Feature < fsm.Feature9 { // A copy of this site may run the previous release, which waits only for Patience.
-		return true
-	}
-	return since >= bucketPoll && (v.KnownLeader == self || v.KnownLeader.IsZero() || stale)
+// pollsBucket reports whether a daemon that last read the question so long ago must read it again. Every daemon polls, because a
+// clone of some machines takes the others for its own, and because the leader may be the one that cannot reach the bucket.
+func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
+	// Below feature version 9, a copy of this site may run the previous release, which waits only for Patience.
+	return feature < fsm.Feature9 || since >= bucketPoll
 }
 
 type question struct {
@@ -97,20 +94,28 @@ func (k *Keeper) Answer(ctx context.Context) {
 	var looked time.Time
 	everySecond(ctx, func() {
 		now := time.Now()
-		if isBucket(k.URL) {
-			if v := k.View(); !pollsBucket(v, k.Self.Node, v.Stale(now), now.Sub(looked)) {
-				return
-			}
-		}
-		looked = now
-		var q question
-		if readNote(ctx, k.notes, questionNote, &q) != nil || q.ID == "" || q.ID == answered || slices.Contains(q.From, k.Self.Incarnation) {
+		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
 			return
 		}
-		if writeNote(ctx, k.notes, answerNote, answer{Question: q.ID, Node: k.Self.Name, Process: k.Self.Incarnation}) == nil {
-			answered = q.ID
-		} else {
-			looked = time.Time{} // The asker will not wait for the next poll.
+		// After a failure the next second tries again, because the asker does not wait for the next poll.
+		if k.answerOnce(ctx, &answered) == nil {
+			looked = now
 		}
 	})
+}
+
+// answerOnce answers the standing question, unless it is this site's own or has the id in answered.
+func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
+	var q question
+	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {
+		return err
+	}
+	if q.ID == "" || q.ID == *answered || slices.Contains(q.From, k.Self.Incarnation) {
+		return nil
+	}
+	if err := writeNote(ctx, k.notes, answerNote, answer{Question: q.ID, Node: k.Self.Name, Process: k.Self.Incarnation}); err != nil {
+		return err
+	}
+	*answered = q.ID
+	return nil
 }
