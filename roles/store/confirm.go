@@ -21,9 +21,9 @@ const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_a
 // standby has everything that was read, and returns ErrUnknown if it cannot show that. Without a synchronous standby, the function
 // returns nil at once.
 func (s *Store) Confirmation() func(context.Context) error {
-	timeline := s.history.timeline.Load()
+	timeline, synchronous := s.history.timeline.Load(), s.history.synchronous.Load()
 	return func(ctx context.Context) error {
-		if !s.history.synchronous.Load() {
+		if !synchronous && !s.history.synchronous.Load() { // A standby that was just promoted may have no standby of its own.
 			return nil
 		}
 		const hint = "check PostgreSQL's standbys with forgeyard cluster doctor, and then repeat the request"

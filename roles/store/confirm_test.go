@@ -49,11 +49,10 @@ func TestRepeatedWriteWaitsForTheStandby(t *testing.T) {
 
 	t.Log("what was read before a failover cannot be confirmed after it")
 	require.NoError(t, standby.Promote(ctx))
-	require.NoError(t, startReplicable(t, standby.StartStandby).Await(ctx, "postgres", "SELECT true"))
-	require.NoError(t, standby.Configure(ctx, "synchronous_standby_names", "*"))
 	require.NoError(t, primary.Stop(ctx))
 	require.Eventually(t, func() bool {
-		return s.history.timeline.Load() == 2 && s.history.synchronous.Load() && s.Confirmation()(ctx) == nil
+		return s.history.timeline.Load() == 2 && s.Batch(ctx, insert) == nil
 	}, time.Minute, 10*time.Millisecond)
 	require.ErrorContains(t, confirm(ctx), "failed over")
+	require.NoError(t, s.Confirmation()(ctx))
 }
