@@ -105,8 +105,8 @@ func (l *leadership) relayTransitions() {
 		select {
 		case <-l.life.running.Done():
 			return
-		case isLeader := <-l.lib.transitions:
-			if !isLeader {
+		case elected := <-l.lib.transitions:
+			if !elected {
 				// Release the appends that were held back. If they were sent later, they would delay the next election.
 				noteAppending(l.cfg.Transport, 0)
 			}
@@ -176,7 +176,7 @@ func (l *leadership) advance(facts leadershipFacts) leadershipState {
 }
 
 func (l *leadership) pollInterval() time.Duration {
-	if l.lib.isLeader() && *l.state.Load() != (leadershipState{leading, l.lib.term()}) {
+	if l.lib.inLeaderState() && *l.state.Load() != (leadershipState{leading, l.lib.term()}) {
 		return leadershipPoll
 	}
 	return tasks.Aligned(leadershipIdlePoll)
@@ -209,7 +209,7 @@ func (l *leadership) resign() {
 
 // stepDown transfers leadership to the most suitable other voter. If there is no other voter, it does nothing.
 func (l *leadership) stepDown(ctx context.Context, reason string) error {
-	if !l.lib.isLeader() {
+	if !l.lib.inLeaderState() {
 		return cluster.ErrNotLeader
 	}
 	if !l.hasOtherVoter() {

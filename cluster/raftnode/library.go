@@ -105,13 +105,13 @@ func (l *library) commitIndex() uint64 { return l.raft.CommitIndex() }
 // lastContact returns when this node last received a message from its leader.
 func (l *library) lastContact() time.Time { return l.raft.LastContact() }
 
-// isLeader reports whether this node is the Raft leader. Its leadership may not be established yet.
-func (l *library) isLeader() bool { return l.raft.State() == raft.Leader }
+// inLeaderState reports whether this node is the Raft leader. Its leadership may not be established yet.
+func (l *library) inLeaderState() bool { return l.raft.State() == raft.Leader }
 
 // leadsIn reports whether this node is the Raft leader of exactly this term. It reads the term before and after the
 // state, to detect leadership that was lost and won again in between.
 func (l *library) leadsIn(term uint64) bool {
-	return l.term() == term && l.isLeader() && l.term() == term
+	return l.term() == term && l.inLeaderState() && l.term() == term
 }
 
 // followsIn reports whether this node is a follower in exactly this term.

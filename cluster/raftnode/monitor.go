@@ -150,7 +150,7 @@ func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 
 // install passes the timers to the library and the transport, if they have changed.
 func (m *monitor) install(timers adaptive.Timers) {
-	if m.lib.isLeader() {
+	if m.lib.inLeaderState() {
 		// A leader uses this timeout only to space its heartbeats, and a follower may still use the configured one.
 		timers.Heartbeat = m.cfg.Timers.HeartbeatTimeout
 	}

@@ -99,14 +99,14 @@ func (p *proposer) worthRetrying(err error, c fsm.Command) bool {
 	if !cluster.KindOf(err).Retryable() || p.life.closed() {
 		return false
 	}
-	return p.lib.isLeader() || forwardable(c, p.cfg.Self)
+	return p.lib.inLeaderState() || forwardable(c, p.cfg.Self)
 }
 
 func (p *proposer) attempt(ctx context.Context, c fsm.Command, data []byte) (cluster.Commit, error) {
 	if err := p.life.usable(); err != nil {
 		return cluster.Commit{}, err
 	}
-	if p.lib.isLeader() {
+	if p.lib.inLeaderState() {
 		return p.append(ctx, data)
 	}
 	leader, known := p.lib.leader()

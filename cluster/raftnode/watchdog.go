@@ -77,7 +77,7 @@ func (w *watchdog) check(now time.Time) (code int, e *cluster.Error) {
 	e = ErrApplyStalled.Because("the state machine has not answered for %s", d.Round(time.Millisecond))
 	w.life.fail(e)
 	switch {
-	case !w.lib.isLeader():
+	case !w.lib.inLeaderState():
 		w.leadingSince = time.Time{}
 	case w.leadingSince.IsZero():
 		w.leadingSince = now

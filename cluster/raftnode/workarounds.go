@@ -130,7 +130,7 @@ func (l *library) noteRefusal(err error) {
 // it, so the watchdog exits the process. This can be removed when hashicorp/raft#696 is fixed.
 func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) time.Duration {
 	d := s.check(now, maxStep)
-	if d > 0 && !l.isLeader() {
+	if d > 0 && !l.inLeaderState() {
 		l.refusals.stop()
 		return 0
 	}

@@ -24,7 +24,7 @@ func TestLongerLeaseKeepsAPartitionedLeaderLonger(t *testing.T) {
 		require.NoError(t, lib.setTimers(adaptive.Timers{Heartbeat: fast.HeartbeatTimeout, Election: fast.ElectionTimeout, Lease: lease}))
 		leader.connect(false)
 		partitioned := time.Now()
-		f.eventually(func() bool { return !lib.isLeader() })
+		f.eventually(func() bool { return !lib.inLeaderState() })
 		require.InDelta(t, lease, time.Since(partitioned), float64(fast.HeartbeatTimeout))
 	})
 }
