@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
 const (
@@ -40,24 +41,36 @@ type threeMachines struct {
 	*oneServer
 	variables string // the guide's assignments and functions, which each later script needs
 	visitors  visitors
+	managed   bool // PostgreSQL is a managed service, and not Patroni
 }
 
 // The test runs alone, because it reports times.
 func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m := newThreeMachines(newBareLab(t, 11, patroniPackages))
+	m.useNode()
+	m.closeFirewall(11)
 	m.install()
 	m.run(m.guide("Back up") + "echo MAIL_KEY=for-tests >drill.env")
 	m.drill()
 	m.run(m.manual("ci", "A token for the job", "sh"))
 
 	m.visitors = m.startVisitors(1000)
+	m.balance(11)
+	m.root(outside, "sed -i 's/ shop.example.org//' /etc/hosts; echo "+addressOf(outside)+" shop.example.org >>/etc/hosts")
+	m.outside.await(visit + "/up")
+	m.visitors.sendTo(outside)
 	m.setUpPatroni()
 	m.grow()
+	m.run(`sed -i 's/ \* \* \* \*"/ 0 1 1 *"/' patroni/dumps/service.yaml`) // so that no scheduled dump is in the way of a requested one
 	m.follow("Backups")
+	m.requireDumpHidesPassword()
+	m.run("forgeyard env tasks patroni/production --run certificate --wait")
+	m.requireFrameworksStoreRows()
+	m.measureHop()
 	m.run("cat >>service.yaml <<'E'\n" + tickTask + "E\n" +
-		"sudo install -m 644 shop-ci.token fleet/pki/api-ca.crt service.yaml shop.recovery patroni.{sh,pem} /srv/share")
+		"sudo install -m 644 shop-ci.token fleet/pki/api-ca.crt service.yaml shop.recovery /srv/share; sudo cp -r patroni /srv/share")
 	m.lab = m.outside
-	m.run("cp /srv/share/{shop.recovery,patroni.sh,patroni.pem} .")
+	m.run("cp -r /srv/share/shop.recovery .; sudo cp -r /srv/share/patroni .; sudo chown -R installer: patroni")
 	m.follow("A second operator")
 	m.requireNoSinglePoint()
 	m.runJob("grown", m.githubJob(), m.endpoints()...)
@@ -74,15 +87,18 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 
 	m.replaceFirstServer()
 	m.requireRows(m.visitors.stop())
+	m.awaitFor(time.Minute, m.variables+`test $(psql "$direct" -Atc 'SELECT count(*) FROM orders WHERE NOT confirmed') = 0`)
 	m.requireTicksOnce()
-	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | grep -x 1001"), "1001")
+	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
 }
 
 // The lab's own PostgreSQL stands for a managed one.
 func TestStartWithThreeMachines(t *testing.T) {
 	m := newThreeMachines(newLab(t, patroniPackages))
+	m.managed = true
 	m.writeFiles("server")
 	m.writeFiles("availability")
+	m.run("sed -i '/# Patroni$/d' production.yaml")
 	m.variables = m.commands("A managed service")
 	m.pointDNS(serverName, 11, m.shell, outside)
 	for _, host := range allMachines {
@@ -101,23 +117,28 @@ func TestStartWithThreeMachines(t *testing.T) {
 
 // newThreeMachines has an application with a further secret and without a volume, and the guide's bucket.
 func newThreeMachines(l *lab) *threeMachines {
+	const hasRollout = "hosts: [env=production]\ndomains: [shop.example.org]\nuses: {db: patroni" // so that the lab adds no second one
 	s := newOneServer(l,
 		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
 		"grep AWS_", useLabAuthority+"grep AWS_",
 		"secrets: [DATABASE_URL] ", "secrets: [DATABASE_URL, MAIL_KEY] ",
 		"forgeyard ship shop/production\n", "echo for-customers | forgeyard secret set MAIL_KEY --env shop/production; forgeyard ship shop/production\n",
-		"hosts: [env=production]\ndomains: [shop.example.org]\nhome", "hosts: [env=production]\ndomains: [shop.example.org]\nhome", // it has a rollout
+		hasRollout, hasRollout,
 		"{absent: 1}", fmt.Sprintf("{absent: 1, watch: %s}", labWatch),
 		"{name: shop/drill, ", "{name: shop/drill, rollout: {watch: 0s}, ",
 	)
 	s.withoutVolume = true
 	s.root(outside, "systemctl stop etcd postgresql; cp /srv/www/cgi-bin/{hook,tick}")
-	s.run("curl -sSf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u key-of-the-lab:only-for-the-bucket http://10.0.0.1:9000/store")
+	s.run("curl -sSf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u " + neighbours.BucketKeyID + ":" + neighbours.BucketSecret + " http://" + bucketAddress + "/store")
 	return &threeMachines{oneServer: s}
 }
 
 func (m *threeMachines) commands(heading string) string {
-	return m.inLab.Replace(m.manual("availability", heading, "sh"))
+	script := m.manual("availability", heading, "sh")
+	if m.managed {
+		script = regexp.MustCompile(`.*# Patroni\n`).ReplaceAllString(script, "")
+	}
+	return m.inLab.Replace(script)
 }
 
 func (m *threeMachines) follow(heading string) string {
@@ -132,6 +153,12 @@ func (m *threeMachines) prepareMachine(host int) {
 	m.boot(host)
 	m.pointDNS(serverName, 11, host)
 	m.root(host, labPodman+"\ncat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt")
+	m.closeFirewall(host)
+}
+
+// closeFirewall denies everything that the guide does not open.
+func (m *threeMachines) closeFirewall(host int) {
+	m.root(host, neighbours.Firewall(m.commands("Open the ports")))
 }
 
 func (m *threeMachines) setUpPatroni() {
@@ -140,22 +167,19 @@ func (m *threeMachines) setUpPatroni() {
 	m.prepareMachine(13)
 	m.writeFiles("availability")
 	m.follow("Or Patroni")
-	m.variables = strings.Join(regexp.MustCompile(`(?m)^\w+(=|\(\)).*\n`).FindAllString(m.commands("Or Patroni"), -1), "")
-	m.awaitStandbys()
+	m.variables = strings.Join(regexp.MustCompile(`(?m)^(\w+=|\. ).*\n`).FindAllString(m.commands("Or Patroni"), -1), "")
 	m.follow("The application's database")
 }
 
-func (m *threeMachines) awaitStandbys() {
-	m.awaitFor(3*time.Minute, "ssh 10.0.0.12 sudo "+patronictl+"list | tee /dev/stderr | grep -c 'Quorum Standby.*streaming' | grep -x 2")
-}
-
 func (m *threeMachines) grow() {
-	all := m.commands("Move the application's data") + m.commands("Move the fleet") + m.commands("Add two machines")
+	all := m.commands("Switch") + m.commands("Move the fleet") + m.commands("Add two machines")
 	require.LessOrEqual(m.t, strings.Count(all, "\n"), 12, "commands")
 	require.NotContains(m.t, all, "sed ")
 
+	m.follow("Rehearse")
+	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh"))
 	began := time.Now()
-	m.follow("Move the application's data")
+	m.follow("Switch")
 	copied := time.Now()
 	m.run(m.variables + regexp.MustCompile(`forgeyard fleet restore.*`).FindString(m.commands("Move the fleet")) + " --dry-run")
 	m.refuses(m.variables+"forgeyard fleet restore shop.recovery --dry-run --cas 's3://typo?endpoint=10.0.0.1:9000&insecure=true'", "create the bucket")
@@ -163,7 +187,7 @@ func (m *threeMachines) grow() {
 	m.root(11, "systemctl stop postgresql@17-main; rm -r /var/lib/forgeyard-store") // the new hosts must get the release from the bucket
 	m.follow("Add two machines")
 	m.requireServing("first", allMachines...)
-	m.visitors.sendTo(allMachines...)
+	m.balance(allMachines...)
 	m.run("forgeyard gc run; forgeyard env delete db/production --yes")
 
 	orders := m.visitors.awaitMore()
@@ -176,11 +200,15 @@ func (m *threeMachines) grow() {
 
 func (m *threeMachines) requireNoSinglePoint() {
 	m.awaitFor(3*time.Minute, "forgeyard cluster doctor")
-	assert.NotRegexp(m.t, "FY-CHECK-070|FY-SVC-03[34]", m.follow("Drill"))
+	forecasts := m.follow("Drill")
+	assert.NotRegexp(m.t, "FY-CHECK-070|FY-SVC-03[345]|would FAIL", forecasts)
+	for _, environment := range []string{"patroni/production", "shop/production"} {
+		assert.GreaterOrEqual(m.t, strings.Count(forecasts, environment), len(allMachines), "each forecast names %s", environment)
+	}
 }
 
 func (m *threeMachines) query(sql string) string {
-	return strings.TrimSpace(m.root(outside, m.variables+`psql "$shop" -Atc "`+sql+`"`))
+	return strings.TrimSpace(m.root(m.shell, "cd ~installer\n"+m.variables+`psql "$direct" -Atc "`+sql+`"`))
 }
 
 func (m *threeMachines) primary() int {
@@ -193,6 +221,7 @@ func (m *threeMachines) primary() int {
 func (m *threeMachines) place(leader, primary int) {
 	if m.primary() != primary {
 		m.t.Log(m.root(primary, fmt.Sprintf("%s switchover --force --candidate 10.0.0.%d", patronictl, primary)))
+		m.reportFirstWrite("the switchover")
 		m.runJob(fmt.Sprint("switched-", time.Now().Unix()), m.githubJob(), m.endpoints()...)
 		m.awaitStandbys()
 	}
@@ -207,13 +236,12 @@ func (m *threeMachines) place(leader, primary int) {
 // cutPower starts the CI job at the moment of the cut. No command of an operator changes anything before the machine is back.
 func (m *threeMachines) cutPower(host int) {
 	others := slices.DeleteFunc(slices.Clone(allMachines), func(other int) bool { return other == host })
-	version, before := fmt.Sprint("without-", host), strings.TrimSpace(m.run(visit+"/up"))
+	version, before := fmt.Sprint("without-", host), strings.TrimSpace(m.run(visitAt(host)))
 	wasPrimary := m.primary() == host
-	m.root(outside, fmt.Sprintf(buildShop, version)+": >/srv/hook")
+	m.root(outside, m.build(version)+": >/srv/hook")
 
 	cut := time.Now()
 	m.powerOff(host)
-	m.visitors.sendTo(others...)
 	for _, other := range others {
 		require.Equal(m.t, before+"\n", m.run(visitAt(other)))
 	}
@@ -222,6 +250,7 @@ func (m *threeMachines) cutPower(host int) {
 	if wasPrimary {
 		failover = m.promotedAt().Sub(cut)
 		require.Positive(m.t, failover)
+		m.reportFirstWrite("the power cut")
 	}
 	m.t.Logf("figure: without %s, the job has shipped %.1f s after the cut, which is %.1f s beyond the watch and Patroni's failover of %.1f s",
 		machineNames[host], shipped.Seconds(), (shipped - failover - labWatch).Seconds(), failover.Seconds())
@@ -236,6 +265,7 @@ func (m *threeMachines) cutPower(host int) {
 
 	m.boot(host)
 	m.requireBack(version)
+	m.requireProxyStartedFirst(host)
 }
 
 // promotedAt returns when the present primary began to accept writes.
@@ -251,7 +281,6 @@ func (m *threeMachines) requireBack(version string) {
 	m.requireServing(version, allMachines...)
 	m.awaitStandbys()
 	m.await(healthy)
-	m.visitors.sendTo(allMachines...)
 	m.visitors.awaitMore()
 }
 
@@ -261,7 +290,7 @@ func visitAt(host int) string {
 
 func (m *threeMachines) requireServing(version string, hosts ...int) {
 	for _, host := range hosts {
-		m.outside.await(visitAt(host) + " | grep -x " + version)
+		m.outside.awaitFor(4*time.Minute, visitAt(host)+" | grep -x "+version)
 	}
 }
 
@@ -271,15 +300,15 @@ func (m *threeMachines) requireRows(orders []order) {
 
 func (m *threeMachines) replaceFirstServer() {
 	m.t.Log("the first server is lost for good, and with it the first operator's folder")
-	m.visitors.sendTo(12, 13)
 	m.powerOff(11)
 	require.NoError(m.t, os.RemoveAll(filepath.Join(m.dir, "hosts", "11")))
 	m.prepareMachine(11)
 	m.visitors.awaitMore()
 	m.await("forgeyard host list | grep " + serverName + " | grep absent")
 	m.follow("Replace a machine")
-	m.run(m.variables + m.blockAfter("availability", "replace the member of etcd", "sh"))
 	m.requireBack("without-13")
+	m.requireProxyStartedFirst(11)
+	require.Equal(m.t, "stored\n", m.run(visit+"/cgi-bin/order?11 --resolve shop.example.org:443:10.0.0.11"))
 	m.runJob("replaced", m.gitlabJob(), m.endpoints()...)
 	m.requireNoSinglePoint()
 }

@@ -22,13 +22,14 @@ cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/s
 cp --parents -rL /usr/share/postgresql/17 .; rm -rf usr/share/postgresql/17/{man,extension/[a-oq-z]*}
 for name in $(busybox --list | grep -vx busybox); do ln -s busybox bin/$name; done
 ln -s $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} bin
-install -d -m 1777 tmp; install -d -o 999 -g 999 var/lib/postgresql var/run/postgresql; install -d -o 33 -g 33 www/uploads; install -d etc www/cgi-bin
+mkdir -p usr/lib/locale; localedef -i en_US -f UTF-8 usr/lib/locale/en_US.utf8
+install -d -m 1777 tmp; install -d -o 999 -g 999 var/lib/postgresql{,/data} var/run/postgresql; install -d -o 33 -g 33 www/uploads; install -d etc www/cgi-bin
 printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\nwww:x:33:33::/:/bin/sh\n' >etc/passwd
 cat >database <<'E'
 [ $(id -u) != 0 ] || exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups sh -e /database
-export PGDATA=/var/lib/postgresql/18/docker
+export PGDATA=/var/lib/postgresql/data LANG=en_US.utf8
 if [ ! -e $PGDATA/PG_VERSION ]; then
-	echo "$POSTGRES_PASSWORD" >/tmp/password; initdb --no-sync --locale C --pwfile /tmp/password $POSTGRES_INITDB_ARGS
+	echo "$POSTGRES_PASSWORD" >/tmp/password; initdb --no-sync --pwfile /tmp/password $POSTGRES_INITDB_ARGS
 	echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
 fi
 exec postgres -h 0.0.0.0
@@ -60,7 +61,7 @@ forgeyard env exec shop/production -- sh -c 'cd /www/uploads; for n in *; do ech
 func TestLostHostComesBackByTheGuide(t *testing.T) {
 	l := newLab(t, podmanPackages, "restic")
 	l.boot(11, web, spareHost)
-	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/tree.tar"`, debian(t, serverPackages), packApplication))
+	l.pack(debian(t, serverPackages), packApplication, "tree.tar")
 	l.root(spareHost, labPodman)
 	l.root(web, labPodman+`
 podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all

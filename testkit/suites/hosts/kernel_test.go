@@ -82,7 +82,7 @@ const signalsInJob = `jobs:
 func TestDebianKernel(t *testing.T) {
 	l := newLab(t)
 	l.boot(11)
-	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/tree.tar"`, debian(t, serverPackages), packPostgres))
+	l.pack(debian(t, serverPackages), packPostgres, "tree.tar")
 	l.bootKernel(debian(t, podmanPackages, kernelPackages))
 	l.inKernel("grep -x 'pasta (enforce)' /sys/kernel/security/apparmor/profiles")
 	l.run(`forgeyard init --host 10.0.0.11 --agent 10.0.0.40 --deploy-host 10.0.0.40 --cas file:///mnt/shared/forgeyard \

@@ -39,6 +39,7 @@ type oneServer struct {
 	saved   []string // the orders that were acknowledged before a backup
 
 	withoutVolume bool
+	withNode      bool // the application is that of the package neighbours, and not the CGI scripts
 }
 
 func TestOneServerByTheGuide(t *testing.T) {
@@ -104,17 +105,32 @@ func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.startOutside()
 	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(append(replacements,
 		"https://s3.example.org", l.startBucket(), "KEY-ID", neighbours.BucketKeyID, "SECRET-KEY", neighbours.BucketSecret,
-		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:18", "postgres.tar",
+		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:17", "postgres.tar",
 		"forgeyard fleet apply", useLabAuthority+"forgeyard fleet apply",
 		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
 		"hosts: [env=production]\n", "hosts: [env=production]\nrollout: {watch: 2s}\n",
 	)...)}
 	s.outside.copy(scenario.Binary(l.t), "/usr/local/bin/forgeyard")
-	l.root(outside, "("+packApplication+") >/srv/share/tree.tar\n"+labPodman+"\n"+fmt.Sprintf(buildShop, "first")+
+	l.root(outside, "("+packApplication+") >/srv/share/tree.tar\n"+labPodman+"\n"+s.build("first")+
 		`podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/postgres
 cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o postgres.tar localhost/postgres; chmod 644 *.tar`)
 	s.prepare()
 	return s
+}
+
+// build returns the script that builds a version of the application.
+func (s *oneServer) build(version string) string {
+	if s.withNode {
+		return neighbours.BuildShop(shopArchive, version)
+	}
+	return fmt.Sprintf(buildShop, version)
+}
+
+// useNode replaces the application by that of the package neighbours, which has no volume.
+func (s *oneServer) useNode() {
+	s.withNode, s.withoutVolume = true, true
+	s.pack(debian(s.t, applicationPackages), neighbours.PackShop(), shopArchive)
+	s.root(outside, s.build("first")+"cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar")
 }
 
 func (s *oneServer) guide(heading string) string {
@@ -146,7 +162,12 @@ func (s *oneServer) writeFiles(page string) {
 func (s *oneServer) install() {
 	s.run(s.guide("Install"))
 	s.writeFiles("server")
-	s.run("cp /srv/share/{shop,postgres}.tar .\n" + s.guide("Deploy") + s.manual("database", "Connect to it", "sh"))
+	createTable := s.manual("database", "Connect to it", "sh")
+	if s.withNode { // Its migration creates the table.
+		createTable = ""
+		s.run("cat >service.yaml <<'E'\n" + strings.Replace(neighbours.ShopService, "[DATABASE_URL]", "[DATABASE_URL, MAIL_KEY]", 1) + "E")
+	}
+	s.run("cp /srv/share/{shop,postgres}.tar .\n" + s.guide("Deploy") + createTable)
 	s.outside.await(visit + "/up")
 	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
 	s.saved = []string{"1"}
@@ -227,7 +248,7 @@ func (s *oneServer) gitlabJob() string {
 
 // runJob ships a version with the token and the authority that the first server has handed out.
 func (s *oneServer) runJob(version, script string, daemons ...string) {
-	s.root(outside, fmt.Sprintf(buildShop, version))
+	s.root(outside, s.build(version))
 	s.ship(script, daemons...)
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
 }

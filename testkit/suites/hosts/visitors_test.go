@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// keepOrdering takes the first order's number. Like a balancer with health checks, it takes turns among the hosts in the file targets.
+// keepOrdering takes the first order's number. It sends each order to the host in the file target.
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
-  set -- $(cat targets); shift $((++n %% $#)); began=$(date +%%s%%3N) stored=false
+  set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) stored=false
   if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then stored=true; fi
   echo $n $1 $began $(date +%%s%%3N) $stored >>orders; sleep .2
 done; touch stopped) >/dev/null 2>&1 &`
@@ -38,8 +38,8 @@ func (s *oneServer) startVisitors(firstID int) visitors {
 	return v
 }
 
-func (v visitors) sendTo(hosts ...int) {
-	v.outside.run("echo " + strings.Trim(fmt.Sprint(hosts), "[]") + " >targets.new; mv targets.new targets")
+func (v visitors) sendTo(host int) {
+	v.outside.run(fmt.Sprint("echo ", host, " >target.new; mv target.new target"))
 }
 
 // awaitMore returns all orders, once the next four in a row have been stored.

@@ -1,0 +1,126 @@
+// This file has the three-machine test's checks of the database's one address: who can use it, when it starts, and what it costs.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
+)
+
+// frameworkPaths are the files of Debian's Ruby and Python, with Rails's Active Record and Django.
+const frameworkPaths = `/usr/bin/ruby /usr/lib/ruby /usr/lib/*/ruby /usr/share/rubygems-integration /usr/lib/*/rubygems-integration \
+	/usr/bin/python3 /usr/lib/python3 /usr/lib/python3.* /usr/lib/*/libpq.so.5`
+
+// frameworksService has one task for each framework. Both read DATABASE_URL as a new project does.
+const frameworksService = `image: frameworks.tar
+secrets: [DATABASE_URL]
+tasks:
+  rails:
+    run:
+      - ruby
+      - -e
+      - |
+        require "active_record"
+        ActiveRecord::Base.establish_connection
+        class Order < ActiveRecord::Base; end
+        Order.create!(id: 21)
+  django:
+    run:
+      - python3
+      - -c
+      - |
+        import dj_database_url, django
+        from django.conf import settings
+        settings.configure(DATABASES={"default": dj_database_url.config()}, USE_TZ=False, TIME_ZONE=None)
+        django.setup()
+        from django.db import models
+        class Order(models.Model):
+            class Meta:
+                app_label, db_table = "shop", "orders"
+        Order.objects.create(id=22)
+`
+
+// requireFrameworksStoreRows gives Rails and Django the application's URL, in a container of their own.
+func (m *threeMachines) requireFrameworksStoreRows() {
+	const finish = "find usr/lib/python3 -type d \\( -name locale -o -name static \\) -path '*/contrib/*' -prune -exec rm -r {} +"
+	m.pack(debian(m.t, applicationPackages), neighbours.Pack(frameworkPaths, finish), "frameworks-tree.tar")
+	m.root(outside, `cd /srv/share; podman import -q -c 'ENV PATH=/bin' frameworks-tree.tar localhost/frameworks
+podman save -q -o frameworks.tar localhost/frameworks; chmod 644 frameworks.tar`)
+	m.run(m.variables + "cp /srv/share/frameworks.tar .; cat >frameworks.yaml <<'E'\n" + frameworksService + `E
+forgeyard host label second.example.org frameworks
+echo '{name: frameworks/production, hosts: [frameworks], uses: {db: patroni/production}, rollout: {watch: 0s}}' | forgeyard env set -
+forgeyard secret set DATABASE_URL --env frameworks/production <<<"$shop"
+forgeyard ship frameworks/production --service frameworks.yaml
+for task in rails django; do forgeyard env tasks frameworks/production --run $task --wait; done
+forgeyard env stop frameworks/production --yes --wait; forgeyard env delete frameworks/production --yes`)
+	require.Equal(m.t, "21\n22", m.query("SELECT id FROM orders WHERE id IN (21, 22) ORDER BY id"))
+}
+
+// requireDumpHidesPassword holds a dump up with a lock, and meanwhile reads the arguments of every process.
+func (m *threeMachines) requireDumpHidesPassword() {
+	m.run(m.variables + `psql "$direct" -c 'CREATE TABLE locked ()'
+PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LOCK locked; SELECT pg_sleep(300)' >/dev/null 2>&1 &`)
+	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass" | grep 1`)
+	m.run("forgeyard env tasks dumps/production --run dump --wait >dump.log 2>&1 && touch dumped &")
+	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass AND NOT granted" | grep 1`)
+	arguments := ""
+	for _, host := range allMachines {
+		arguments += m.root(host, "ps -e -ww -o args=")
+	}
+	require.Regexp(m.t, `(?m)^\S*pg_dump `, arguments)
+	require.NotContains(m.t, arguments, m.run(m.variables+`printf %s "$password"`))
+	m.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'locker'")
+	m.await("cat dump.log; test -e dumped")
+}
+
+// requireProxyStartedFirst checks that a host has started HAProxy before the application, whose worker exits without a database.
+func (m *threeMachines) requireProxyStartedFirst(host int) {
+	byAge := m.root(host, "ps -e -ww --sort start_time -o args= | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'")
+	require.Regexp(m.t, `^/usr/sbin/haproxy .*\n(node .*\n){2}$`, byAge)
+}
+
+// reportFirstWrite reports how soon after the promotion of the present primary the application acknowledged an order.
+func (m *threeMachines) reportFirstWrite(after string) {
+	orders, promoted := m.visitors.awaitMore(), m.promotedAt()
+	i := slices.IndexFunc(orders, func(o order) bool { return o.stored && o.ended.After(promoted) })
+	require.GreaterOrEqual(m.t, i, 0)
+	m.t.Logf("figure: after %s, the application wrote again %.1f s after the new primary accepted connections", after, orders[i].ended.Sub(promoted).Seconds())
+}
+
+// measureHop reports the median time of a trivial query from a standby's machine, directly and through the keeper and HAProxy.
+func (m *threeMachines) measureHop() {
+	primary := m.primary()
+	from := allMachines[(slices.Index(allMachines, primary)+1)%len(allMachines)]
+	password := m.run(m.variables + `printf %s "$password"`)
+	routes := [][2]string{{"directly", addressOf(primary) + ":5440"}, {"through HAProxy", model.LocalAddress + ":5432"}}
+	times := map[string][]time.Duration{}
+	for range 3 { // The routes take turns, so that both meet the same load.
+		for _, route := range routes {
+			log := m.root(from, fmt.Sprintf(`cd $(mktemp -d); echo 'SELECT 1' >query
+PGPASSWORD=%s pgbench -n -f query -t 1000 -l postgres://shop@%s/shop >/dev/null; cut -d' ' -f3 pgbench_log.*`, password, route[1]))
+			for _, field := range regexp.MustCompile(`\d+`).FindAllString(log, -1) {
+				microseconds, err := strconv.Atoi(field)
+				require.NoError(m.t, err)
+				times[route[0]] = append(times[route[0]], time.Duration(microseconds)*time.Microsecond)
+			}
+		}
+	}
+	var medians []string
+	for _, route := range routes {
+		sorted := slices.Sorted(slices.Values(times[route[0]]))
+		require.NotEmpty(m.t, sorted)
+		medians = append(medians, fmt.Sprint(sorted[len(sorted)/2], " ", route[0]))
+	}
+	m.t.Logf("figure: SELECT 1 takes %s", strings.Join(medians, ", and "))
+}
