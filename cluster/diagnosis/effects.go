@@ -38,6 +38,15 @@ type Effects struct {
 	Store        Effect              `json:"store"`
 	Environments []EnvironmentEffect `json:"environments,omitempty"` // those that are affected
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
+	// Replication is absent if PostgreSQL does not answer, or if the daemon is of an earlier release.
+	Replication *Replication `json:"replication,omitempty"`
+}
+
+// Replication describes PostgreSQL's servers as they are before the loss.
+type Replication struct {
+	Streaming    int      `json:"streaming"`         // Streaming is the number of standbys that follow the primary.
+	Missing      []string `json:"missing,omitempty"` // Missing lists the standbys of the connection string that do not.
+	LosesPrimary bool     `json:"loses_primary"`     // LosesPrimary reports that the primary is on one of the lost machines.
 }
 
 // Placement is where the services run at one moment.

@@ -33,6 +33,7 @@ type fleetApp struct {
 	jobWait       time.Duration
 	overwrite     bool
 	useThisFolder bool
+	leftOut       []string // leftOut lists the machines that the command has skipped, because they are off.
 }
 
 type fleetPlanDocument struct {
@@ -45,12 +46,13 @@ type fleetChangeDocument struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
 	Hosts      []string `json:"hosts"`
+	LeftOut    []string `json:"left_out,omitempty"`
 }
 
 func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
-		Use: "fleet", Short: "Install, change, upgrade, back up and restore a fleet",
+		Use: "fleet", Short: "Install, change, upgrade, reboot, back up and restore a fleet",
 		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"A command that was interrupted goes on when you repeat it.",
@@ -61,7 +63,7 @@ func (a *app) fleetCommand() *cobra.Command {
 		"go on although another copy of the folder has changed the fleet, and undo its changes")
 	c.AddCommand(f.applyCommand(), f.addCommand(), f.moveCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
 	a.backUpFolderAfter(c, "dir", ".")
-	c.AddCommand(f.planCommand(), f.backupCommand(), f.restoreCommand())
+	c.AddCommand(f.planCommand(), f.rebootCommand(), f.backupCommand(), f.restoreCommand())
 	return c
 }
 
@@ -73,6 +75,7 @@ func (f *fleetApp) installer() (in installer.Installer, err error) {
 		}
 	}}
 	in.UseThisFolder = f.useThisFolder
+	in.LeftOut = func(host string) { f.leftOut = append(f.leftOut, host) }
 	in.Folder.Dir, err = filepath.Abs(userinput.Path(f.dir))
 	return in, err
 }
@@ -89,9 +92,18 @@ func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string,
 	return in, hosts, err
 }
 
+// reached returns the hosts that the command has not left out.
+func (f *fleetApp) reached(hosts []string) []string {
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return slices.Contains(f.leftOut, host) })
+}
+
 func (f *fleetApp) done(hosts []string, text string) error {
+	if f.leftOut != nil {
+		text += "; left out: " + strings.Join(f.leftOut, ", ")
+	}
 	return f.Print(shell.Result{
-		Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", hosts}, Names: machineNames(hosts), Draw: func(p *shell.Painter) { p.Prose("%s", text) },
+		Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", f.reached(hosts), f.leftOut}, Names: machineNames(f.reached(hosts)),
+		Draw: func(p *shell.Painter) { p.Prose("%s", text) },
 	})
 }
 
@@ -213,7 +225,7 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 	if err != nil {
 		return err
 	}
-	return f.done(hosts, "up to date: "+strings.Join(hosts, ", "))
+	return f.done(hosts, "up to date: "+strings.Join(f.reached(hosts), ", "))
 }
 
 func (f *fleetApp) addCommand() *cobra.Command {

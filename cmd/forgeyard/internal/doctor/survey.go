@@ -17,6 +17,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
+// noPostgres is the value of Survey.Unexamined while the database is unavailable.
+const noPostgres = "PostgreSQL does not answer"
+
 // Survey says what runs where.
 type Survey struct {
 	Locations
@@ -31,7 +34,7 @@ func (e *Examiner) Survey(ctx context.Context) Survey {
 	s := Survey{Resolve: resolver(ctx)}
 	if writable, _ := e.host.Store.Writable(); !writable {
 		s.Locations = e.locate(DatabaseFacts{}, store.Replication{})
-		s.Unexamined = "PostgreSQL does not answer"
+		s.Unexamined = noPostgres
 		return s
 	}
 	ask, cancel := context.WithTimeout(ctx, 3*AskTimeout)
@@ -126,6 +129,9 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 	}
 	isLost := func(location string) bool { return s.isOn(lost, location, v) }
 	w.Effects = &diagnosis.Effects{PostgreSQL: s.postgresWithout(isLost), Store: s.storeWithout(isLost), Unexamined: s.Unexamined}
+	if s.Unexamined != noPostgres {
+		w.Effects.Replication = &diagnosis.Replication{Streaming: s.Standbys.Count, Missing: s.Standbys.Missing, LosesPrimary: isLost(s.Primary)}
+	}
 	if hosts != nil {
 		w.Effects.Environments = s.Services.Without(hosts)
 	}

@@ -52,6 +52,10 @@ func TestLossOfAMachineWithPostgresOrTheStore(t *testing.T) {
 		w, err := s.Lose(in.Status, in.View, []string{c.lose})
 		require.NoError(t, err, name)
 		require.Equal(t, c.want, fmt.Sprintf("%s %s %d", w.Effects.PostgreSQL.Impact, w.Effects.Store.Impact, w.After.Reachable), name)
+		require.Equal(t, c.at.Standbys.Count, w.Effects.Replication.Streaming, name)
+		if strings.Contains(w.Effects.PostgreSQL.Reason, "its primary runs on") {
+			require.True(t, w.Effects.Replication.LosesPrimary, name)
+		}
 		if strings.Contains(c.want, "down") {
 			require.Contains(t, w.Sentences()[0], "would be DOWN", name)
 			require.NotRegexp(t, "keeps working|Deployments go on", w.Sentences(), name)

@@ -35,6 +35,8 @@ type Installer struct {
 	Outside
 	Note func(format string, args ...any) // reports progress
 	Show func(text string)                // shows lines that a machine has written
+	// LeftOut, if it is set, is called for each machine that a command continues without, because the machine is off.
+	LeftOut func(host string)
 
 	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
 	Overwrite     bool          // the folder's files replace files that were edited on a machine
@@ -43,6 +45,7 @@ type Installer struct {
 	RestartKeepers bool
 
 	restoring *firststart.Restoring // see setup.Tickets
+	adding    []string              // adding lists the machines to which the command gives a new role.
 }
 
 // Select checks the hosts that a user has named; none means all.
@@ -68,6 +71,9 @@ func (in Installer) applying(ctx context.Context, moved []string) decision {
 		if in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member }) {
 			f.Notes = slices.Concat(f.Notes, tryBucket()) // Once a daemon runs, doctor knows better.
 		}
+		if moved == nil {
+			f = in.withoutAbsent(ctx, f, in.adding, "forgeyard fleet apply")
+		}
 		f.Admissions, f.NoAdmissions = observer{in}.admissions(ctx, f)
 		if addsDaemon := f.Admissions != nil; addsDaemon {
 			f.Notes = append(f.Notes, in.Database.ConnectionNotes(ctx, in.Folder)...)
@@ -92,6 +98,7 @@ func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, e
 	if !needsKey && len(more.Machines()) == 0 {
 		return in.Folder.Machines(), in.Apply(ctx, in.Folder.Machines())
 	}
+	in.adding = more.Machines()
 	return in.applyChange(ctx, nil, func(f setup.Fleet) error {
 		more.Dir = f.Dir
 		if err := more.Add(); err != nil || !needsKey {
@@ -168,7 +175,9 @@ func (in Installer) Renew(ctx context.Context, hosts []string, admin bool) error
 		return err
 	}
 	e := executor{in: in}
-	return e.carryOut(ctx, hosts, func(f plan.Facts) plan.Plan { return plan.Renew(f, admin) })
+	return e.carryOut(ctx, hosts, func(f plan.Facts) plan.Plan {
+		return plan.Renew(in.withoutAbsent(ctx, f, nil, "forgeyard fleet renew"), admin)
+	})
 }
 
 // Remove takes a machine out of the fleet and uninstalls it. A lost machine is not contacted.

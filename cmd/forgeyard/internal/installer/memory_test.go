@@ -19,7 +19,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
@@ -37,6 +36,7 @@ type memoryMachine struct {
 	machine.State
 	starts  int
 	volumes string // the output of volumes.sh
+	power
 }
 
 func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
@@ -57,6 +57,10 @@ type memory struct {
 	recovery setup.Recovery
 
 	newerSnapshot []byte // the archive in a later snapshot, which is fetched only by its id
+
+	off       map[string]*memoryMachine // off holds the machines that the daemons know, but that have no power.
+	oneServer bool                      // oneServer makes the forecast that of a fleet with one voter and no standby.
+	rollout   time.Time                 // rollout is when the running rollout finishes.
 
 	undrainErr error // the answer to every request to undrain an agent
 
@@ -118,7 +122,7 @@ var errNoRoute = errors.New("no route to host")
 func (w *memory) Lock(context.Context, string) (func(), error) { return func() {}, nil }
 
 func (w *memory) Inspect(_ context.Context, host string, _ []string) (machine.State, error) {
-	if w.machines[host] == nil {
+	if w.machines[host] == nil || !w.machines[host].answers() {
 		return machine.State{}, errNoRoute
 	}
 	s := w.machines[host].State
@@ -129,7 +133,7 @@ func (w *memory) Inspect(_ context.Context, host string, _ []string) (machine.St
 func (w *memory) Run(ctx context.Context, host string, script machine.Script, input io.Reader, args ...string) ([]byte, error) {
 	m := w.machines[host]
 	switch {
-	case m == nil:
+	case m == nil || !m.answers():
 		return nil, errNoRoute
 	case script == machine.Watch:
 		return nil, nil
@@ -147,6 +151,10 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		case machine.Restart:
 			m.Units[setup.Unit(args[0])] = machine.Process{}
 			m.starts++
+		case machine.Stop:
+			delete(m.Units, setup.Unit(args[0]))
+		case machine.Reboot:
+			w.reboot(m)
 		case machine.SetAside:
 			m.Member = false
 			delete(m.Files, plan.NodeKeyPath)
@@ -194,16 +202,14 @@ func (*memory) Versions(context.Context) (model.Versions, error) {
 	return model.Versions{Active: fsm.Feature8}, nil
 }
 
-func (*memory) WhatIf(context.Context, []string) (answer diagnosis.WhatIf, _ error) {
-	answer.Allowed = true
-	return answer, nil
-}
-
 func (w *memory) Members(context.Context) (list health.MemberList, err error) {
 	for host, m := range w.machines {
 		if m.Member {
 			var row health.MemberRow
 			row.Role, row.Health, row.Leader = fsm.Voter, health.MemberHealthy, host == "a"
+			if !m.answers() {
+				row.Health = health.MemberUnreachable
+			}
 			row.Incarnation[0] = byte(m.starts + 1)
 			row.Node, err = fsm.ParseNodeID(m.Node)
 			list.Members = append(list.Members, row)
@@ -235,7 +241,10 @@ func (*memory) RemoveAgent(context.Context, string, runner.AgentRequest) (runner
 
 func (w *memory) Hosts(context.Context) (list service.HostList, _ error) {
 	for _, m := range w.machines {
-		list.Hosts = append(list.Hosts, service.Host{Name: m.name(), Present: m.Runs(setup.LinkUnit), LastSeen: new(time.Now())})
+		list.Hosts = append(list.Hosts, service.Host{Name: m.name(), Present: m.Runs(setup.LinkUnit) && m.answers(), LastSeen: new(time.Now())})
+	}
+	for name := range w.off {
+		list.Hosts = append(list.Hosts, service.Host{Name: name, LastSeen: new(time.Now())})
 	}
 	for name, labels := range w.labels {
 		list.Hosts = append(list.Hosts, service.Host{Name: name, Labels: labels})
@@ -255,9 +264,9 @@ func (w *memory) Revoke(ctx context.Context, in model.RevokeRequest) (model.Revo
 	return model.Revoked{}, w.change(ctx, "revoke "+in.Holder, func() { w.revoked[in.Holder] = true })
 }
 
-func (*memory) Environments(context.Context) (service.EnvironmentList, error) {
+func (w *memory) Environments(context.Context) (service.EnvironmentList, error) {
 	e := service.Environment{Name: "shop/production", Data: &service.Data{Home: "h"}, Settings: service.Settings{Backup: &service.Backup{}}}
-	return service.EnvironmentList{Environments: []service.Environment{e}}, nil
+	return service.EnvironmentList{Environments: append(w.site(), e)}, nil
 }
 
 func (*memory) LostReleases(context.Context) (model.LostReleases, error) {

@@ -80,6 +80,7 @@ func (e *executor) runLocked(ctx context.Context, hosts []string, decide decisio
 	if e.plan.Refusal != nil {
 		return e.plan.Refusal
 	}
+	e.in.reportLeftOut(e.plan.LeftOut)
 	return e.in.runSteps(ctx, e.plan.Steps, e.do)
 }
 

@@ -42,7 +42,7 @@ func archived(name string, info fs.FileInfo) bool {
 	if path.Dir(name) == "." && info.Size() > 1<<20 { // such as a binary that somebody has left here
 		return false
 	}
-	omitted := []string{"env", recoveryName, historyName, progressName, "hosts/*/forgeyard", "hosts/*/daemon/" + firststart.File}
+	omitted := []string{"env", recoveryName, historyName, progressName, rebootName, "hosts/*/forgeyard", "hosts/*/daemon/" + firststart.File}
 	return !slices.ContainsFunc(omitted, func(pattern string) bool { found, _ := path.Match(pattern, name); return found })
 }
 

@@ -27,16 +27,19 @@ const (
 	Journal   Script = "journal"
 	Keeper    Script = "keeper"
 	Probe     Script = "probe"
+	Reboot    Script = "reboot"
 	Record    Script = "record"
 	Restart   Script = "restart"
 	SetAside  Script = "setaside"
 	Stage     Script = "stage"
+	Stop      Script = "stop"
 	Store     Script = "store"
 	Switch    Script = "switch"
 	Uninstall Script = "uninstall"
 	Volumes   Script = "volumes"
 	Watch     Script = "watch"
 
+	boot    Script = "boot"
 	inspect Script = "inspect"
 	lock    Script = "lock"
 )
@@ -50,6 +53,8 @@ type Machines interface {
 	Inspect(ctx context.Context, host string, paths []string) (State, error)
 	// Run returns a script's standard output. The error is its standard error.
 	Run(ctx context.Context, host string, script Script, input io.Reader, args ...string) ([]byte, error)
+	// Boot describes the machine's current boot.
+	Boot(ctx context.Context, host string) (Boot, error)
 	// Lock takes the machine's lock, which also ends when this process is killed.
 	Lock(ctx context.Context, host string) (release func(), err error)
 }

@@ -41,6 +41,11 @@ func TestScriptsReportTheVersionAndTheVolumes(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, version, state.Version)
 
+	boot, err := Shell{}.Boot(t.Context(), "a")
+	require.NoError(t, err)
+	require.Regexp(t, `^[0-9a-f-]{36}/\d+$`, boot.ID)
+	require.True(t, boot.Local, "ssh has led back to this machine")
+
 	require.Zero(t, state.Generation)
 	for file, want := range map[string]fsm.Generation{
 		`var/lib/forgeyard-host/environments/db/filled/state.json {"stamp":{"generation":3,"epoch":9}}`: 3,

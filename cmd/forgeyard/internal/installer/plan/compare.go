@@ -59,6 +59,10 @@ func (h HostPlan) Current() bool {
 // compare returns a plan without steps. With overwrite, the folder's files replace files that were edited on a machine.
 func compare(f Facts, overwrite bool) Plan {
 	p := Plan{Hosts: []HostPlan{}, Problems: []string{}, Notes: f.Notes, Remarks: slices.Clone(f.Notes), Image: liveImage(f.Daemons)}
+	p.LeftOut = f.LeftOut
+	for _, m := range f.LeftOut {
+		p.Notes = append(slices.Clip(p.Notes), strings.TrimPrefix(m.Warning, "warning: "))
+	}
 	if f.Admin.Due {
 		p.Renew = []Renewal{{f.Admin.File, f.Admin.Expires, f.Admin}}
 	}

@@ -33,6 +33,7 @@ const NodeKeyPath = "/var/lib/forgeyard/identity/node.key"
 type Facts struct {
 	Machines []Machine // those that the command concerns, in the order of fleet.yaml
 	Daemons  []Machine // all of them, whether or not the command concerns them
+	LeftOut  []LeftOut // LeftOut lists the machines that are off. They are not among Machines.
 
 	Dropped   []string // see setup.Fleet.Dropped
 	Admin     setup.Certificate
@@ -46,6 +47,12 @@ type Facts struct {
 	// Admissions is read from the database only if a daemon has no data. NoAdmissions says why that has failed.
 	Admissions   map[string]setup.Admission
 	NoAdmissions error
+}
+
+// LeftOut is a machine that a command continues without.
+type LeftOut struct {
+	Host    string
+	Warning string
 }
 
 // Machine is what the folder wants on one machine, and what was found there.
@@ -186,11 +193,12 @@ type Plan struct {
 	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
 	Notes    []string   `json:"notes,omitempty"`
 
-	Steps   []Step   `json:"steps,omitempty"`
-	Refusal error    `json:"-"` // if it is set, no step may run
-	Remarks []string `json:"-"` // for the operator, before the first step
-	Options []string `json:"-"` // of install.sh in the steps Install
-	Image   string   `json:"-"` // the digest of the binary that most daemons have
+	Steps   []Step    `json:"steps,omitempty"`
+	Refusal error     `json:"-"` // if it is set, no step may run
+	Remarks []string  `json:"-"` // for the operator, before the first step
+	LeftOut []LeftOut `json:"-"`
+	Options []string  `json:"-"` // of install.sh in the steps Install
+	Image   string    `json:"-"` // the digest of the binary that most daemons have
 }
 
 // Host returns the plan of a machine.

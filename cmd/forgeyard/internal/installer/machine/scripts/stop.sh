@@ -1,0 +1,2 @@
+# stop UNIT
+systemctl stop "$1"

@@ -1,0 +1,116 @@
+// This file decides in which order machines are rebooted, and whether the fleet can spare one.
+
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Reboot is a machine that is to be rebooted.
+type Reboot struct {
+	Machine
+	Local    bool             // Local reports that the command runs on this machine.
+	Forecast diagnosis.WhatIf // Forecast is the answer of cluster whatif for the loss of the machine.
+}
+
+// Outage is a part of the fleet that does not work while a machine reboots.
+type Outage struct {
+	Name   string
+	Reason string
+}
+
+// CheckReboots refuses to reboot a machine that does not answer, or that this folder has not installed.
+func CheckReboots(machines []Machine) error {
+	for _, m := range machines {
+		if cause, advice := m.obstacle(); cause != "" {
+			return ErrBlocked.Because("no machine was rebooted: %s: %s. %s", m.Host, cause, advice)
+		}
+		if !m.isOurs() {
+			return ErrBlocked.Because("this folder has installed nothing on %s; no machine was rebooted", m.Host).
+				Hinted("install it first with forgeyard fleet apply, or name the other machines")
+		}
+	}
+	return nil
+}
+
+// SortReboots puts the leader and PostgreSQL's primary late, so that each moves only once. The command's own machine is last,
+// because its reboot ends the command.
+func SortReboots(reboots []Reboot) {
+	rank := func(r Reboot) int {
+		switch {
+		case r.Local:
+			return 4
+		case r.LosesPrimary():
+			return 3
+		case r.Standing == Leader:
+			return 2
+		case r.Has(setup.Daemon):
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(reboots, func(a, b Reboot) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// LosesPrimary reports whether PostgreSQL's primary runs on the machine.
+func (r Reboot) LosesPrimary() bool {
+	e := r.Forecast.Effects
+	return e != nil && e.Replication != nil && e.Replication.LosesPrimary
+}
+
+// Outages lists what the reboot would stop. It returns an error instead if the fleet has lost the redundancy that it was built
+// with, because the operator should repair that rather than accept an outage.
+func (r Reboot) Outages() (outages []Outage, err error) {
+	w, e := r.Forecast, r.Forecast.Effects
+	if !w.Allowed && w.Before.Voters > 1 {
+		if w.Before.Voters == 2 {
+			return nil, fmt.Errorf("%s; add a third with forgeyard fleet add daemon MACHINE", w.Reason)
+		}
+		return nil, fmt.Errorf("%s; %s", w.Reason, w.Hint)
+	}
+	if !w.Allowed {
+		outages = append(outages, Outage{"the daemon", "it is the only voter, so no job starts and nothing is deployed"})
+	}
+	if e == nil {
+		return append(outages, Outage{unexamined, "the daemons are of an earlier release, which examines only the quorum"}), nil
+	}
+	if e.Unexamined != "" {
+		outages = append(outages, Outage{unexamined, "the environments cannot be examined: " + e.Unexamined})
+	}
+	if e.PostgreSQL.Impact == diagnosis.ImpactDown {
+		if e.Replication != nil && len(e.Replication.Missing) > 0 {
+			return nil, fmt.Errorf("PostgreSQL would be down: %s; bring back the standby on %s first",
+				e.PostgreSQL.Reason, strings.Join(e.Replication.Missing, " and "))
+		}
+		outages = append(outages, Outage{"PostgreSQL", e.PostgreSQL.Reason})
+	}
+	if e.Store.Impact == diagnosis.ImpactDown {
+		outages = append(outages, Outage{"the artifact store", e.Store.Reason})
+	}
+	for _, env := range e.Environments {
+		if env.Impact == diagnosis.ImpactDown || env.Impact == diagnosis.ImpactIndirect {
+			outages = append(outages, Outage{env.Name, env.Reason})
+		}
+	}
+	return outages, nil
+}
+
+// unexamined is the name of the outage that stands for effects which the daemons cannot predict.
+const unexamined = "possibly an environment"
+
+// CheckAccepted returns an error if the reboot would stop anything besides the accepted outages.
+func (r Reboot) CheckAccepted(accepted []Outage) error {
+	outages, err := r.Outages()
+	for _, o := range outages {
+		if !slices.ContainsFunc(accepted, func(a Outage) bool { return a.Name == o.Name }) {
+			return fmt.Errorf("that would stop %s: %s", o.Name, o.Reason)
+		}
+	}
+	return err
+}

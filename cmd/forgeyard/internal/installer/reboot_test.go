@@ -1,0 +1,249 @@
+// This file tests fleet reboot, and commands in a fleet with a machine that is off.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// These are the times after a reboot command at which the parts of a machine in memory change.
+const (
+	shutdownTime = 20 * time.Second
+	bootTime     = time.Minute
+	serviceTime  = 90 * time.Second
+	standbyTime  = 2 * time.Minute
+)
+
+// power is the state of a machine's reboots. The daemons a, b and c each have a PostgreSQL server, and b has the primary.
+type power struct {
+	reboots     int
+	rebootedAt  time.Time
+	local       bool
+	staysDown   bool
+	lostStandby bool
+	aptUntil    time.Time
+}
+
+func (p power) since(d time.Duration) bool {
+	return p.reboots == 0 || !p.staysDown && time.Since(p.rebootedAt) >= d
+}
+
+func (p power) stopping() bool { return p.reboots > 0 && time.Since(p.rebootedAt) < shutdownTime }
+
+func (p power) answers() bool { return p.stopping() || p.since(bootTime) }
+
+// reboot fails the test if another machine has not recovered and settled, or if this one is busy.
+func (w *memory) reboot(m *memoryMachine) {
+	for host, other := range w.machines {
+		recovery := serviceTime
+		if host == "b" {
+			recovery = bootTime
+		} else if other.Member {
+			recovery = standbyTime
+		}
+		require.True(w.t, other.since(recovery+30*time.Second), "%s is rebooted before %s has settled", m.name(), host)
+	}
+	require.False(w.t, time.Now().Before(m.aptUntil), "apt is running")
+	require.False(w.t, m.name() == "h" && time.Now().Before(w.rollout), "a rollout is running")
+	m.reboots, m.starts, m.rebootedAt = m.reboots+1, m.starts+1, time.Now()
+	if m.name() == "a" {
+		require.False(w.t, m.Runs(setup.AgentUnit), "the agent could take a job")
+		m.Units[setup.AgentUnit], m.Units[setup.TrustedAgent.MainUnit()] = machine.Process{}, machine.Process{}
+	}
+}
+
+func (w *memory) Boot(_ context.Context, host string) (machine.Boot, error) {
+	m := w.machines[host]
+	if m == nil || !m.answers() {
+		return machine.Boot{}, errNoRoute
+	}
+	boot := machine.Boot{ID: fmt.Sprint(m.reboots), Stopping: m.stopping(), Local: m.local}
+	if boot.Stopping {
+		boot.ID = fmt.Sprint(m.reboots - 1)
+	}
+	if time.Now().Before(m.aptUntil) {
+		boot.Inhibitors = []string{"APT"}
+	}
+	return boot, nil
+}
+
+func (w *memory) WhatIf(_ context.Context, lose []string) (answer diagnosis.WhatIf, _ error) {
+	e := &diagnosis.Effects{Replication: &diagnosis.Replication{}}
+	answer.Allowed, answer.Before.Voters, answer.Effects = true, 3, e
+	for host, m := range w.machines {
+		lost := slices.Contains(lose, m.Node)
+		switch {
+		case !m.Member:
+		case !m.answers() && len(lose) > 0 && lose[0] != "h" && !lost:
+			answer.Allowed, answer.Reason = false, "the quorum needs 2"
+		case host == "b":
+			e.Replication.LosesPrimary = lost
+		case m.since(standbyTime) && !m.lostStandby:
+			e.Replication.Streaming++
+		default:
+			e.Replication.Missing = append(e.Replication.Missing, host)
+		}
+	}
+	if e.Replication.LosesPrimary && e.Replication.Missing != nil {
+		e.PostgreSQL = diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "no standby would confirm commits"}
+	}
+	if w.oneServer {
+		answer.Allowed, answer.Before.Voters = false, 1
+		e.Environments = []diagnosis.EnvironmentEffect{{Name: "site/live", Effect: diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "it has one host"}}}
+	}
+	return answer, nil
+}
+
+// site returns an environment on the host h.
+func (w *memory) site() []service.Environment {
+	m := w.machines["h"]
+	if m == nil {
+		return nil
+	}
+	status := service.HostStatus{Name: "h", Present: m.answers(), Current: true, Healthy: m.since(serviceTime)}
+	e := service.Environment{Name: "site/live", Live: &service.Rollout{}, Hosts: []service.HostStatus{status}}
+	if time.Now().Before(w.rollout) {
+		e.Latest = &service.Rollout{State: service.Running}
+	}
+	return []service.Environment{e}
+}
+
+var errDeclined = errors.New("declined")
+
+// rebootAll runs fleet reboot, and declines every outage.
+func (w *memory) rebootAll(ctx context.Context, dir string) (Rebooted, error) {
+	in := w.open(dir)
+	decline := func(outages string) error { return fmt.Errorf("%w: %s", errDeclined, outages) }
+	return in.Reboot(ctx, in.Folder.Machines(), RebootOptions{Wait: 15 * time.Minute, Settle: 30 * time.Second, Confirm: decline})
+}
+
+func (w *memory) rebootCounts() (counts []int) {
+	for _, host := range []string{"a", "b", "c", "h"} {
+		counts = append(counts, w.machines[host].reboots)
+	}
+	return counts
+}
+
+func TestRebootWaitsForEachMachineAndContinuesAfterAnInterruption(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		changes := w.interruptEverywhere(func() {
+			for _, m := range w.machines {
+				m.power = power{}
+			}
+			w.rollout, w.machines["c"].aptUntil = time.Now().Add(time.Minute), time.Now().Add(10*time.Minute)
+		}, func(ctx context.Context) error {
+			_, err := w.rebootAll(ctx, dir)
+			return err
+		}, func() {
+			require.Equal(t, []int{1, 1, 1, 1}, w.rebootCounts())
+			require.NoFileExists(t, filepath.Join(dir, "reboot.json"))
+			w.requireCurrent(dir)
+		})
+		want := []string{"reboot h", "reboot c", "drain a", "drain a-trusted", "stop a", "stop a", "reboot a", "reboot b"}
+		require.Equal(t, want, changes, "the leader and the primary are last")
+	})
+}
+
+func TestRebootStopsAtAMachineThatDoesNotReturn(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.machines["c"].staysDown = true
+		for range 2 {
+			_, err := w.rebootAll(t.Context(), dir)
+			require.ErrorContains(t, err, "c is not back in service after 15m0s: it does not answer")
+			require.Equal(t, []int{0, 0, 1, 1}, w.rebootCounts())
+		}
+		w.machines["c"].staysDown, w.machines["c"].lostStandby = false, true
+		_, err := w.rebootAll(t.Context(), dir)
+		require.ErrorContains(t, err, "1 of 2 standbys of PostgreSQL are streaming")
+
+		w.machines["c"].lostStandby = false
+		time.Sleep(continueWithin)
+		result, err := w.rebootAll(t.Context(), dir)
+		require.NoError(t, err)
+		require.Equal(t, Rebooted{Hosts: []string{"h", "c", "a", "b"}}, result)
+		require.Equal(t, []int{1, 1, 2, 2}, w.rebootCounts(), "a run of yesterday is not continued")
+	})
+}
+
+func TestRebootOfTheCommandsOwnMachineIsLastAndNotAwaited(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.machines["h"].local = true
+		result, err := w.rebootAll(t.Context(), dir)
+		require.NoError(t, err)
+		require.Equal(t, Rebooted{Hosts: []string{"c", "a", "b", "h"}, Local: "h"}, result)
+		require.True(t, w.machines["h"].stopping())
+		require.NoFileExists(t, filepath.Join(dir, "reboot.json"))
+	})
+}
+
+func TestRebootRefusesOrAsksIfSomethingWouldStop(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		ctx := t.Context()
+		reboot := func() error { _, err := w.rebootAll(ctx, dir); return err }
+		w.machines["c"].lostStandby = true
+		w.refuses(dir, "b cannot be rebooted now: PostgreSQL would be down", reboot)
+		w.machines["c"].power = power{reboots: 1, staysDown: true}
+		w.refuses(dir, "a cannot be rebooted now: the quorum needs 2", reboot)
+		w.machines["c"].power = power{}
+		owner := w.machines["h"].Owner
+		w.machines["h"].Owner = "h of another fleet"
+		w.refuses(dir, "installed already", reboot)
+		w.machines["h"].Owner = owner
+
+		w.oneServer = true
+		w.refuses(dir, "the reboot of a stops site/live (it has one host)", reboot)
+		accept := RebootOptions{Wait: time.Hour, Settle: time.Minute, Confirm: func(string) error { return nil }}
+		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
+		require.NoError(t, err)
+
+		// An outage that appears during the run was not accepted.
+		w.oneServer, w.machines["c"].aptUntil = false, time.Now().Add(time.Minute)
+		in := w.open(dir)
+		in.Note = func(string, ...any) { w.oneServer = true }
+		_, err = in.Reboot(ctx, []string{"c"}, accept)
+		require.ErrorContains(t, err, "c cannot be rebooted now: that would stop the daemon")
+		require.Equal(t, []int{1, 0, 0, 0}, w.rebootCounts())
+	})
+}
+
+func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		ctx, h := t.Context(), w.machines["h"]
+		var leftOut []string
+		open := func() Installer {
+			in := w.open(dir)
+			in.LeftOut = func(host string) { leftOut = append(leftOut, host) }
+			return in
+		}
+		delete(w.machines, "h")
+		w.refuses(dir, "h: cannot be inspected", func() error { return w.apply(ctx, dir) }) // The daemons have never seen it.
+
+		w.off = map[string]*memoryMachine{"h": h}
+		w.refuses(dir, "h: cannot be inspected", func() error { return open().Apply(ctx, []string{"h"}) })
+		w.refuses(dir, "h: cannot be inspected", func() error { _, err := open().ApplyAll(ctx, setup.Fleet{Agents: []string{"h"}}); return err })
+		_, err := open().ApplyAll(ctx, setup.Fleet{DeployHosts: []string{"spare"}})
+		require.NoError(t, err)
+		require.True(t, w.machines["spare"].Runs(setup.KeeperUnit))
+		in := open()
+		require.NoError(t, in.Apply(ctx, in.Folder.Machines()))
+		require.NoError(t, in.Renew(ctx, in.Folder.Machines(), true))
+		require.Equal(t, []string{"h", "h", "h"}, leftOut)
+
+		w.machines["h"], w.off = h, nil
+		require.NoError(t, w.apply(ctx, dir))
+		w.requireCurrent(dir)
+	})
+}

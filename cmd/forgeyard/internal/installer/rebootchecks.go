@@ -1,0 +1,215 @@
+// This file has the checks that forgeyard fleet reboot repeats before and after the reboot of a machine.
+
+package installer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/client"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// rebootPollEvery is longer than pollEvery, because each check logs in with ssh or makes the daemons probe each other.
+	rebootPollEvery = 2 * time.Second
+	rebootNoteEvery = 30 * time.Second
+)
+
+// await repeats check until it returns nil or the limit has passed, and tells the operator what it is waiting for.
+func (r *rebooter) await(ctx context.Context, host string, limit time.Duration, check func() error) error {
+	deadline, nextNote := time.Now().Add(limit), time.Now().Add(5*time.Second)
+	for {
+		err := check()
+		if err == nil || ctx.Err() != nil || time.Now().After(deadline) {
+			return errors.Join(ctx.Err(), err)
+		}
+		if time.Now().After(nextNote) {
+			nextNote = time.Now().Add(rebootNoteEvery)
+			r.in.Note("%s: waiting: %v", host, err)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(rebootPollEvery):
+		}
+	}
+}
+
+// forecast asks the daemons what the loss of a machine would do.
+func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf, error) {
+	var lose []string
+	if r.in.Folder.Has(host, setup.Daemon) {
+		subject, err := r.in.Folder.Certificates().Subject(host, setup.Daemon)
+		if err != nil {
+			return diagnosis.WhatIf{}, err
+		}
+		lose = append(lose, subject.ID)
+	}
+	if r.in.Folder.Has(host, setup.DeployHost) {
+		lose = append(lose, r.in.label(host))
+	}
+	if lose != nil {
+		return call1(ctx, r.in, API.WhatIf, lose)
+	}
+	// The daemons know an agent's machine only if PostgreSQL or the store is at its address. Otherwise they refuse the name, or
+	// take it for the prefix of a daemon's name.
+	w, err := call1(ctx, r.in, API.WhatIf, []string{host})
+	refused, _ := errors.AsType[*client.Error](err)
+	if err == nil && !slices.Contains(w.Lose, host) || refused != nil && refused.Problem.Code == membership.ErrNoMember.Code {
+		return call1(ctx, r.in, API.WhatIf, nil)
+	}
+	return w, err
+}
+
+// checkSpare returns the machine's present state, or the reason why it must not reboot yet. It updates the forecast.
+func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted []plan.Outage) (before setup.Rebooting, err error) {
+	boot, err := r.in.Machines.Boot(ctx, next.Host)
+	if err != nil {
+		return before, err
+	}
+	if boot.Inhibitors != nil {
+		return before, fmt.Errorf("%s forbids a shutdown; see systemd-inhibit --list there", strings.Join(boot.Inhibitors, " and "))
+	}
+	before = setup.Rebooting{Host: next.Host, Boot: boot.ID}
+	for _, role := range next.Roles {
+		if role == setup.Daemon || (units{r.in}).ready(ctx, next.Host, role, process{}) == nil {
+			before.Roles = append(before.Roles, role)
+		}
+	}
+	if next.Forecast, err = r.forecast(ctx, next.Host); err != nil {
+		return before, err
+	}
+	if err := next.CheckAccepted(accepted); err != nil {
+		return before, err
+	}
+	effects := next.Forecast.Effects
+	if effects != nil && effects.Replication != nil {
+		before.Standbys = effects.Replication.Streaming
+	}
+	if effects != nil && effects.Unexamined != "" { // The operator has accepted that nothing is known about the environments.
+		return before, nil
+	}
+	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
+	for _, e := range list.Environments {
+		h, runsHere := hostStatus(e, r.in.label(next.Host))
+		// A reboot would fail a rollout on this host, and a watch that it interrupts can no longer go back.
+		if runsHere && (h.Watching || e.Latest != nil && e.Latest.State == service.Running) {
+			return before, fmt.Errorf("a rollout of %s or its watch is in progress", e.Name)
+		}
+		if h.Present && h.Healthy {
+			before.Environments = append(before.Environments, e.Name)
+		}
+	}
+	return before, err
+}
+
+func hostStatus(e service.Environment, name string) (status service.HostStatus, found bool) {
+	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Name == name }); i >= 0 {
+		return e.Hosts[i], true
+	}
+	return status, false
+}
+
+// checkRebooted returns nil if the machine answers, and has booted since it was told to reboot.
+func (r *rebooter) checkRebooted(ctx context.Context, before setup.Rebooting) error {
+	switch boot, err := r.in.Machines.Boot(ctx, before.Host); {
+	case err != nil:
+		return fmt.Errorf("it does not answer (%s)", strings.Join(strings.Fields(err.Error()), " "))
+	case boot.ID == before.Boot:
+		return errors.New("it has not shut down yet")
+	}
+	return nil
+}
+
+// awaitService waits until the machine has been in service for Settle without a break. That time does not count towards the limit.
+func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, limit time.Duration) error {
+	settle := r.Settle
+	if !slices.ContainsFunc(before.Roles, func(role setup.Role) bool { return !role.IsAgent() }) {
+		settle = 0 // No load balancer sends requests to an agent.
+	}
+	var link process
+	var since time.Time
+	var lastProblem error
+	err := r.await(ctx, before.Host, limit+settle, func() error {
+		if err := r.checkInService(ctx, before, &link); err != nil {
+			since, lastProblem = time.Time{}, err
+			return err
+		}
+		if since.IsZero() {
+			since = time.Now()
+		}
+		if time.Since(since) < settle {
+			return fmt.Errorf("it must be in service for %s, so that a load balancer takes it back", settle)
+		}
+		return nil
+	})
+	if err != nil && lastProblem != nil {
+		return lastProblem
+	}
+	return err
+}
+
+// checkInService returns nil if everything works that worked before the reboot. The first call that sees the host's last contact
+// stores it in link, because only the reports after that contact are certain to come from the new boot.
+func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, link *process) error {
+	if slices.Contains(before.Roles, setup.DeployHost) && link.stopped.IsZero() {
+		host, err := r.in.link(ctx, r.in.label(before.Host))
+		if err != nil {
+			return err
+		}
+		if host.LastSeen != nil {
+			link.stopped = *host.LastSeen
+		}
+	}
+	for _, role := range before.Roles {
+		if err := (units{r.in}).ready(ctx, before.Host, role, *link); err != nil {
+			return fmt.Errorf("its %s is not ready: %w", role.MainUnit(), err)
+		}
+	}
+	if err := r.checkEnvironments(ctx, before); err != nil {
+		return err
+	}
+	return r.checkStandbys(ctx, before)
+}
+
+func (r *rebooter) checkEnvironments(ctx context.Context, before setup.Rebooting) error {
+	if before.Environments == nil {
+		return nil
+	}
+	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
+	for _, e := range list.Environments {
+		h, runsHere := hostStatus(e, r.in.label(before.Host))
+		expected := runsHere && e.HealthState() != "" && slices.Contains(before.Environments, e.Name)
+		catchingUp := !h.Current && !h.GaveUp && !h.Holds && h.Rejected == ""
+		if expected && (!h.Present || !h.Healthy || catchingUp) {
+			return fmt.Errorf("%s is not healthy there: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
+		}
+	}
+	return err
+}
+
+func (r *rebooter) checkStandbys(ctx context.Context, before setup.Rebooting) error {
+	if before.Standbys == 0 {
+		return nil
+	}
+	w, err := call1(ctx, r.in, API.WhatIf, nil)
+	switch {
+	case err != nil:
+		return err
+	case w.Effects == nil || w.Effects.Replication == nil:
+		return errors.New("PostgreSQL does not answer")
+	case w.Effects.Replication.Streaming < before.Standbys:
+		return fmt.Errorf("%d of %d standbys of PostgreSQL are streaming; see: forgeyard cluster doctor", w.Effects.Replication.Streaming, before.Standbys)
+	}
+	return nil
+}
