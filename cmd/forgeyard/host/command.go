@@ -41,7 +41,8 @@ func KeepCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "keep", Short: "Run this machine's services and their public ports", Args: cobra.NoArgs,
 		Long: "Starts, probes and restarts the services that are deployed to this machine, and owns their public ports. " +
-			"It needs no daemon; `forgeyard host run` brings it new orders. On SIGINT or SIGTERM it drains and stops the services. " +
+			"It needs no daemon; `forgeyard host run` brings it new orders. " +
+			"On SIGINT or SIGTERM it waits up to 30 s for a balancer that checks this host to remove it, and then drains and stops the services. " +
 			"On SIGUSR2 it executes its binary anew once no rollout, watch or command runs, and no service notices.",
 		Example: "  forgeyard host keep --dir ~/host --bind 10.0.0.31",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -75,6 +76,8 @@ func KeepCommand() *cobra.Command {
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
 	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "",
 		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
+	f.StringVar(&cfg.ProxyProtocol, "proxy-protocol", "",
+		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol; --trusted-proxies then defaults to none")
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")

@@ -36,6 +36,7 @@ type daemon struct {
 	name      string // of the environment that the methods are about
 	live      wire.Decision
 	stamp     wire.Stamp
+	domains   string // the digest in its orders
 
 	*received
 }
@@ -189,7 +190,7 @@ func (d *daemon) send(o wire.Order) {
 // order sends the live decision and a rollout, which may be nil, under a new stamp.
 func (d *daemon) order(r *wire.Rollout) {
 	d.stamp.Seq++
-	d.send(wire.Order{Environment: d.name, Stamp: d.stamp, Live: d.live, Rollout: r})
+	d.send(wire.Order{Environment: d.name, Stamp: d.stamp, Live: d.live, Rollout: r, Domains: d.domains})
 }
 
 func (d *daemon) until(what string, ok func() bool) {

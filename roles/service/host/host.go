@@ -19,7 +19,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"
@@ -46,6 +45,9 @@ type KeeperConfig struct {
 	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas.
 	// By default private addresses are trusted, but over HTTPS only for X-Forwarded-For and X-Real-IP.
 	TrustedProxies string
+	// ProxyProtocol lists the addresses and CIDR ranges from which the PROXY protocol is accepted, separated by commas. If it is
+	// set, TrustedProxies defaults to "none". The file model.BalancersFile in Dir overrides both, also while the keeper runs.
+	ProxyProtocol string
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string
 	ContainerArgs    string // further options of its run command
@@ -59,7 +61,8 @@ type KeeperConfig struct {
 	Replace <-chan os.Signal
 }
 
-// Keep runs the keeper. When ctx ends it drains and stops the services.
+// Keep runs the keeper. When ctx ends it drains and stops the services. If a balancer checks the host, the keeper first
+// serves on for up to 30 s, until that balancer has removed the host.
 func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
 		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")
@@ -68,9 +71,9 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if err != nil {
 		return err
 	}
-	trust, err := proxy.ParseTrust(cfg.TrustedProxies)
+	balancers, err := newBalancers(cfg)
 	if err != nil {
-		return errSetup.Because("--trusted-proxies: %v", err).Hinted("write it like private,100.64.0.0/10")
+		return err
 	}
 	ports := wire.Ports{HTTP: cmp.Or(int(cfg.HTTPPort), wire.UsualPorts().HTTP), HTTPS: cmp.Or(int(cfg.HTTPSPort), wire.UsualPorts().HTTPS)}
 	if ports.HTTP == ports.HTTPS {
@@ -101,7 +104,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if err != nil {
 		return errSetup.Wrap(err, "the keeper cannot create its folders").Hinted("choose a --dir that this user can write to")
 	}
-	m, err := machine.Open(machine.Config{Dir: dir, Users: cfg.Users, Images: images, Trust: trust, SecurePort: ports.HTTPS, Logger: cfg.Logger})
+	m, err := machine.Open(machine.Config{Dir: dir, Users: cfg.Users, Images: images, SecurePort: ports.HTTPS, Logger: cfg.Logger})
 	if errors.Is(err, machine.ErrInUse) {
 		return errInUse.Because("another keeper uses %s", dir)
 	} else if err != nil {
@@ -114,9 +117,10 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 		return errSetup.Wrap(err, "the keeper cannot open its socket")
 	}
 	cfg.Logger.Info("keeper started", "host", cfg.Name, "dir", dir)
-	return keeper.Keep(ctx, keeper.Config{
+	defer balancers.follow(filepath.Join(dir, model.BalancersFile), m.Proxy())()
+	return keeper.Keep(context.WithoutCancel(ctx), keeper.Config{
 		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Private: private, Ports: ports, LogSize: logSize,
-		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Logger: cfg.Logger,
+		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Stop: ctx.Done(), Logger: cfg.Logger,
 	}, listener)
 }
 

@@ -41,6 +41,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -69,7 +71,7 @@ type Host struct {
 	t          testing.TB
 	cfg        Config
 	stopLink   func()
-	stopKeeper func()
+	stopKeeper func(planned bool)
 	hidden     string // see HideCapability
 
 	mu       sync.Mutex
@@ -137,16 +139,21 @@ func (h *Host) StartKeeper() {
 	h.machine = m
 	h.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
+	done, stop := make(chan error, 1), make(chan struct{})
 	go func() {
 		done <- keeper.Keep(ctx, keeper.Config{
 			Host: h.Name, Dir: h.cfg.Dir, Secrets: filepath.Join(h.cfg.Dir, "secrets"), Machine: m, Logger: h.cfg.Logger,
-			Private: privateAddress(h.cfg.Address),
+			Private: privateAddress(h.cfg.Address), Stop: stop,
 		}, m.socket)
 	}()
-	h.stopKeeper = func() {
-		cancel() // first, so that the keeper does not react to the deaths
-		close(m.off)
+	h.stopKeeper = func(planned bool) {
+		defer cancel()
+		if planned {
+			close(stop)
+		} else {
+			cancel() // first, so that the keeper does not react to the deaths
+			close(m.off)
+		}
 		require.NoError(h.t, <-done)
 	}
 }
@@ -160,9 +167,14 @@ func privateAddress(socket string) string {
 }
 
 // KillKeeper ends the keeper and all its processes at once.
-func (h *Host) KillKeeper() {
+func (h *Host) KillKeeper() { h.endKeeper(false) }
+
+// StopKeeper does what SIGTERM does, and returns when the keeper has stopped its services and exited.
+func (h *Host) StopKeeper() { h.endKeeper(true) }
+
+func (h *Host) endKeeper(planned bool) {
 	if h.stopKeeper != nil {
-		h.stopKeeper()
+		h.stopKeeper(planned)
 		h.stopKeeper = nil
 	}
 }
@@ -232,12 +244,27 @@ func (h *Host) booted() *machine {
 // Request sends a GET to an environment's public port. It returns status 0 if the port is closed, and no version if
 // no process answered. Like a real request, it may wait up to 2 s for a process that is being restarted.
 func (h *Host) Request(environment string) (status int, version string) {
-	handler := h.booted().handler(environment)
+	return h.get(environment, "/")
+}
+
+// Visit is Request for a URL on the HTTP port of the host's domains.
+func (h *Host) Visit(url string) (status int, version string) {
+	return h.get(string(proxy.HTTPPort), url)
+}
+
+// CheckReadiness does what a balancer's check does. It returns status 0 if the port is closed.
+func (h *Host) CheckReadiness() (status int) {
+	status, _ = h.Visit(model.ReadyPath)
+	return status
+}
+
+func (h *Host) get(port, target string) (status int, version string) {
+	handler := h.booted().handler(port)
 	if handler == nil {
 		return 0, ""
 	}
 	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, target, nil))
 	return w.Code, w.Header().Get(versionHeader)
 }
 

@@ -53,6 +53,8 @@ type ToHost struct {
 	Forget string `json:"forget,omitempty"`
 	// Transfer asks the link to open a stream with this id.
 	Transfer string `json:"transfer,omitempty"`
+	// Peers is repeated while the host's Readiness has a copy that does not serve. It needs feature version 9.
+	Peers *Peers `json:"peers,omitempty"`
 }
 
 // FromHost is a frame of a link.
@@ -65,6 +67,8 @@ type FromHost struct {
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
 	// Disks replaces the last list. A keeper sends it when its session begins, and after each change.
 	Disks []model.Disk `json:"disks,omitempty"`
+	// Readiness replaces the last one. A keeper sends it when its session begins, and after each change.
+	Readiness *Readiness `json:"readiness,omitempty"`
 }
 
 // Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -110,6 +111,8 @@ type hostRow struct {
 
 	Disks   []model.Disk `json:"disks"`
 	Expires time.Time    `json:"expires,omitzero"`
+
+	Readiness *wire.Readiness `json:"readiness,omitempty"`
 }
 
 type reportRow struct {
@@ -122,11 +125,13 @@ type reportRow struct {
 // A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
 WITH given AS (SELECT * FROM jsonb_to_recordset($1)
-  AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz))
-INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link, certificate_expires)
-SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities, g.disks, g.link, g.expires FROM given g ORDER BY g.name
+  AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz, readiness jsonb))
+INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link, certificate_expires, readiness, readiness_link)
+SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities, g.disks, g.link, g.expires,
+       g.readiness, CASE WHEN g.readiness IS NOT NULL THEN g.link END FROM given g ORDER BY g.name
 ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, build = excluded.build, keeper_error = excluded.keeper_error,
    disks = excluded.disks, disks_link = excluded.disks_link, certificate_expires = excluded.certificate_expires,
+   readiness = coalesce(excluded.readiness, h.readiness), readiness_link = excluded.readiness_link,
    capabilities = CASE WHEN excluded.keeper_error = '' THEN excluded.capabilities ELSE h.capabilities END,
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
@@ -148,6 +153,9 @@ type batch struct {
 	reports []reportRow
 	ended   []string
 	news    bool // for the coordinator
+
+	needsPeers   bool // a host has a copy that does not serve
+	newReadiness bool // such a host waits to see its new readiness in a snapshot
 }
 
 func (x *exchanger) take() batch {
@@ -159,10 +167,19 @@ func (x *exchanger) take() batch {
 	if renew {
 		x.seenAt = time.Now()
 	}
+	sharesReadiness := x.View().Feature >= fsm.Feature9
 	for _, l := range b.links {
 		changed := !l.registered || l.keeperNews
-		if changed || renew {
-			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires})
+		var readiness *wire.Readiness
+		var newReadiness bool
+		if sharesReadiness {
+			readiness, newReadiness = l.readiness.take()
+		}
+		if changed || renew || newReadiness {
+			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness})
+		}
+		if readiness != nil && readiness.NeedsPeers() {
+			b.needsPeers, b.newReadiness = true, b.newReadiness || newReadiness
 		}
 		for _, r := range l.unsaved {
 			b.reports = append(b.reports, reportRow{l.host, l.id, r, r.Idle()})
@@ -202,10 +219,15 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	names := slices.Collect(maps.Keys(b.links))
 	shared, apart := x.suspects.split(b.reports)
 	var orders []record.Order
+	var peers []peerRow
 	var holders []struct{ Host, Link string }
 	unreadable := map[string]error{} // by environment
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
 		query.PlanOnce(q)
+		if b.needsPeers {
+			// This must precede the writes. Two daemons that each read their own uncommitted claim would both let their hosts leave.
+			query.Structs(q, &peers, peersSQL)
+		}
 		if b.hosts != nil {
 			q.Queue(hostsSQL, b.hosts, x.Node.String())
 		}
@@ -249,6 +271,12 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	}
 	if err == nil {
 		x.deliver(b.links, orders, unreadable)
+	}
+	if b.needsPeers {
+		deliverPeers(b.links, peers)
+	}
+	if b.newReadiness {
+		x.wake.Notify()
 	}
 	return true, err
 }

@@ -96,13 +96,15 @@ type link struct {
 	complete     bool
 	asked        map[uint64]chan wire.Answer
 	lastAsk      uint64
+	readiness    linkReadiness
 }
 
-// send queues a frame. A newer order replaces one that still waits, so a slow host costs no memory.
+// send queues a frame. A newer order or snapshot replaces one that still waits, so a slow host costs no memory.
 func (l *link) send(frame wire.ToHost) {
 	defer l.sending.Notify()
 	for i, waiting := range l.queue {
-		if frame.Order != nil && waiting.Order != nil && waiting.Order.Environment == frame.Order.Environment {
+		sameOrder := frame.Order != nil && waiting.Order != nil && waiting.Order.Environment == frame.Order.Environment
+		if sameOrder || frame.Peers != nil && waiting.Peers != nil {
 			l.queue[i] = frame
 			return
 		}
@@ -232,6 +234,7 @@ func (l *link) receive(frame wire.FromHost) error {
 		}
 		l.answered, l.introduced = l.answered || l.keeperError == "", l.introduced && l.keeperError == ""
 	}
+	l.readiness.receive(frame)
 	if answer := frame.Answer; answer != nil && l.asked[answer.ID] != nil {
 		l.asked[answer.ID] <- *answer // it has room for one
 		delete(l.asked, answer.ID)

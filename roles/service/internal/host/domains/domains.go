@@ -10,12 +10,14 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -35,9 +37,11 @@ type Set struct {
 	Logger      *slog.Logger
 
 	loaded    bool
+	service   Service
 	served    wire.Domains
 	fetch     fetchState
 	portError string
+	delayed   bool // a port that the domains need is not open yet
 }
 
 // fetchState is what is known of the requests to the daemon.
@@ -80,8 +84,9 @@ func decide(o *Order, served string, f fetchState) action {
 	return fetchAgain
 }
 
-// Sync brings the domains in line with an order, and opens their ports.
-func (s *Set) Sync(o *Order) {
+// Sync brings the domains in line with an order, and opens their ports unless all services behind them are still starting.
+func (s *Set) Sync(o *Order, service Service) {
+	s.service = service
 	if !s.loaded {
 		s.loaded = true
 		s.load()
@@ -100,16 +105,35 @@ func (s *Set) Sync(o *Order) {
 			s.startFetch()
 		}
 	}
-	s.portError = ""
-	if err := s.Listeners.sync(); err != nil && s.served.Digest != "" {
+	user := s.announce(s.served)
+	delayed, err := s.Listeners.sync()
+	s.portError, s.delayed = "", user != nil && slices.ContainsFunc(delayed, user.needs)
+	if err != nil && user != nil {
 		s.portError = err.Error()
+	}
+	if s.portError != "" || s.delayed {
 		s.Loop.WakeAt(time.Now().Add(time.Second))
 	}
 }
 
+// announce tells the listeners how the environment uses their ports. It returns nil if there are no domains.
+func (s *Set) announce(domains wire.Domains) (user *portUser) {
+	if domains.Digest != "" {
+		user = &portUser{service: s.service, secure: slices.ContainsFunc(domains.List, func(d wire.Domain) bool { return d.TLS != model.TLSNone })}
+	}
+	s.Listeners.setUser(s.Environment, user)
+	return user
+}
+
+// Has reports whether the host has domains of the environment.
+func (s *Set) Has() bool { return s.served.Digest != "" }
+
+// Reachable reports whether the host has domains of the environment, and their ports are open.
+func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delayed }
+
 // Report returns the digest of the served domains, or else what keeps the host from serving them.
 func (s *Set) Report() (digest, problem string) {
-	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" {
+	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed { // a certificate authority could not reach a closed port
 		return "", problem
 	}
 	return s.served.Digest, ""
@@ -128,9 +152,10 @@ func (s *Set) Newer() string {
 
 // Close takes the names out of service, and leaves them on disk.
 func (s *Set) Close() {
+	s.announce(wire.Domains{})
 	if s.served.Digest != "" {
 		s.Listeners.Proxy.SetDomains(s.Environment, nil)
-		_ = s.Listeners.sync() // the environments that need a listener report its error
+		_, _ = s.Listeners.sync() // the environments that need a listener report its error
 	}
 }
 
@@ -167,6 +192,7 @@ func (s *Set) startFetch() {
 // store serves the domains even if the disk refuses them.
 func (s *Set) store(next wire.Domains) {
 	s.served = next
+	s.announce(next) // first, or another environment could open the ports for the new names
 	s.Listeners.Proxy.SetDomains(s.Environment, next.List)
 	var err error
 	if file := s.Folder.Domains(); next.Digest == "" {

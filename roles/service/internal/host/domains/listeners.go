@@ -13,6 +13,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
+// Service is the state of the service behind an environment's domains.
+type Service int
+
+// The states of a service.
+const (
+	ServiceDown    Service = iota // it is stopped or broken, or it has taken too long to start
+	ServiceAwaited                // it is starting
+	ServiceAnswers
+)
+
 // Listeners is safe for concurrent use.
 type Listeners struct {
 	Proxy   *proxy.Hub
@@ -20,18 +30,73 @@ type Listeners struct {
 	Bind    string // an IP address; "": all
 	Ports   wire.Ports
 
-	mu   sync.Mutex
-	open map[proxy.PortName]ports.Port
+	mu     sync.Mutex
+	open   map[proxy.PortName]ports.Port
+	users  map[string]portUser // by environment
+	closed bool
 }
 
-// sync keeps exactly those ports open that the proxy's domains need.
-func (l *Listeners) sync() (err error) {
+// portUser is an environment that has domains.
+type portUser struct {
+	service Service
+	secure  bool // one of its domains needs the HTTPS port
+}
+
+func (u portUser) needs(port proxy.PortName) bool { return port == proxy.HTTPPort || u.secure }
+
+// Expect counts an environment as starting until its Set has read the stored domains, or is closed.
+func (l *Listeners) Expect(environment string) {
+	l.setUser(environment, &portUser{service: ServiceAwaited, secure: true})
+}
+
+// setUser records an environment's state. It is nil for an environment without domains.
+func (l *Listeners) setUser(environment string, user *portUser) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.users == nil {
+		l.users = map[string]portUser{}
+	}
+	if user == nil {
+		delete(l.users, environment)
+	} else {
+		l.users[environment] = *user
+	}
+}
+
+// delays reports whether a port must stay closed, because one of its environments is starting and none answers yet. A balancer
+// that only checks TCP would otherwise send visitors too early. The caller holds the mutex.
+func (l *Listeners) delays(port proxy.PortName) (awaited bool) {
+	for _, user := range l.users {
+		if !user.needs(port) {
+			continue
+		}
+		if user.service == ServiceAnswers {
+			return false
+		}
+		awaited = awaited || user.service == ServiceAwaited
+	}
+	return awaited
+}
+
+// Close closes the ports permanently. Open requests go on.
+func (l *Listeners) Close() {
+	l.mu.Lock()
+	l.closed = true
+	l.mu.Unlock()
+	_, _ = l.sync() // only opening a port can fail
+}
+
+// sync keeps exactly those ports open that the proxy's domains need. It returns the ports whose opening it has delayed.
+func (l *Listeners) sync() (delayed []proxy.PortName, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open == nil {
 		l.open = map[proxy.PortName]ports.Port{}
 	}
 	needed := l.Proxy.NeededPorts()
+	if l.closed {
+		clear(needed)
+	}
 	for _, listener := range []struct {
 		name proxy.PortName
 		port int
@@ -40,7 +105,10 @@ func (l *Listeners) sync() (err error) {
 		case p != nil && !needed[name]:
 			p.Close()
 			delete(l.open, name)
-		case p == nil && needed[name]:
+		case p != nil || !needed[name]:
+		case l.delays(name):
+			delayed = append(delayed, name)
+		default:
 			p, failed := l.Network.Listen(string(name), net.JoinHostPort(l.Bind, strconv.Itoa(listener.port)), l.Proxy.Handler(name))
 			if failed != nil {
 				err = fmt.Errorf("the port of its domains cannot be opened: %w; free it, or move it with the keeper's --%s-port", failed, name)
@@ -49,5 +117,5 @@ func (l *Listeners) sync() (err error) {
 			}
 		}
 	}
-	return err
+	return delayed, err
 }

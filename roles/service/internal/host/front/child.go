@@ -66,15 +66,11 @@ func serve(text string) (err error) {
 	if err := becomeUser(c.User); err != nil {
 		return fmt.Errorf("become the user %d: %w", c.User, err)
 	}
-	trust, err := proxy.ParseTrust(c.Trust)
-	if err != nil {
-		return err
-	}
 	if c.events, err = packetConn(eventsFD); err != nil {
 		return err
 	}
-	c.hub = proxy.NewHub(trust, nil)
-	go c.sendUsage() // it ends with the process
+	c.hub = proxy.NewHub(proxy.Trust{}, nil) // the first order brings the real trust, before any port
+	go c.sendUsage()                         // it ends with the process
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ended, retired := make(chan error, 1), make(chan struct{})
@@ -122,6 +118,11 @@ func (c *child) obey(ctx context.Context, retired chan<- struct{}) error {
 		var o order
 		if in.Decode(&o) != nil {
 			return nil
+		}
+		if o.Table != nil {
+			if err := c.hub.ApplyHostState(o.Host); err != nil {
+				return err
+			}
 		}
 		c.hub.Apply(o.Table, c.files)
 		if o.Retire {
@@ -201,7 +202,7 @@ func (c *child) sendUsage() {
 func (c *child) flush() {
 	c.flushing.Lock()
 	defer c.flushing.Unlock()
-	for _, u := range append(c.hub.TakeUsage(), c.hub.TakeRecords()...) {
+	for _, u := range slices.Concat(c.hub.TakeUsage(), c.hub.TakeRecords(), c.hub.TakeVisits()) {
 		c.send(event{Usage: &u})
 	}
 }

@@ -21,7 +21,6 @@ import (
 // Config is what the proxy needs.
 type Config struct {
 	Files      string // the folder below which static folders lie; it exists
-	Trust      proxy.Trust
 	SecurePort int
 	User       int // 0: the keeper's own
 	Logger     *slog.Logger
@@ -48,7 +47,7 @@ type Front struct {
 func New(cfg Config) *Front {
 	f := &Front{cfg: cfg, seq: time.Now().UnixNano()} // higher than the numbers of the last binary, whose answers may still arrive
 	f.ctx, f.end = context.WithCancel(context.Background())
-	f.Hub = proxy.NewHub(cfg.Trust, f)
+	f.Hub = proxy.NewHub(proxy.Trust{}, f)
 	return f
 }
 
@@ -134,7 +133,7 @@ func (f *Front) publish() error {
 		return nil
 	}
 	if f.current == nil && len(f.ports) > 0 {
-		p, err := start(settings{Files: f.cfg.Files, Trust: f.cfg.Trust.String(), SecurePort: f.cfg.SecurePort, User: f.cfg.User})
+		p, err := start(settings{Files: f.cfg.Files, SecurePort: f.cfg.SecurePort, User: f.cfg.User})
 		if err != nil {
 			return errors.Join(errors.New("the proxy cannot be started"), err)
 		}
@@ -142,7 +141,7 @@ func (f *Front) publish() error {
 		f.tasks.Go(func() { f.watch(p) })
 	}
 	f.seq++
-	o := order{Seq: f.seq, Table: f.Hub.Table()}
+	o := order{Seq: f.seq, Table: f.Hub.Table(), Host: f.Hub.HostState()}
 	if p := f.current; p != nil {
 		var listeners []int
 		had := p.has
@@ -158,7 +157,7 @@ func (f *Front) publish() error {
 		}
 	}
 	for _, p := range f.former { // their open connections follow every switch too
-		p.ask(order{Seq: o.Seq, Table: o.Table, Retire: true}, nil)
+		p.ask(order{Seq: o.Seq, Table: o.Table, Host: o.Host, Retire: true}, nil)
 	}
 	return nil
 }

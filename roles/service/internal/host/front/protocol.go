@@ -22,17 +22,17 @@ const maxEvent = 128 << 10
 // settings is the proxy's only argument.
 type settings struct {
 	Files      string `json:"files"`
-	Trust      string `json:"trust"`
 	SecurePort int    `json:"secure_port"`
 	User       int    `json:"user,omitempty"` // 0: it stays the keeper's
 }
 
 // order is a message from the keeper. One without a Table only asks for an event.
 type order struct {
-	Seq    int64       `json:"seq"`
-	Table  proxy.Table `json:"table,omitempty"`
-	Ports  []port      `json:"ports,omitempty"`  // the listener of each new one follows, in this order
-	Retire bool        `json:"retire,omitempty"` // close all ports, and end after the last request
+	Seq    int64           `json:"seq"`
+	Table  proxy.Table     `json:"table,omitempty"`
+	Host   proxy.HostState `json:"host,omitzero"`    // it counts only together with a Table
+	Ports  []port          `json:"ports,omitempty"`  // the listener of each new one follows, in this order
+	Retire bool            `json:"retire,omitempty"` // close all ports, and end after the last request
 }
 
 type port struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -34,6 +35,8 @@ type Config struct {
 	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
 	Succession Succession
 	Replace    <-chan os.Signal
+	// Stop begins a planned stop when it is closed: the keeper lets a balancer remove the host, and then exits. It may be nil.
+	Stop <-chan struct{}
 }
 
 // Machine is what the keeper needs of its machine, apart from files. Package machine is the real one, and hosttest
@@ -73,6 +76,7 @@ type host struct {
 	ports     *ports.Host
 	addresses *addresses
 	listeners *domains.Listeners
+	readiness *readiness.Monitor
 	inherited *process.Inherited // nil unless this binary has replaced another
 
 	dependencies dependencies

@@ -27,6 +27,8 @@ type dependency struct {
 	uses []string
 	// starting is set while the environment has an instance to run that is not healthy yet.
 	starting bool
+	// stopTime is how long the environment may take to stop.
+	stopTime time.Duration
 	// wake makes the environment's loop run. It must not block.
 	wake func()
 }
@@ -66,6 +68,18 @@ func (d *dependencies) clients(name string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.DeleteFunc(d.users(name), func(user string) bool { return d.reaches(name, user) })
+}
+
+// stopTimeOfOthers returns how long all environments but the named one may take to stop, one after the other.
+func (d *dependencies) stopTimeOfOthers(name string) (sum time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for other, state := range d.byName {
+		if other != name {
+			sum += state.stopTime
+		}
+	}
+	return sum
 }
 
 // users returns the environments that use the named one directly. The caller holds d.mu.

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
@@ -40,7 +41,9 @@ type environment struct {
 	output, requests *output.Log
 	file             stateFile
 	released         chan struct{} // closed once the environment has stopped needing the host's other services
+	stopped          chan struct{} // closed once its processes have exited
 	dependencies     *dependencies
+	readiness        *readiness.Monitor
 
 	processes *process.Set
 	revisions *revisions.Store
@@ -57,6 +60,8 @@ type environment struct {
 	order     *wire.Order // nil until the first one since the keeper's start
 	bootUntil time.Time   // the base is not started before this; zero afterwards
 	first     firstStart
+	startup   startup
+	health    healthHistory
 	heard     bool // the daemon has said what it wants
 	resend    bool // an order was refused, so the daemon lacks the report
 }
@@ -66,7 +71,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	limits := output.Limits{Keep: h.LogSize, DiskFree: h.Machine.DiskFree}
 	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
-	e.released, e.dependencies = make(chan struct{}), &h.dependencies
+	e.released, e.stopped, e.dependencies, e.readiness = make(chan struct{}), make(chan struct{}), &h.dependencies, h.readiness
 	// Until its loop has read the stored state, the environment counts as starting.
 	e.dependencies.publish(name, dependency{starting: true, wake: loop.Wake})
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
@@ -107,6 +112,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
 		}
 		e.first.allowed = inherited && s.Base != nil
+		e.startup = startup{withHost: !inherited, over: inherited}
 		e.authority, e.serving.activated = s.authority, s.Activated
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
@@ -115,6 +121,10 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 			e.recorder.masks.LearnSecrets(*s.Base)
 		}
 		e.reconcile()
+	}
+	if !found { // see host.expect
+		e.domains.Close()
+		e.readiness.SetCopy(e.name, "")
 	}
 	e.publishDependencies()
 	defer e.shutDown(awaitClients, e.recorder.start())
@@ -136,6 +146,7 @@ func (e *environment) shutDown(awaitClients func(*environment), stopRecorder fun
 	e.serving.close()
 	e.domains.Close()
 	e.loop.Wait()
+	close(e.stopped)
 	e.data.Close(e.decision.Base)
 	stopRecorder() // only now, so that the drained requests are logged
 	e.output.Close()
@@ -218,9 +229,9 @@ func (e *environment) reconcile() {
 		e.loop.WakeAt(time.Now().Add(time.Second))
 	}
 	if e.order == nil {
-		e.domains.Sync(nil)
+		e.domains.Sync(nil, e.serviceState())
 	} else {
-		e.domains.Sync(&domains.Order{Digest: e.order.Domains, Holds: e.Holds, Leaving: e.Leaving})
+		e.domains.Sync(&domains.Order{Digest: e.order.Domains, Holds: e.Holds, Leaving: e.Leaving}, e.serviceState())
 		e.prune()
 	}
 	r.Stamp, r.Holds, r.Commands = e.Stamp, e.Holds, e.tasks.Reports()
@@ -232,6 +243,7 @@ func (e *environment) reconcile() {
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.NewerCertificates = e.domains.Newer()
 	e.publishDependencies()
+	e.readiness.SetCopy(e.name, e.copyState())
 	e.link.Report(r, e.resend)
 	e.resend = false
 }
@@ -247,6 +259,7 @@ func (e *environment) pass() {
 	}
 	e.orderFirstStart()
 	in := e.intent()
+	e.followStartup(in)
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
 	}

@@ -34,10 +34,15 @@ func (es *environments) dir() string { return filepath.Join(es.host.Dir, "enviro
 // startStored starts the loops of the environments that have a stored state.
 func (es *environments) startStored() error {
 	states, err := fs.Glob(os.DirFS(es.dir()), "*/*/"+folder.StateFile)
+	var names []string
 	for _, file := range states {
 		if name := path.Dir(file); environmentName.MatchString(name) {
-			es.start(name)
+			names = append(names, name)
 		}
+	}
+	es.host.expect(names)
+	for _, name := range names {
+		es.start(name)
 	}
 	return err
 }

@@ -17,19 +17,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Keep runs a keeper, which the link reaches through listener. When ctx ends it drains and stops the services, and
-// closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
+// Keep runs a keeper, which the link reaches through listener. When ctx ends, or after cfg.Stop, it drains and stops the
+// services, and closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	cfg.Ports, cfg.Proxy = cmp.Or(cfg.Ports, wire.UsualPorts()), cmp.Or(cfg.Proxy, proxy.NewHub(proxy.Trust{}, nil))
 	h := &host{
 		Config: cfg, link: uplink.New(), ports: &ports.Host{Network: cfg.Machine, Bind: cfg.Bind},
 		listeners: &domains.Listeners{Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports},
+		readiness: readiness.NewMonitor(cfg.Proxy, cfg.Logger),
 	}
+	defer h.readiness.Close()
 	if s := cfg.Succession; s != nil && s.Inherited() != nil {
 		h.inherited = process.NewInherited(s.Inherited(), s)
 	}
@@ -45,9 +48,20 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	if err := all.startStored(); err != nil {
 		return err
 	}
+	replaceable, forbidReplacing := context.WithCancel(ctx)
+	defer forbidReplacing()
 	if cfg.Succession != nil {
-		work.Go(func() { replacer{cfg.Succession, all, cfg.Logger}.run(ctx, cfg.Replace) })
+		work.Go(func() { replacer{cfg.Succession, all, cfg.Logger}.run(replaceable, cfg.Replace) })
 	}
+	work.Go(func() {
+		select {
+		case <-ctx.Done():
+		case <-cfg.Stop:
+			forbidReplacing() // the next binary would not know that it is to stop
+			h.leaveBalancer(ctx)
+			cancel()
+		}
+	})
 	for {
 		conn, err := listener.Accept()
 		switch {

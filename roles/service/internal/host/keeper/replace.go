@@ -86,5 +86,8 @@ func (r replacer) tryToReplace(ctx context.Context) error {
 			return ErrBusy
 		}
 	}
+	if err := ctx.Err(); err != nil { // a planned stop has begun, during which the loops still answer
+		return err
+	}
 	return r.environments.whileOnly(all, func() error { return r.succession.Replace(healthy) })
 }

@@ -28,10 +28,11 @@ type serving struct {
 	processes   *process.Set
 	ports       *ports.Set
 
-	unit      *process.Unit   // serves, or is about to; it may be nil
-	activated *model.Revision // see state.Activated
-	warning   string          // about the last `deactivate`
-	unlinked  bool            // `current` is known to be absent
+	unit        *process.Unit   // serves, or is about to; it may be nil
+	activated   *model.Revision // see state.Activated
+	warning     string          // about the last `deactivate`
+	delaysPorts bool            // no further port is opened, because the service does not answer yet
+	unlinked    bool            // `current` is known to be absent
 }
 
 // plan adds what is running now to an intent.
@@ -130,7 +131,7 @@ func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	s.ports.Retain(needed, move)
 	for u := range s.processes.Units() {
 		problem := ""
-		if listens(&u.Instance) {
+		if listens(&u.Instance) && !s.delaysPorts {
 			if problem = portProblem(s.ports.Open(u.Revision.Listen, time.Duration(u.Revision.Service.Drain))); problem != "" {
 				s.loop.WakeAt(time.Now().Add(time.Second))
 			}

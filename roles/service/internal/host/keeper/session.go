@@ -63,6 +63,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	work.Go(func() { s.link.Write(session, conn) })
 	work.Go(func() { s.sendDisks(ctx, session) })
 	work.Go(func() { s.sendTraffic(ctx, session) })
+	work.Go(func() { s.sendReadiness(ctx, session) })
 	work.Go(func() { s.sendNewCapabilities(ctx, session, capabilities) })
 	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
@@ -85,6 +86,9 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 		if m.Complete {
 			s.environments.ordersComplete()
 			s.environments.dismiss(false)
+		}
+		if m.Peers != nil {
+			s.readiness.SetPeers(*m.Peers)
 		}
 		if m.Question != nil {
 			s.answer(ctx, session, *m.Question, &work, searching)

@@ -52,5 +52,7 @@ func (e *environment) publishDependencies() {
 	newer := e.decision.wanted()
 	hasWork := in.base != nil || in.applying != nil || newer != nil
 	healthy := e.serving.unit != nil && e.serving.unit.Status().Healthy
-	e.dependencies.publish(e.name, dependency{uses: usedBy(in.base, in.applying, newer), starting: hasWork && !healthy, wake: e.loop.Wake})
+	e.dependencies.publish(e.name, dependency{
+		uses: usedBy(in.base, in.applying, newer), starting: hasWork && !healthy, stopTime: e.stopTime(), wake: e.loop.Wake,
+	})
 }

@@ -10,9 +10,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// awaitClientsLimit is how long tcp services wait for the other services to end. It is twice the default of `drain`, and leaves
-// a database half of the two minutes after which systemd kills the keeper.
-const awaitClientsLimit = 2 * model.DefaultDrain
+// stopTime returns how long the environment may take to stop. A process gets `drain` for its open requests, and again
+// after SIGTERM.
+func (e *environment) stopTime() time.Duration {
+	const cleanUp = 10 * time.Second // for killing what is left, and for removing containers
+	drain := model.DefaultDrain      // for a process that is stopping already
+	for u := range e.processes.Units() {
+		drain = max(drain, time.Duration(u.Revision.Service.Drain))
+	}
+	return 2*drain + cleanUp
+}
 
 // servesTCP reports whether a tcp service is running in the environment.
 func (e *environment) servesTCP() bool {
@@ -24,20 +31,23 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients returns once no other environment of this host needs server any more, or after a limit. The limit of a
-// service that is not tcp is shorter, because it still has to drain, and tcp services wait for that.
+// awaitClients returns once no other environment of this host needs server any more. Its limit lets all of them use their
+// whole `drain`, one after the other, so only an environment that hangs reaches it.
 func (es *environments) awaitClients(server *environment) {
-	clients, patience := es.all(), awaitClientsLimit
-	if !server.servesTCP() {
-		users := server.dependencies.clients(server.name)
-		clients = slices.DeleteFunc(clients, func(e *environment) bool { return !slices.Contains(users, e.name) })
-		patience = model.DefaultDrain
-	}
-	limit := time.NewTimer(patience)
+	users, tcp := server.dependencies.clients(server.name), server.servesTCP()
+	limit := time.NewTimer(server.dependencies.stopTimeOfOthers(server.name))
 	defer limit.Stop()
-	for _, e := range clients {
+	for _, e := range es.all() {
+		// A tcp service is released at once. Only the tcp services that it uses wait for it, so no two wait for each other.
+		done := e.released
+		switch uses := slices.Contains(users, e.name); {
+		case uses && tcp:
+			done = e.stopped
+		case !uses && !tcp:
+			continue
+		}
 		select {
-		case <-e.released:
+		case <-done:
 		case <-limit.C:
 			return
 		}

@@ -54,8 +54,7 @@ type Config struct {
 	Dir        string
 	Users      bool     // each environment runs as a user of its own
 	Images     []string // patterns of the environments that may run images; nil: all
-	Trust      proxy.Trust
-	SecurePort int // of domains
+	SecurePort int      // of domains
 	Logger     *slog.Logger
 }
 
@@ -63,7 +62,7 @@ type Config struct {
 // this binary in its own place, Open takes its processes over instead.
 func Open(cfg Config) (*Machine, error) {
 	m := &Machine{dir: cfg.Dir, images: cfg.Images, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
-	public := front.Config{Files: environmentsDir(cfg.Dir), Trust: cfg.Trust, SecurePort: cfg.SecurePort, Logger: cfg.Logger}
+	public := front.Config{Files: environmentsDir(cfg.Dir), SecurePort: cfg.SecurePort, Logger: cfg.Logger}
 	if os.Geteuid() == 0 && (cfg.Users || isMapped(proxyUser)) {
 		public.User = proxyUser
 	}

@@ -83,6 +83,13 @@ const challengePath = "/.well-known/acme-challenge/"
 var challengeToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
 func (h *Hub) serveDomain(w http.ResponseWriter, req *http.Request) {
+	if req.URL.Path == model.ReadyPath {
+		h.serveReadiness(w)
+		return
+	}
+	if h.stopping() {
+		h.addVisits(Visits{Requests: 1})
+	}
 	all := h.names.Load()
 	s := all.find(req.Host)
 	if s == nil {
@@ -97,7 +104,7 @@ func (h *Hub) serveDomain(w http.ResponseWriter, req *http.Request) {
 		}
 	}
 	token, challenged := strings.CutPrefix(req.URL.Path, challengePath)
-	secure := req.TLS != nil || h.trust.Covers(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https")
+	secure := req.TLS != nil || h.trust.Load().Covers(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https")
 	switch main := (*all)[s.router.route.Load().RedirectTo]; {
 	case challenged && s.Thumbprint != "" && challengeToken.MatchString(token):
 		w.Header().Set("Content-Type", "text/plain")

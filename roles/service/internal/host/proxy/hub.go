@@ -15,7 +15,7 @@ import (
 
 // Mirror carries a hub's routes to the processes that serve them. Each method returns once they have answered.
 type Mirror interface {
-	// Publish sends the hub's Table.
+	// Publish sends the hub's Table and its HostState.
 	Publish()
 	// Busy reports whether a request to the backend at an address is open.
 	Busy(address string) bool
@@ -23,10 +23,13 @@ type Mirror interface {
 
 // Hub is safe for concurrent use.
 type Hub struct {
-	trust  Trust
+	trust  atomic.Pointer[Trust]
 	mirror Mirror // nil: this process gets the requests
 	names  atomic.Pointer[names]
 	used   chan struct{}
+
+	readiness atomic.Int32 // a Readiness
+	visits    visitCounter
 
 	mu       sync.Mutex
 	routers  map[string]*Router // by environment
@@ -37,9 +40,10 @@ type Hub struct {
 // NewHub returns a hub without routes. mirror may be nil.
 func NewHub(trust Trust, mirror Mirror) *Hub {
 	h := &Hub{
-		trust: trust, mirror: mirror, used: make(chan struct{}, 1),
+		mirror: mirror, used: make(chan struct{}, 1),
 		routers: map[string]*Router{}, domains: map[string][]wire.Domain{}, draining: map[*Backend]bool{},
 	}
+	h.trust.Store(&trust)
 	h.names.Store(&names{})
 	return h
 }
@@ -53,8 +57,8 @@ func (h *Hub) Router(environment string) *Router {
 
 func (h *Hub) router(environment string) *Router {
 	if h.routers[environment] == nil {
-		r := NewRouter(h.trust)
-		r.hub, h.routers[environment] = h, r
+		r := NewRouter(Trust{})
+		r.hub, r.trust, h.routers[environment] = h, &h.trust, r
 	}
 	return h.routers[environment]
 }
@@ -181,6 +185,7 @@ type Usage struct {
 	Failed      int64        `json:"failed,omitempty"`
 	Suspects    int64        `json:"suspects,omitempty"` // the change in the number of requests that may turn out to hang
 	Record      Record       `json:"record,omitzero"`    // only in what TakeRecords returns
+	Visits      Visits       `json:"visits,omitzero"`    // only in what TakeVisits returns, which names no environment
 }
 
 // markUsed wakes the reader of Used. The hub may be nil.
@@ -194,7 +199,7 @@ func (h *Hub) markUsed() {
 	}
 }
 
-// Used has a value when TakeUsage or TakeRecords may have something to return.
+// Used has a value when TakeUsage, TakeRecords or TakeVisits may have something to return.
 func (h *Hub) Used() <-chan struct{} { return h.used }
 
 // TakeUsage returns the counts of the environments that had requests, and resets them.
@@ -230,6 +235,9 @@ func (h *Hub) TakeRecords() (list []Usage) {
 
 // AddUsage takes over what a copy has counted.
 func (h *Hub) AddUsage(u Usage) {
+	if u.Visits != (Visits{}) {
+		h.addVisits(u.Visits)
+	}
 	h.mu.Lock()
 	r := h.routers[u.Environment]
 	h.mu.Unlock()

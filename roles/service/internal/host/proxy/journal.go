@@ -124,7 +124,7 @@ func identify(req *http.Request) string {
 }
 
 // clientOf returns the last address on the request's way that is not a trusted balancer's. Forged headers have been dropped.
-func (t Trust) clientOf(req *http.Request) string {
+func (t *Trust) clientOf(req *http.Request) string {
 	client, _, _ := net.SplitHostPort(req.RemoteAddr)
 	for hops := strings.Join(req.Header["X-Forwarded-For"], ","); hops != ""; {
 		i := strings.LastIndexByte(hops, ',')
@@ -156,7 +156,7 @@ func (r *Router) record(a *answer, req *http.Request, id string) {
 	line = strconv.AppendInt(append(line, `,"status":`...), int64(a.status), 10)
 	line = strconv.AppendInt(append(line, `,"bytes":`...), a.written, 10)
 	line = strconv.AppendFloat(append(line, `,"duration_ms":`...), float64(now.Sub(a.began).Microseconds())/1000, 'f', -1, 64)
-	line = appendText(append(line, `,"client":`...), r.trust.clientOf(req), 64)
+	line = appendText(append(line, `,"client":`...), r.trust.Load().clientOf(req), 64)
 	line = appendText(append(line, `,"version":`...), a.route.Version, 256)
 	line = appendText(append(line, `,"id":`...), id, 128)
 	r.journal.add(Record{Requests: append(line, "}\n"...)})

@@ -18,8 +18,8 @@ const holdLimit = 2 * time.Second
 
 // Router is the handler of a public port. One goroutine changes its route.
 type Router struct {
-	trust   Trust
-	hub     *Hub // nil for a router by itself
+	trust   *atomic.Pointer[Trust] // shared with the hub
+	hub     *Hub                   // nil for a router by itself
 	route   atomic.Pointer[route]
 	files   atomic.Pointer[Files] // nil in the keeper's own hub
 	meter   meter
@@ -47,7 +47,8 @@ type route struct {
 
 // NewRouter returns a router that answers 503.
 func NewRouter(trust Trust) *Router {
-	r := &Router{trust: trust, journal: journal{ready: make(chan struct{}, 1)}}
+	r := &Router{trust: new(atomic.Pointer[Trust]), journal: journal{ready: make(chan struct{}, 1)}}
+	r.trust.Store(&trust)
 	r.route.Store(&route{replaced: make(chan struct{})})
 	return r
 }
@@ -70,7 +71,7 @@ func (r *Router) Set(b *Backend, next Route) {
 }
 
 func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
-	r.trust.dropForged(req)
+	r.trust.Load().dropForged(req)
 	w, req := beginExchange(raw, req, r)
 	if w.route.Version != "" && w.route.Settings.LogsRequests() {
 		defer r.record(w, req, identify(req)) // also when the answer breaks off, which net/http does with a panic

@@ -288,7 +288,7 @@ func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
 		{"203.0.113.0/24", "203.0.113.9", true}, {"203.0.113.0/24", "10.0.0.1", false},
 		{"private, 100.64.0.1", "100.64.0.1", true}, {"private,2001:db8::/32", "2001:db8::1", true}, {"private,100.64.0.1", "10.0.0.1", true},
 	} {
-		trust, err := ParseTrust(c.list)
+		trust, err := parseTrust(c.list)
 		require.NoError(t, err)
 		router := NewRouter(trust)
 		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))
@@ -303,7 +303,7 @@ func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
 		require.Equal(t, want, got.Body.String(), "%+v", c)
 	}
 	for _, wrong := range []string{"cloudflare", "10.0.0.0/33", "none,10.0.0.1"} {
-		_, err := ParseTrust(wrong)
+		_, err := parseTrust(wrong)
 		require.Error(t, err, wrong)
 	}
 }

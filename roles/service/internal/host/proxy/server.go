@@ -40,7 +40,7 @@ func (h *Hub) Serve(listener net.Listener, portName PortName, securePort int) *S
 			}
 			s.requests.Add(1)
 			defer s.requests.Add(-1)
-			if s.leaving.Load() && req.Header.Get("Upgrade") == "" {
+			if (s.leaving.Load() || h.shedsClients()) && req.Header.Get("Upgrade") == "" {
 				w.Header().Set("Connection", "close") // HTTP/2 sends GOAWAY for it
 			}
 			handler.ServeHTTP(w, req)
@@ -61,6 +61,7 @@ func (h *Hub) Serve(listener net.Listener, portName PortName, securePort int) *S
 		s.http.Protocols.SetHTTP1(true)
 		s.http.Protocols.SetUnencryptedHTTP2(true) // for clients of gRPC
 	}
+	listener = balancedListener{Listener: listener, hub: h, port: portName}
 	go func() {
 		defer close(s.served)
 		if portName != HTTPSPort {

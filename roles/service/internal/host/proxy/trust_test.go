@@ -6,10 +6,17 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
+
+func parseTrust(list string) (Trust, error) {
+	return NewTrust(model.Balancers{TrustedProxies: strings.Fields(strings.ReplaceAll(list, ",", " "))})
+}
 
 func TestAVisitorBehindATCPBalancerCannotChooseTheHost(t *testing.T) {
 	received := make(chan http.Header, 1)
@@ -29,7 +36,7 @@ func TestAVisitorBehindATCPBalancerCannotChooseTheHost(t *testing.T) {
 		{"10.0.0.1", "https", "10.0.0.2", false, false},
 		{"private", "https", "10.0.0.2", true, true},
 	} {
-		trust, err := ParseTrust(c.list)
+		trust, err := parseTrust(c.list)
 		require.NoError(t, err)
 		router := NewRouter(trust)
 		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))

@@ -1,0 +1,103 @@
+// This file tells the proxy which balancers to believe. The lists come from the keeper's flags and from a file, which can
+// change while the services run.
+
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// readBalancersEvery is how soon a change of the file takes effect.
+const readBalancersEvery = time.Second
+
+// balancers combines the flags with the file. One goroutine uses it at a time.
+type balancers struct {
+	flags model.Balancers
+	log   *slog.Logger
+	seen  string // the file's content, or the error of reading it, when it was last read
+}
+
+func newBalancers(cfg KeeperConfig) (*balancers, error) {
+	split := func(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+	flags := model.Balancers{TrustedProxies: split(cfg.TrustedProxies), ProxyProtocol: split(cfg.ProxyProtocol)}
+	if _, err := flags.TrustedRanges(); err != nil {
+		return nil, errSetup.Because("--trusted-proxies: %v", err).Hinted("write it like private,100.64.0.0/10")
+	}
+	if _, err := flags.ProxyProtocolRanges(); err != nil {
+		return nil, errSetup.Because("--proxy-protocol: %v", err).Hinted("list the addresses of your balancers, like 10.0.0.2,10.0.1.0/24")
+	}
+	return &balancers{flags: flags, log: cfg.Logger}, nil
+}
+
+// follow applies the settings before it returns, and again after each change of the file, until stop is called.
+func (b *balancers) follow(file string, hub *proxy.Hub) (stop func()) {
+	trust, _ := proxy.NewTrust(b.flags) // newBalancers has checked the flags
+	hub.SetTrust(trust)
+	b.reload(file, hub)
+	ctx, cancel := context.WithCancel(context.Background())
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		for backoff.Sleep(ctx, readBalancersEvery) == nil {
+			b.reload(file, hub)
+		}
+	})
+	return func() { cancel(); reader.Wait() }
+}
+
+// reload keeps the present settings if the file is invalid. Refusing to run would stop the services.
+func (b *balancers) reload(file string, hub *proxy.Hub) {
+	text, err := os.ReadFile(file)
+	seen := string(text)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	} else if err != nil {
+		seen = err.Error()
+	}
+	if seen == b.seen {
+		return
+	}
+	b.seen = seen
+	var trust proxy.Trust
+	if err == nil {
+		trust, err = b.parse(text)
+	}
+	if err != nil {
+		b.log.Error("the proxy keeps its settings, because their file cannot be used; correct or delete it", "file", file, "err", err)
+		return
+	}
+	hub.SetTrust(trust)
+	now := hub.HostState().Balancers
+	b.log.Info("the proxy has new settings", "trusted_proxies", now.TrustedProxies, "proxy_protocol", now.ProxyProtocol)
+}
+
+// parse returns the trust that results from the file's text. A list that the file lacks comes from the flags.
+func (b *balancers) parse(text []byte) (proxy.Trust, error) {
+	var settings model.Balancers
+	if text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff"))); len(text) > 0 {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(&settings); err != nil {
+			return proxy.Trust{}, err
+		}
+	}
+	if settings.TrustedProxies == nil {
+		settings.TrustedProxies = b.flags.TrustedProxies
+	}
+	if settings.ProxyProtocol == nil {
+		settings.ProxyProtocol = b.flags.ProxyProtocol
+	}
+	return proxy.NewTrust(settings)
+}

@@ -1,0 +1,97 @@
+// This file carries the readiness of each host to the hosts that share an environment with it. The hosts decide; see
+// package readiness.
+
+package gateway
+
+import (
+	"reflect"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
+)
+
+// The limits of one wire.Peers keep it within a frame. A host that learns of fewer peers stays in the balancer.
+const maxPeers, maxPeerCopies = 64, 16 * maxEnvironments
+
+// linkReadiness is the part of a link that concerns readiness.
+type linkReadiness struct {
+	reported *wire.Readiness // nil until the keeper's present session has sent one
+	unsaved  bool
+	sent     wire.Peers
+	sentAt   time.Time
+}
+
+func (r *linkReadiness) receive(frame wire.FromHost) {
+	if frame.KeeperError != nil && *frame.KeeperError != "" {
+		*r = linkReadiness{}
+	}
+	if frame.Readiness != nil {
+		r.reported, r.unsaved = storableReadiness(*frame.Readiness), true
+	}
+}
+
+// take returns what is to be stored, and whether it is new.
+func (r *linkReadiness) take() (reported *wire.Readiness, isNew bool) {
+	isNew, r.unsaved = r.unsaved, false
+	return r.reported, isNew
+}
+
+func storableReadiness(r wire.Readiness) *wire.Readiness {
+	copies := map[string]wire.CopyState{}
+	for environment, state := range r.Copies {
+		if model.CheckName(environment) == nil && len(copies) < maxEnvironments {
+			copies[environment] = wire.CopyState(store.Text(string(state), 16))
+		}
+	}
+	return &wire.Readiness{Copies: copies, Unready: r.Unready, Claim: store.Text(r.Claim, 64)}
+}
+
+type peerRow struct {
+	Name      string
+	Readiness wire.Readiness
+	Absent    bool
+}
+
+const peersSQL = `
+SELECT name, readiness, NOT (forge.host_present(h) AND readiness_link IS NOT DISTINCT FROM link) AS absent
+  FROM forge.hosts h WHERE readiness ? 'copies' ORDER BY absent, name`
+
+// deliverPeers queues a snapshot for each host that needs one. The caller holds the mutex.
+func deliverPeers(links map[string]*link, rows []peerRow) {
+	for _, l := range links {
+		r := &l.readiness
+		if r.reported == nil || !r.reported.NeedsPeers() {
+			continue
+		}
+		if peers := peersOf(l.host, *r.reported, rows); time.Since(r.sentAt) >= wire.PeersEvery || !reflect.DeepEqual(peers, r.sent) {
+			r.sent, r.sentAt = peers, time.Now()
+			l.send(wire.ToHost{Peers: &peers})
+		}
+	}
+}
+
+func peersOf(host string, own wire.Readiness, rows []peerRow) (peers wire.Peers) {
+	copies := 0
+	for _, row := range rows {
+		fits := len(peers.Others) < maxPeers && copies+len(row.Readiness.Copies) <= maxPeerCopies
+		switch {
+		case row.Name == host:
+			peers.Claim = row.Readiness.Claim
+		case fits && shareAnEnvironment(own, row.Readiness):
+			copies += len(row.Readiness.Copies)
+			peers.Others = append(peers.Others, wire.Peer{Readiness: row.Readiness, Absent: row.Absent})
+		}
+	}
+	return peers
+}
+
+func shareAnEnvironment(a, b wire.Readiness) bool {
+	for environment := range a.Copies {
+		if _, shared := b.Copies[environment]; shared {
+			return true
+		}
+	}
+	return false
+}

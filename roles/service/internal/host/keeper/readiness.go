@@ -1,0 +1,168 @@
+// This file turns the state of each environment into the facts that decide the host's readiness, and delays the public ports
+// of a service that is starting.
+
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+const (
+	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the balancer.
+	startupLimit = time.Minute
+	// A copy that loses its health twice within crashWindow counts as broken until it has been healthy for crashProbation.
+	// Otherwise each restart of a crashing process would reset the balancer's count of failed checks.
+	crashWindow, crashProbation = 5 * time.Minute, 30 * time.Second
+)
+
+// startup is the time from when an environment has a service to run until that service first answers.
+type startup struct {
+	withHost bool      // it has begun with the keeper
+	deadline time.Time // zero until it has begun
+	over     bool
+}
+
+func (s startup) inProgress() bool { return !s.over && !s.deadline.IsZero() }
+
+// healthHistory recognises a process that crashes in a loop.
+type healthHistory struct {
+	instance     string
+	healthySince time.Time // zero while the process is not healthy
+	lostAt       time.Time // when it last lost its health
+	crashing     bool
+}
+
+// observe records the health of the instance that serves. It returns the time from which the instance can be relied on,
+// which is meaningful only while it is healthy.
+func (h *healthHistory) observe(instance string, healthy bool, now time.Time) (reliableAt time.Time) {
+	if h.instance != instance {
+		*h = healthHistory{instance: instance}
+	}
+	switch wasHealthy := !h.healthySince.IsZero(); {
+	case healthy && !wasHealthy:
+		h.healthySince = now
+	case !healthy && wasHealthy:
+		h.crashing = !h.lostAt.IsZero() && now.Sub(h.lostAt) < crashWindow
+		h.healthySince, h.lostAt = time.Time{}, now
+	}
+	if h.crashing {
+		return h.healthySince.Add(crashProbation)
+	}
+	return h.healthySince
+}
+
+// expect counts stored environments as starting until their loops have read their states. Otherwise the first loop could
+// open the shared ports, and declare the host ready, before the others are known.
+func (h *host) expect(environments []string) {
+	if h.inherited != nil {
+		return
+	}
+	for _, name := range environments {
+		h.listeners.Expect(name)
+		h.readiness.SetCopy(name, wire.CopyStarting)
+	}
+}
+
+// leaveBalancer is the first step of a planned stop. The environments serve and report as usual meanwhile.
+func (h *host) leaveBalancer(ctx context.Context) {
+	if h.readiness.Leave(ctx) {
+		h.listeners.Close() // or the names of the environments that stop first would answer 404
+	}
+}
+
+// sendReadiness tells the daemon what the other hosts need to know about this one, until ctx ends.
+func (h *host) sendReadiness(ctx context.Context, session *uplink.Session) {
+	for {
+		published, changed := h.readiness.Published()
+		h.link.Send(session, wire.FromHost{Readiness: &published})
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+	}
+}
+
+// expectsVisitors reports whether the environment is meant to answer requests on this host.
+func (e *environment) expectsVisitors() bool {
+	return answers(cmp.Or(e.decision.wanted(), e.decision.Base))
+}
+
+// followStartup begins or finishes the startup. A rollout's candidate opens its port at once, so that a taken port fails it.
+func (e *environment) followStartup(in intent) {
+	s := &e.startup
+	switch {
+	case !e.expectsVisitors():
+		*s = startup{}
+	case s.over:
+	case e.isHealthy(e.serving.plan(in).target()):
+		s.over = true
+	default:
+		if s.deadline.IsZero() {
+			s.deadline = time.Now().Add(startupLimit)
+		}
+		s.over = e.loop.Due(s.deadline)
+	}
+	e.serving.delaysPorts = s.inProgress() && in.applying == nil
+}
+
+func (e *environment) isHealthy(i *wire.Instance) bool {
+	if i == nil {
+		return false
+	}
+	u := e.processes.Unit(i.ID)
+	return u != nil && u.Status().Healthy
+}
+
+// answersVisitors reports whether requests reach a healthy process, or static files. The health of workers does not matter.
+func (e *environment) answersVisitors() bool {
+	u := e.serving.unit
+	return u != nil && answers(&u.Instance) && u.Status().Healthy && !e.intent().closed
+}
+
+func (e *environment) serviceState() domains.Service {
+	switch {
+	case e.answersVisitors():
+		return domains.ServiceAnswers
+	case e.startup.inProgress():
+		return domains.ServiceAwaited
+	}
+	return domains.ServiceDown
+}
+
+// copyState returns "" if the environment does not affect the host's readiness.
+func (e *environment) copyState() wire.CopyState {
+	hasDomains := e.domains.Has() || e.order != nil && e.order.Domains != ""
+	u, answering := e.serving.unit, e.answersVisitors()
+	if u != nil {
+		reliableAt := e.health.observe(u.ID, answering, time.Now())
+		answering = answering && e.loop.Due(reliableAt)
+	}
+	switch {
+	case !hasDomains || !e.expectsVisitors():
+		return ""
+	case e.startup.inProgress() && e.startup.withHost:
+		return wire.CopyStarting
+	case !answering || !e.domains.Reachable():
+		return wire.CopyBroken
+	case e.isOutdated(u.ID):
+		return wire.CopyOutdated
+	}
+	return wire.CopyServing
+}
+
+// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that holds is ahead
+// of the database, and not behind it.
+func (e *environment) isOutdated(instance string) bool {
+	o := e.order
+	if o == nil || e.Holds || o.Live.Instance == nil {
+		return false
+	}
+	return instance != o.Live.Instance.ID && (o.Rollout == nil || instance != o.Rollout.Candidate.ID)
+}

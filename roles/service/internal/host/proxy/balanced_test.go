@@ -1,0 +1,195 @@
+// This file tests the ports of domains as a balancer uses them: its checks, and the PROXY protocol.
+
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	headerV1    = "PROXY TCP4 192.168.7.7 10.0.0.1 4000 80\r\n"
+	signatureV2 = "\r\n\r\n\x00\r\nQUIT\n"
+	addressesV2 = "\xc0\xa8\x07\x07\x0a\x00\x00\x01\x0f\xa0\x00\x50" // the same as in headerV1
+	headerV2    = signatureV2 + "\x21\x11\x00\x0c" + addressesV2
+	localV2     = signatureV2 + "\x20\x00\x00\x00"
+	forgedVisit = "GET / HTTP/1.1\r\nHost: shop.test\r\nX-Forwarded-For: 203.0.113.66\r\n\r\n"
+)
+
+// balancedSite serves shop.test, whose answer is the X-Forwarded-For that the service has received.
+type balancedSite struct {
+	*Hub
+	t *testing.T
+}
+
+func newBalancedSite(t *testing.T) balancedSite {
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
+	}))
+	t.Cleanup(service.Close)
+	h := NewHub(Trust{}, nil)
+	h.Apply(Table{"shop/production": {
+		Route: Route{Version: "1"}, Backend: service.Listener.Addr().String(),
+		Domains: []wire.Domain{{Name: "shop.test", TLS: model.TLSNone}, {Name: "www.shop.test", TLS: model.TLSAuto, Thumbprint: "print"}},
+	}}, Files{})
+	secure := httptest.NewTLSServer(nil) // only for its certificate
+	secure.Close()
+	h.names.Load().find("www.shop.test").certificate = &secure.TLS.Certificates[0]
+	return balancedSite{h, t}
+}
+
+func (s balancedSite) trust(trusted, senders string) {
+	require.NoError(s.t, s.ApplyHostState(HostState{Balancers: model.Balancers{TrustedProxies: strings.Fields(trusted), ProxyProtocol: strings.Fields(senders)}}))
+}
+
+func (s balancedSite) open(port PortName) (address string) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(s.t, err)
+	server := s.Serve(listener, port, 443)
+	s.t.Cleanup(func() { server.Close(); server.Drain(context.Background(), 0) })
+	return listener.Addr().String()
+}
+
+// exchange sends text on a new connection, and returns the answer's status and body, or "closed".
+func (s balancedSite) exchange(address, text string) string {
+	conn, err := net.Dial("tcp", address)
+	require.NoError(s.t, err)
+	defer conn.Close()
+	_, err = io.WriteString(conn, text)
+	require.NoError(s.t, err)
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return "closed"
+	}
+	body, _ := io.ReadAll(res.Body) // the caller compares it
+	return strings.TrimSpace(res.Status[:4] + string(body))
+}
+
+// secureClient opens each connection with a header, and then speaks HTTP/2 to www.shop.test.
+func (s balancedSite) secureClient(address, header string, dials *int) *http.Client {
+	transport := &http.Transport{
+		ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			*dials++
+			conn, err := net.Dial("tcp", address)
+			if err == nil {
+				_, err = io.WriteString(conn, header)
+			}
+			return conn, err
+		},
+	}
+	s.t.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport}
+}
+
+func TestReadinessNeedsNoHostHeader(t *testing.T) {
+	s := newBalancedSite(t)
+	s.trust("", "127.0.0.1")
+	address := s.open(HTTPPort)
+	for readiness, want := range map[Readiness]string{Ready: "200 ready", Starting: "503 starting", Stopping: "503 stopping", Degraded: "503 degraded"} {
+		s.SetReadiness(readiness)
+		for _, check := range []string{
+			"GET PATH HTTP/1.0", "OPTIONS PATH HTTP/1.0", "GET PATH HTTP/1.1", "GET PATH?from=lb HTTP/1.0", "GET PATH HTTP/1.1\r\nHost: 10.0.0.31",
+			"GET PATH HTTP/1.1\r\nHost: www.shop.test", "GET PATH HTTP/1.1\r\nX-Forwarded-Host: a",
+			localV2 + "GET PATH HTTP/1.0", headerV1 + "GET PATH HTTP/1.1",
+		} {
+			require.Equal(t, want, s.exchange(address, strings.Replace(check, "PATH", model.ReadyPath, 1)+"\r\n\r\n"), "%q", check)
+		}
+	}
+	require.Equal(t, Visits{Checks: 36}, s.Visits())
+	require.Contains(t, s.exchange(address, "GET / HTTP/1.1\r\n\r\n"), "400")
+	require.Empty(t, s.TakeRecords(), "checks are not in the request log")
+}
+
+func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
+	s := newBalancedSite(t)
+	ports := []string{s.open(HTTPPort), s.open("shop/production")}
+	const refused = "400 400 Bad Request"
+	for _, c := range []struct{ name, trusted, senders, header, want string }{
+		{"version 1", "", "127.0.0.1", headerV1, "200 192.168.7.7"},
+		{"version 1 with IPv6", "", "127.0.0.0/8", "PROXY TCP6 2001:db8::7 2001:db8::1 4000 80\r\n", "200 2001:db8::7"},
+		{"version 2", "", "::ffff:127.0.0.1", headerV2, "200 192.168.7.7"},
+		{"version 2 with long extensions", "", "127.0.0.1", signatureV2 + "\x21\x11\x02\x0c" + addressesV2 + "\x04\x01\xfd" + strings.Repeat("x", 509), "200 192.168.7.7"},
+		{"no header", "", "127.0.0.1", "", "200 127.0.0.1"},
+		{"LOCAL", "", "127.0.0.1", localV2, "200 127.0.0.1"},
+		{"LOCAL with addresses", "", "127.0.0.1", signatureV2 + "\x20\x11\x00\x0c" + addressesV2, "200 127.0.0.1"},
+		{"UNKNOWN", "", "127.0.0.1", "PROXY UNKNOWN\r\n", "200 127.0.0.1"},
+		{"a trusted proxy in front of the balancer", "192.168.7.7", "127.0.0.1", headerV2, "200 203.0.113.66, 192.168.7.7"},
+		{"the balancer is trusted, and its visitor is not", "127.0.0.1", "127.0.0.1", headerV2, "200 192.168.7.7"},
+		{"a second header from the visitor", "", "127.0.0.1", headerV2 + "PROXY TCP4 203.0.113.66 10.0.0.1 1 80\r\n", refused},
+		{"a peer that is not listed", "", "127.0.0.2", headerV1, refused},
+		{"the setting is off", "", "", headerV1, refused},
+		{"a malformed header", "", "127.0.0.1", "PROXY TCP4 visitor\r\n", "closed"},
+	} {
+		s.trust(c.trusted, c.senders)
+		for _, address := range ports {
+			require.Equal(t, c.want, s.exchange(address, c.header+forgedVisit), c.name)
+		}
+	}
+	s.trust("", "127.0.0.1")
+	require.Equal(t, "200 token.print", s.exchange(ports[0], headerV2+"GET "+challengePath+"token HTTP/1.1\r\nHost: www.shop.test\r\n\r\n"))
+	records := s.TakeRecords()
+	require.Contains(t, string(records[0].Record.Requests), `"client":"192.168.7.7"`)
+
+	for _, wrong := range []string{"private", "lb.example.org", "10.0.0.1:80", "0.0.0.0/0", "::/0"} {
+		_, err := NewTrust(model.Balancers{ProxyProtocol: []string{wrong}})
+		require.Error(t, err, wrong)
+	}
+}
+
+func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
+	s := newBalancedSite(t)
+	s.trust("", "127.0.0.1")
+	var dials int
+	client := s.secureClient(s.open(HTTPSPort), headerV2, &dials)
+	get := func(path string) string {
+		res, err := client.Get("https://www.shop.test" + path)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		require.Equal(t, 2, res.ProtoMajor)
+		return string(body)
+	}
+	reconnects := func() bool {
+		require.Equal(t, "192.168.7.7", get("/"))
+		before := dials
+		for range 5 { // GOAWAY may arrive after the next request has left
+			get("/")
+		}
+		return dials > before
+	}
+	require.False(t, reconnects())
+	s.SetReadiness(Degraded)
+	require.False(t, reconnects(), "without a balancer they would only come back")
+	s.SetReadiness(Stopping)
+	require.True(t, reconnects())
+	s.SetReadiness(Degraded)
+	require.Equal(t, "degraded\n", get(model.ReadyPath))
+	require.True(t, reconnects())
+}
+
+func TestAnIncompleteProxyHeaderIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, theirs := net.Pipe()
+		go func() { _, _ = io.WriteString(ours, signatureV2) }()
+		began := time.Now()
+		_, err := (&proxiedConn{Conn: theirs}).Read(make([]byte, 1))
+		require.Error(t, err)
+		require.Equal(t, headerTimeout, time.Since(began))
+	})
+}

@@ -1,0 +1,232 @@
+// This file tests the rule with examples, and with random fleets whose reports are late or lost.
+
+package readiness
+
+import (
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// describe reads a host from words like "shop blog:broken claims". An environment without a state serves.
+func describe(text string) (p wire.Peer) {
+	p.Copies = map[string]wire.CopyState{}
+	for word := range strings.FieldsSeq(text) {
+		switch name, state, hasState := strings.Cut(word, ":"); {
+		case word == "absent":
+			p.Absent = true
+		case word == "unready":
+			p.Unready = true
+		case word == "claims":
+			p.Claim = "theirs"
+		case hasState:
+			p.Copies[name] = wire.CopyState(state)
+		default:
+			p.Copies[name] = wire.CopyServing
+		}
+	}
+	return p
+}
+
+func TestDecide(t *testing.T) {
+	for _, c := range []struct {
+		name, own, others string
+		want              proxy.Readiness
+	}{
+		{"all is well", "shop blog", "shop blog", proxy.Ready},
+		{"everything is stopped", "", "shop", proxy.Ready},
+		{"starting without contact", "shop:starting blog", "", proxy.Starting},
+		{"starting with all others", "shop:starting", "shop:starting unready", proxy.Starting},
+		{"starting beside a host that serves", "shop:starting", "shop | shop:broken", proxy.Starting},
+		{"starting what is broken everywhere", "shop:starting blog", "shop:broken blog", proxy.Ready},
+		{"a broken copy", "shop:broken blog", "shop blog", proxy.Degraded},
+		{"a state of a later release", "shop:broken", "shop:unknown", proxy.Ready},
+		{"an outdated copy", "shop:outdated", "shop", proxy.Degraded},
+		{"outdated is better than broken", "shop:outdated", "shop:broken", proxy.Ready},
+		{"broken is worse than outdated", "shop:broken", "shop:outdated", proxy.Degraded},
+		{"outdated everywhere", "shop:outdated", "shop:outdated", proxy.Ready},
+		{"broken without contact", "shop:broken", "", proxy.Ready},
+		{"broken everywhere", "shop:broken blog", "shop:broken blog | shop:broken blog", proxy.Ready},
+		{"broken beside an application that is broken everywhere", "shop:broken blog:broken", "shop blog:broken", proxy.Degraded},
+		{"the other host's own application is broken", "shop:broken", "shop wiki:broken", proxy.Degraded},
+		{"the other host is absent", "shop:broken", "shop absent", proxy.Ready},
+		{"the other host is stopping", "shop:broken", "shop unready", proxy.Ready},
+		{"two hosts with different faults", "shop:broken blog", "shop blog:broken", proxy.Ready},
+		{"two hosts with different faults, and an intact one", "shop:broken blog", "shop blog:broken claims | shop blog", proxy.Degraded},
+		{"three hosts with different faults", "shop:broken blog wiki", "shop blog:broken wiki | shop blog wiki:broken", proxy.Ready},
+		{"more faults than the other host", "shop:broken blog:broken wiki", "shop:broken blog wiki | shop blog wiki:broken", proxy.Degraded},
+		{"the last copy of another application", "shop:broken blog", "shop | shop blog absent", proxy.Ready},
+		{"two hosts replace it together", "shop:broken blog", "shop | blog", proxy.Degraded},
+		{"an application that is only here", "shop:broken staging", "shop", proxy.Degraded},
+		{"the other host wants to leave too", "shop:broken", "shop claims", proxy.Ready},
+	} {
+		f := Facts{Copies: describe(c.own).Copies, Claim: "ours", Peers: wire.Peers{Claim: "ours"}}
+		for other := range strings.FieldsFuncSeq(c.others, func(r rune) bool { return r == '|' }) {
+			f.Peers.Others = append(f.Peers.Others, describe(other))
+		}
+		require.Equal(t, c.want, Decide(f).Answer, c.name)
+		if c.want == proxy.Degraded {
+			f.Peers.Claim = "an earlier one"
+			require.Equal(t, Verdict{Answer: proxy.Ready, Claims: true}, Decide(f), "%s, before the claim is stored", c.name)
+		}
+		f.Stopping = true
+		require.Equal(t, Verdict{Answer: proxy.Stopping}, Decide(f), c.name)
+	}
+}
+
+// modelHost is a real monitor whose messages the test delivers at random moments.
+type modelHost struct {
+	*Monitor
+	environments []string
+	stored       wire.Peer    // its row in the database
+	inFlight     []wire.Peers // snapshots that have been read, and not delivered yet
+}
+
+type modelFleet []*modelHost
+
+func (h *modelHost) out() bool { return h.hub.HostState().Readiness != proxy.Ready }
+
+func (h *modelHost) copies() map[string]wire.CopyState {
+	published, _ := h.Published()
+	return published.Copies
+}
+
+func (h *modelHost) store() {
+	published, _ := h.Published()
+	h.stored = wire.Peer{Readiness: published}
+}
+
+func (f modelFleet) snapshot(receiver *modelHost) wire.Peers {
+	peers := wire.Peers{Claim: receiver.stored.Claim}
+	for _, h := range f {
+		if h != receiver {
+			peers.Others = append(peers.Others, h.stored)
+		}
+	}
+	return peers
+}
+
+func (f modelFleet) step(random *rand.Rand) {
+	states := []wire.CopyState{wire.CopyServing, wire.CopyServing, wire.CopyServing, wire.CopyBroken, wire.CopyBroken, wire.CopyOutdated, ""}
+	switch h, draw := f[random.IntN(len(f))], random.IntN(40); {
+	case draw < 6:
+		h.SetCopy(h.environments[random.IntN(len(h.environments))], states[random.IntN(len(states))])
+	case draw < 16:
+		h.store()
+	case draw < 27:
+		h.inFlight = append(h.inFlight, f.snapshot(h))
+	case draw < 38 && len(h.inFlight) > 0:
+		h.SetPeers(h.inFlight[0])
+		h.inFlight = h.inFlight[1:]
+	case draw == 38:
+		h.stored.Absent = true
+	case draw == 39:
+		<-time.After(wire.PeersTTL / 3)
+		synctest.Wait()
+	}
+}
+
+// settle delivers everything without delay. It returns the answers.
+func (f modelFleet) settle() (out []bool) {
+	for range 3 {
+		for _, h := range f {
+			h.store()
+		}
+		for _, h := range f {
+			h.SetPeers(f.snapshot(h))
+		}
+	}
+	for _, h := range f {
+		out = append(out, h.out())
+	}
+	return out
+}
+
+// checkSettled checks what must hold once all hosts know the truth.
+func (f modelFleet) checkSettled(t *testing.T, seed uint64) {
+	var all, staying []wire.Peer
+	for _, h := range f {
+		if all = append(all, h.stored); !h.out() {
+			staying = append(staying, h.stored)
+		}
+	}
+	for _, h := range f {
+		for name, state := range h.copies() {
+			holders := slices.DeleteFunc(slices.Clone(all), func(p wire.Peer) bool { return p.Copies[name] == "" })
+			possible, _ := best(name, all)
+			if offered, _ := best(name, staying); len(holders) > 1 && offered != possible {
+				require.Failf(t, "the best copy is out of the balancer", "seed %d: %s in %+v", seed, name, all)
+			}
+			replaces := func(p wire.Peer) bool {
+				for own := range h.copies() {
+					if p.Copies[own] != wire.CopyServing {
+						return false
+					}
+				}
+				return !p.NeedsPeers()
+			}
+			if state != wire.CopyServing && slices.ContainsFunc(all, replaces) && !h.out() {
+				require.Failf(t, "a broken copy gets visitors beside an intact host", "seed %d: %s in %+v", seed, name, all)
+			}
+		}
+	}
+}
+
+func TestNoFaultsTakeEveryHostOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lastHostLeft := 0
+		for seed := range uint64(400) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			fleet, environments := make(modelFleet, 2+random.IntN(3)), 1+random.IntN(3)
+			for i := range fleet {
+				h := &modelHost{Monitor: NewMonitor(proxy.NewHub(proxy.Trust{}, nil), slog.New(slog.DiscardHandler))}
+				for e := range environments {
+					if e == 0 || seed%2 == 0 || random.IntN(3) > 0 { // the hosts of odd seeds have different environments
+						h.environments = append(h.environments, fmt.Sprint("app", e))
+						h.SetCopy(fmt.Sprint("app", e), wire.CopyServing)
+					}
+				}
+				fleet[i] = h
+			}
+			for step := range 400 {
+				fleet.step(random)
+				switch len(slices.DeleteFunc(slices.Clone(fleet), (*modelHost).out)) {
+				case 0:
+					require.Failf(t, "every host is out of the balancer", "seed %d, step %d", seed, step)
+				case 1:
+					lastHostLeft++
+				}
+			}
+			require.Equal(t, fleet.settle(), fleet.settle(), "seed %d: the answers do not settle", seed)
+			fleet.checkSettled(t, seed)
+
+			<-time.After(wire.PeersTTL)
+			synctest.Wait()
+			require.False(t, slices.ContainsFunc(fleet, (*modelHost).out), "seed %d: a host without contact is out", seed)
+		}
+		require.Greater(t, lastHostLeft, 1000, "too few steps came close to an empty balancer")
+	})
+}
+
+func TestRemovalByTheBalancer(t *testing.T) {
+	const s = time.Second
+	for r, want := range map[removal]bool{
+		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,
+		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false, // several nodes check a site with few visitors
+		{waited: 25 * s, checks: 2, quiet: 25 * s}: false, // it checks every 10 s
+		{waited: 25 * s, checks: 5, quiet: s}:      false,
+		{waited: 30 * s}:                           true,
+	} {
+		require.Equal(t, want, r.complete(), "%+v", r)
+	}
+}

@@ -1,0 +1,107 @@
+// This file collects the facts of one host, and passes each verdict to the proxy and to the daemon.
+
+package readiness
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"maps"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// Monitor keeps a hub's readiness up to date. It is safe for concurrent use.
+type Monitor struct {
+	hub *proxy.Hub
+	log *slog.Logger
+
+	mu        sync.Mutex
+	facts     Facts
+	answer    proxy.Readiness
+	heardAt   time.Time   // when facts.Peers arrived
+	expiry    *time.Timer // nil until the first snapshot
+	published wire.Readiness
+	changed   chan struct{} // closed and replaced when published changes
+}
+
+// NewMonitor returns the monitor of a host without environments. The caller must close it.
+func NewMonitor(hub *proxy.Hub, log *slog.Logger) *Monitor {
+	return &Monitor{hub: hub, log: log, facts: Facts{Copies: map[string]wire.CopyState{}}, changed: make(chan struct{})}
+}
+
+// Close stops the monitor's timer.
+func (m *Monitor) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.expiry != nil {
+		m.expiry.Stop()
+	}
+}
+
+// SetCopy records the state of an environment. The empty state says that the environment does not affect the readiness.
+func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.facts.Copies[environment] == state {
+		return
+	}
+	m.facts.Copies[environment] = state
+	if state == "" {
+		delete(m.facts.Copies, environment)
+	}
+	m.decide()
+}
+
+// SetPeers records a snapshot, which counts for wire.PeersTTL.
+func (m *Monitor) SetPeers(peers wire.Peers) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.facts.Peers, m.heardAt = peers, time.Now()
+	if m.expiry == nil {
+		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
+	} else {
+		m.expiry.Reset(wire.PeersTTL)
+	}
+	m.decide()
+}
+
+func (m *Monitor) expire() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.heardAt) >= wire.PeersTTL { // a snapshot may have arrived while the timer fired
+		m.facts.Peers = wire.Peers{}
+		m.decide()
+	}
+}
+
+// Published returns what the other hosts are to know, and a channel that is closed when that changes.
+func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.published, m.changed
+}
+
+// decide applies the rule. The caller holds the mutex.
+func (m *Monitor) decide() {
+	verdict := Decide(m.facts)
+	if !verdict.Claims {
+		m.facts.Claim = ""
+	} else if m.facts.Claim == "" {
+		m.facts.Claim = rand.Text()
+	}
+	if verdict.Answer != m.answer {
+		m.answer = verdict.Answer
+		m.hub.SetReadiness(m.answer) // first, so that a claim is withdrawn only after the host answers 200 again
+		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
+	}
+	now := wire.Readiness{Copies: maps.Clone(m.facts.Copies), Unready: m.answer == proxy.Starting || m.answer == proxy.Stopping, Claim: m.facts.Claim}
+	if !reflect.DeepEqual(now, m.published) {
+		m.published = now
+		close(m.changed)
+		m.changed = make(chan struct{})
+	}
+}

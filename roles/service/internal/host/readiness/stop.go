@@ -1,0 +1,65 @@
+// This file lets a balancer remove the host before its services stop.
+
+package readiness
+
+import (
+	"context"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+const (
+	// A balancer typically needs three failed checks, 5 s apart. The count alone proves nothing, because a balancer may
+	// check from several nodes, or once for each port.
+	leastChecks, leastWait = 3, 17 * time.Second
+	// quietPeriod is how long no visitor must have come.
+	quietPeriod = 3 * time.Second
+	longestWait = 30 * time.Second
+)
+
+// removal describes the time since the host began to fail its checks.
+type removal struct {
+	waited time.Duration
+	checks int64         // the number of failed checks
+	quiet  time.Duration // the time since the last request of a visitor
+}
+
+// complete reports whether the services may stop. A pause in the requests is not enough, because a small site has many.
+func (r removal) complete() bool {
+	return r.waited >= longestWait || r.waited >= leastWait && r.checks >= leastChecks && r.quiet >= quietPeriod
+}
+
+// Leave makes the host answer 503 permanently. If a balancer has checked the host recently, Leave returns once that balancer
+// has stopped sending visitors, after 30 s at the latest, or when ctx ends. It reports whether there was such a balancer.
+//
+// Each answer closes its connection meanwhile, so a request stands for a new connection.
+func (m *Monitor) Leave(ctx context.Context) (balanced bool) {
+	m.mu.Lock()
+	m.facts.Stopping = true
+	m.decide()
+	m.mu.Unlock()
+
+	m.hub.Flush()
+	if !m.hub.Balanced() {
+		return false
+	}
+	m.log.Info("waiting for the balancer to remove this host", "limit", longestWait)
+	began, before := time.Now(), m.hub.Visits()
+	requests, lastRequest := before.Requests, began
+	for backoff.Sleep(ctx, 250*time.Millisecond) == nil {
+		now := m.hub.Visits()
+		if now.Requests != requests {
+			requests, lastRequest = now.Requests, time.Now()
+		}
+		r := removal{waited: time.Since(began), checks: now.Checks - before.Checks, quiet: time.Since(lastRequest)}
+		if !r.complete() {
+			continue
+		}
+		if r.quiet < quietPeriod {
+			m.log.Warn("visitors still arrive, and the host stops anyway; make the balancer remove a host within 15 s of its first 503")
+		}
+		break
+	}
+	return true
+}

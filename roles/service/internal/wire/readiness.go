@@ -1,0 +1,57 @@
+// This file defines what hosts learn about each other in order to decide which of them a balancer should use.
+
+package wire
+
+import "time"
+
+// CopyState is the state of one host's copy of an environment that has a domain and is meant to run.
+type CopyState string
+
+// The states of a copy. A reader treats a state that it does not know like CopyBroken.
+const (
+	CopyServing  CopyState = "serving"
+	CopyOutdated CopyState = "outdated" // it answers, but with an instance that is no longer live
+	CopyBroken   CopyState = "broken"
+	CopyStarting CopyState = "starting" // it has not been healthy since the keeper's start, which was recent
+)
+
+// Readiness is what a host tells the others about itself.
+type Readiness struct {
+	Copies map[string]CopyState `json:"copies,omitempty"` // by environment
+	// Unready says that the host answers 503 because it is starting or stopping.
+	Unready bool `json:"unready,omitempty"`
+	// Claim announces that the host wants to leave the balancer. Each such wish has a new random value.
+	Claim string `json:"claim,omitempty"`
+}
+
+// NeedsPeers reports whether the host's answer can depend on the other hosts.
+func (r Readiness) NeedsPeers() bool {
+	for _, state := range r.Copies {
+		if state != CopyServing {
+			return true
+		}
+	}
+	return false
+}
+
+// Peers is one committed snapshot of what the hosts have told the daemons.
+type Peers struct {
+	// Claim is the receiving host's own claim in the snapshot.
+	Claim string `json:"claim,omitempty"`
+	// Others lists the hosts that share an environment with the receiving one.
+	Others []Peer `json:"others,omitempty"`
+}
+
+// Peer is the last Readiness of another host.
+type Peer struct {
+	Readiness
+	// Absent says that the Readiness is not recent. It then only shows which environments the host has.
+	Absent bool `json:"absent,omitempty"`
+}
+
+const (
+	// PeersEvery is how often a daemon repeats Peers that have not changed.
+	PeersEvery = 2 * time.Second
+	// PeersTTL is how long a host relies on Peers. It outlasts a change of the host's daemon.
+	PeersTTL = 10 * time.Second
+)

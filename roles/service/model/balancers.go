@@ -1,0 +1,73 @@
+// This file defines what a host's proxy offers to the balancers in front of it, and which of them it believes.
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+)
+
+// ReadyPath is the path at which a host tells a balancer whether to send it visitors. It answers 200 or 503.
+const ReadyPath = "/.well-known/forgeyard/ready"
+
+// BalancersFile is the name of the file in a keeper's folder that holds its Balancers as JSON.
+const BalancersFile = "proxy.json"
+
+// Balancers lists the peers that may tell a host's proxy where a request came from.
+type Balancers struct {
+	// TrustedProxies lists the peers whose forwarding headers are believed: IP addresses, CIDR ranges and the word
+	// "private", or only the word "none".
+	TrustedProxies []string `json:"trusted_proxies,omitempty"`
+	// ProxyProtocol lists the IP addresses and CIDR ranges from which a header of the PROXY protocol is accepted.
+	ProxyProtocol []string `json:"proxy_protocol,omitempty"`
+}
+
+// TrustedRanges returns the addresses and ranges among TrustedProxies, or an error for an invalid entry.
+func (b Balancers) TrustedRanges() (ranges []netip.Prefix, err error) {
+	for _, entry := range b.TrustedProxies {
+		if entry == "none" && len(b.TrustedProxies) > 1 {
+			return nil, errors.New("none cannot stand beside other entries")
+		}
+		if entry == "none" || entry == "private" {
+			continue
+		}
+		prefix, err := parseRange(entry)
+		if err != nil {
+			return nil, err
+		}
+		ranges = append(ranges, prefix)
+	}
+	return ranges, nil
+}
+
+// ProxyProtocolRanges returns the entries of ProxyProtocol, or an error for an invalid one.
+func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
+	for _, entry := range b.ProxyProtocol {
+		prefix, err := parseRange(entry)
+		if err != nil {
+			return nil, err
+		}
+		if prefix.Bits() == 0 {
+			return nil, fmt.Errorf("%s would let every visitor choose an address", entry)
+		}
+		ranges = append(ranges, prefix)
+	}
+	return ranges, nil
+}
+
+// parseRange reads an IP address or a CIDR range. It converts IPv4 addresses in IPv6 notation, as the proxy does for peers.
+func parseRange(entry string) (netip.Prefix, error) {
+	prefix, err := netip.ParsePrefix(entry)
+	if address, notAddress := netip.ParseAddr(entry); notAddress == nil {
+		prefix, err = netip.PrefixFrom(address, address.BitLen()), nil
+	}
+	if err != nil {
+		return prefix, fmt.Errorf("%.80q is neither an IP address nor a CIDR range", entry)
+	}
+	const mappedBits = 96
+	if prefix.Addr().Is4In6() && prefix.Bits() >= mappedBits {
+		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()-mappedBits)
+	}
+	return prefix, nil
+}
