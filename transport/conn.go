@@ -26,6 +26,7 @@ type conn struct {
 
 	bulk          *bulkUse    // nil unless this side dialled it as a bulk connection
 	probeAnswered atomic.Bool // set when a probe of checkPath has come back
+	loss          lossMeter
 }
 
 func (c *conn) alive() bool { return c.qc.Context().Err() == nil }

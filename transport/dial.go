@@ -65,7 +65,7 @@ func (e *Endpoint) connTo(ctx context.Context, n fsm.NodeID) (c *conn, err error
 
 // reach returns a live connection to a node, and dials it if necessary.
 func (e *Endpoint) reach(ctx context.Context, n fsm.NodeID) (*conn, error) {
-	if c := e.peers.get(peerKey{pki.KindNode, n.String()}); c != nil {
+	if c := e.peers.get(nodeKey(n)); c != nil {
 		return c, nil
 	}
 	addr, ok := e.resolve(n)

@@ -170,7 +170,7 @@ func (e *Endpoint) BanNode(n fsm.NodeID, reason string) {
 
 // CloseNode closes every connection of a node with CodeRemoved and the given reason.
 func (e *Endpoint) CloseNode(n fsm.NodeID, reason string) {
-	for _, c := range e.peers.of(peerKey{pki.KindNode, n.String()}) {
+	for _, c := range e.peers.of(nodeKey(n)) {
 		c.close(&Error{Code: CodeRemoved, Message: reason})
 	}
 }

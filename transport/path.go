@@ -44,10 +44,16 @@ func (c *conn) checkPath() {
 			c.close(CodeNetwork.Because("the path drops UDP packets of %d bytes", packetSize))
 			return
 		}
-		if check.probing() && c.qc.SendDatagram(make([]byte, pathProbeSize)) != nil {
+		if check.probing() && c.sendProbe(make([]byte, pathProbeSize), diallingEnd) != nil {
 			return
 		}
 	}
+}
+
+// sendProbe sends a probe or its echo, with this end's counts of packets.
+func (c *conn) sendProbe(probe []byte, from connectionEnd) error {
+	c.counts().put(probe, from)
+	return c.qc.SendDatagram(probe)
 }
 
 // receivePathProbes handles path probes until the connection is closed. The accepting side echoes them, and the
@@ -60,7 +66,11 @@ func (c *conn) receivePathProbes() {
 		}
 		if c.dialled != "" {
 			c.probeAnswered.Store(true)
-		} else if c.qc.SendDatagram(probe) != nil {
+			c.compareCounts(probe, acceptingEnd)
+			continue
+		}
+		c.compareCounts(probe, diallingEnd)
+		if c.sendProbe(probe, acceptingEnd) != nil {
 			return
 		}
 	}

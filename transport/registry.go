@@ -18,6 +18,8 @@ type peerKey struct {
 
 func keyOf(s pki.Subject) peerKey { return peerKey{s.Kind, s.ID} }
 
+func nodeKey(n fsm.NodeID) peerKey { return peerKey{pki.KindNode, n.String()} }
+
 // maxRemembered limits the number of nodes whose last address is remembered.
 const maxRemembered = 1024
 

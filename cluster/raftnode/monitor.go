@@ -33,6 +33,7 @@ type monitor struct {
 	notice                adaptive.Notice
 	probeStall            stall
 	disk, postgres, links vitals.Series
+	loss                  vitals.LossSeries
 	leadingSince          time.Time       // zero while this node does not lead
 	installed             adaptive.Timers // the timers that the library and the transport were last given
 }
@@ -74,12 +75,35 @@ func (m *monitor) run() {
 	}
 }
 
-// sample adds the current value of each latency to its series.
+// sample adds the current value of each latency, and of the packet loss, to its series.
 func (m *monitor) sample() {
 	report := m.contact.report()
 	m.disk.Add(max(m.probe.result().Took, m.probeStall.total))
 	m.postgres.Add(report.PGLatency)
 	m.links.Add(report.PeerLatency)
+	m.loss.Add(m.leastPacketLoss())
+}
+
+// lossMeter is a Control that knows how many packets are lost between this node and another.
+type lossMeter interface {
+	PacketLoss(fsm.NodeID) (share float64, known bool)
+}
+
+// leastPacketLoss returns the share of lost packets on the best link to another voter.
+func (m *monitor) leastPacketLoss() (least float64, known bool) {
+	meter, measures := m.cfg.Control.(lossMeter)
+	if !measures {
+		return 0, false
+	}
+	for _, member := range m.replica.view().Members {
+		if member.Role != fsm.Voter {
+			continue
+		}
+		if share, counted := meter.PacketLoss(member.Node); counted && (!known || share < least) {
+			least, known = share, true
+		}
+	}
+	return least, known
 }
 
 // update evaluates the measurements, installs the resulting timers and publishes the resulting conditions.
@@ -95,10 +119,8 @@ func (m *monitor) update() {
 		Now: now, Term: m.lib.term(), AppliedTerm: m.replica.view().Term, Confirmed: confirmed, OwnsRole: m.contact.ownsRole(),
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
-	own := reports.Measurements{
-		Vitals: vitals.Vitals{Disk: m.disk.Range(), Postgres: m.postgres.Range(), Links: m.links.Range()}.ForFeature(m.replica.view().Feature),
-		Lapses: m.history.Lapses(),
-	}
+	measured := vitals.Vitals{Disk: m.disk.Range(), Postgres: m.postgres.Range(), Links: m.links.Range(), Loss: m.loss.Loss()}
+	own := reports.Measurements{Vitals: measured.ForFeature(m.replica.view().Feature), Lapses: m.history.Lapses()}
 	m.assessIfLeading(own, now)
 	fleet := m.contact.assessment(now)
 	trouble.FailedElections = m.history.FailedElections()

@@ -201,6 +201,26 @@ func TestSickDaemonIsFoundAlthoughTheOthersHavePeaks(t *testing.T) {
 	})
 }
 
+func TestWorkLeavesTheDaemonThatLosesPackets(t *testing.T) {
+	sample.Costly(t)
+	rough(t, func(t *testing.T, f *roughFleet) {
+		sick := f.Leader()
+		f.Net.LossAt(sick.Address(), 0.15)
+		f.pass(time.Minute)
+		require.Positive(t, f.Net.Stats().Dropped)
+
+		s := f.except(sick)[0].Status()
+		require.Equal(t, sick.Name, findingOf(s, health.CodeSick).Subject)
+		require.Regexp(t, `loses [12]\d % of its packets`, findingOf(s, health.CodeSick).Evidence)
+		require.NotEqual(t, sick.ID, s.Leader.Node)
+		require.False(t, slices.ContainsFunc(s.RoleRows, func(r health.RoleRow) bool { return r.Owner == sick.ID }))
+
+		f.Net.LossAt(sick.Address(), 0)
+		f.pass(30 * time.Second)
+		require.Zero(t, findingOf(f.Leader().Status(), health.CodeSick))
+	})
+}
+
 func TestEquallySlowFleetMovesNoRole(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {

@@ -23,6 +23,7 @@ type Network struct {
 	min   time.Duration
 	max   time.Duration
 	lags  map[netip.AddrPort]time.Duration
+	lossy map[netip.AddrPort]float64
 	holds map[netip.AddrPort]time.Time // until when
 	last  map[link]uint64              // the newest packet that arrived, in the order of sending
 	rate  int                          // bytes a second of one direction; 0 without bound
@@ -76,6 +77,7 @@ func New(seed uint64) *Network {
 		last:  map[link]uint64{},
 		spent: map[link]int{},
 		lags:  map[netip.AddrPort]time.Duration{},
+		lossy: map[netip.AddrPort]float64{},
 		holds: map[netip.AddrPort]time.Time{},
 		busy:  map[link]time.Time{},
 
@@ -182,6 +184,13 @@ func (n *Network) Lag(addr string, by time.Duration) {
 	n.lags[parse(addr)] = by
 }
 
+// LossAt drops a share of the packets from and to an address, as a bad network card does; 0 removes the fault.
+func (n *Network) LossAt(addr string, share float64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lossy[parse(addr)] = share
+}
+
 // Hold delays the packets from and to an address until a time from now has passed. To the others, its process seems paused.
 func (n *Network) Hold(addr string, d time.Duration) {
 	n.mu.Lock()
@@ -229,9 +238,9 @@ func (n *Network) send(from, to netip.AddrPort, payload []byte) {
 	defer n.mu.Unlock()
 	n.stats.Sent++
 	// Drawn for every packet, so that a cut does not shift the later draws.
-	lost := n.rnd.Float64() < n.bad.Loss
-	delay := n.min + n.upTo(n.max-n.min)
 	l := n.cable(link{from, to})
+	lost := n.rnd.Float64() < n.bad.Loss+n.lossy[l.from]+n.lossy[l.to]
+	delay := n.min + n.upTo(n.max-n.min)
 	slow := n.upTo(n.bad.Slow) + n.lags[l.from] + n.lags[l.to]
 	if len(n.holds) > 0 {
 		slow += max(0, time.Until(n.holds[l.from]), time.Until(n.holds[l.to]))

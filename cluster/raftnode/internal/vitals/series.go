@@ -53,11 +53,11 @@ func (s *Series) Add(sample time.Duration) {
 	s.smoothed = appendLimited(s.smoothed, median, samplesPerPeriod)
 }
 
-func appendLimited(list []time.Duration, d time.Duration, limit int) []time.Duration {
+func appendLimited[T time.Duration | Permille](list []T, sample T, limit int) []T {
 	if len(list) == limit {
 		list = slices.Delete(list, 0, 1)
 	}
-	return append(list, d)
+	return append(list, sample)
 }
 
 // Typical returns the newest smoothed sample, or 0.

@@ -1,4 +1,4 @@
-// Package vitals decides which daemon is sick, from the latencies that all daemons have measured. It is pure.
+// Package vitals decides which daemon is sick, from the latencies and the packet loss that all daemons have measured. It is pure.
 package vitals
 
 import (
@@ -17,17 +17,19 @@ const (
 	muchWorse = 5
 )
 
-// Vitals are a daemon's latencies during the last Period.
+// Vitals are a daemon's latencies and its packet loss during the last Period.
 type Vitals struct {
 	Disk     Range `cbor:"1,keyasint"` // the latency of an fsync
 	Postgres Range `cbor:"2,keyasint"` // the latency of a small write
 	Links    Range `cbor:"3,keyasint"` // the round-trip time to the nearest other voter
+	Loss     Loss  `cbor:"4,keyasint,omitzero"`
 }
 
 // ForFeature returns the vitals without the fields that may not be sent while feature version f is active.
 func (v Vitals) ForFeature(f fsm.FeatureVersion) Vitals {
 	if f < fsm.Feature9 {
 		v.Disk.Median, v.Postgres.Median, v.Links.Median = 0, 0, 0
+		v.Loss = Loss{}
 	}
 	return v
 }
@@ -74,7 +76,7 @@ func Diagnose(daemons []Daemon) Diagnosis {
 	return sick[0]
 }
 
-// symptom describes the first measure by which d is much slower than the others, if there is one.
+// symptom describes the first measure by which d is much worse than the others, if there is one.
 func symptom(d Daemon, all []Daemon) (reason string, found bool) {
 	for _, m := range measures() {
 		var others time.Duration
@@ -87,7 +89,7 @@ func symptom(d Daemon, all []Daemon) (reason string, found bool) {
 			return fmt.Sprintf("%s takes %s, and usually at most %s on the other daemons", m.name, rounded(own), rounded(others)), true
 		}
 	}
-	return "", false
+	return lossSymptom(d, all)
 }
 
 func rounded(d time.Duration) time.Duration { return max(time.Millisecond, d.Round(time.Millisecond)) }

@@ -88,3 +88,39 @@ func TestDaemonWithoutAMedianIsComparedByItsWorstLatency(t *testing.T) {
 	require.Zero(t, diagnose(fsm.Feature8))
 	require.Equal(t, fsm.NodeID{1}, diagnose(fsm.Feature9).Node)
 }
+
+func TestDiagnosePacketLoss(t *testing.T) {
+	const unknown = -1.0
+	losing := func(seconds int, share float64) []float64 { return slices.Repeat([]float64{share}, seconds) }
+	none, many := losing(60, 0), losing(60, 0.15)
+	for name, c := range map[string]struct {
+		daemons     [][]float64
+		feature     fsm.FeatureVersion
+		firstIsSick bool
+	}{
+		"one loses many":                  {[][]float64{many, none, none}, fsm.Feature9, true},
+		"and has reconnected":             {[][]float64{slices.Concat(many, losing(10, unknown), many[:1]), none, none}, fsm.Feature9, true},
+		"before feature version 9":        {[][]float64{many, none, none}, fsm.Feature8, false},
+		"for twenty seconds":              {[][]float64{slices.Concat(none, many[:20]), none, none}, fsm.Feature9, false},
+		"it has recovered":                {[][]float64{slices.Concat(many, none[:1]), none, none}, fsm.Feature9, false},
+		"it is back from an outage":       {[][]float64{slices.Concat(many, losing(60, unknown), many[:1]), none, none}, fsm.Feature9, false},
+		"one loses a few":                 {[][]float64{losing(60, 0.03), none, none}, fsm.Feature9, false},
+		"the whole network loses many":    {[][]float64{many, losing(60, 0.1), losing(60, 0.1)}, fsm.Feature9, false},
+		"two daemons share one bad link":  {[][]float64{many, many}, fsm.Feature9, false},
+		"the others have not counted yet": {[][]float64{many, nil, nil}, fsm.Feature9, false},
+	} {
+		var daemons []Daemon
+		for i, measured := range c.daemons {
+			var s LossSeries
+			for _, share := range measured {
+				s.Add(share, share != unknown)
+			}
+			daemons = append(daemons, Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: Vitals{Loss: s.Loss()}.ForFeature(c.feature), CanWork: true})
+		}
+		var want Diagnosis
+		if c.firstIsSick {
+			want = Diagnosis{Node: daemons[0].Node, Reason: "it loses 15 % of its packets, and the other daemons at most 1 %"}
+		}
+		require.Equal(t, want, Diagnose(daemons), name)
+	}
+}

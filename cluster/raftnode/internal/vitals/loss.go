@@ -1,0 +1,67 @@
+// This file decides whether a daemon loses many more packets than the others.
+
+package vitals
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Permille is a share of packets, in thousandths.
+type Permille uint16
+
+// lossy is the share of lost packets from which a daemon can be sick. docs/operations.md lists it.
+const lossy Permille = 50
+
+// Loss is the share of packets that a daemon has lost on its best link to another voter. If even that link is bad, the
+// cause lies with this daemon.
+type Loss struct {
+	Least  Permille `cbor:"1,keyasint,omitempty"` // the minimum during the last Period; 0 until a whole one has been measured
+	Median Permille `cbor:"2,keyasint,omitempty"` // at least 1, or 0 if nothing has been measured
+}
+
+// LossSeries holds the samples of one Period. The zero value is empty.
+type LossSeries struct {
+	samples []Permille
+	missed  int // the number of consecutive failed measurements
+}
+
+// Add appends the share of lost packets, from 0 to 1. The series starts again if that has been unknown for half a Period.
+// A shorter gap changes nothing, because a lossy link also loses connections, and each new one must first count packets.
+func (s *LossSeries) Add(share float64, known bool) {
+	if !known {
+		if s.missed++; s.missed >= samplesPerPeriod/2 {
+			*s = LossSeries{}
+		}
+		return
+	}
+	s.missed = 0
+	s.samples = appendLimited(s.samples, max(1, Permille(share*1000)), samplesPerPeriod)
+}
+
+// Loss summarizes the series.
+func (s *LossSeries) Loss() (l Loss) {
+	sorted := slices.Sorted(slices.Values(s.samples))
+	if len(sorted) > 0 {
+		l.Median = sorted[len(sorted)/2]
+	}
+	if len(sorted) == samplesPerPeriod {
+		l.Least = sorted[0]
+	}
+	return l
+}
+
+// lossSymptom describes d's loss of packets, if it is much worse than that of the others.
+func lossSymptom(d Daemon, all []Daemon) (reason string, found bool) {
+	var others Permille
+	for _, other := range all {
+		if other.Node != d.Node && other.CanWork {
+			others = max(others, other.Vitals.Loss.Median)
+		}
+	}
+	own := d.Vitals.Loss
+	if others == 0 || int(own.Least) < max(int(lossy), muchWorse*int(others)) {
+		return "", false
+	}
+	return fmt.Sprintf("it loses %d %% of its packets, and the other daemons at most %d %%", own.Median/10, (others+9)/10), true
+}

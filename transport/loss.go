@@ -1,0 +1,114 @@
+// This file measures how many packets the network loses between two nodes.
+//
+// QUIC's own count of lost packets is far too low for that, because it leaves out acknowledgements and the packets that
+// it resends after a timeout. The two ends therefore exchange their counts of sent and received packets, in the padding
+// of the path probes. An earlier release ignores that padding.
+
+package transport
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/fsm"
+)
+
+const (
+	// lossSamples is the number of exchanges that a connection remembers. They span about 20 seconds.
+	lossSamples = 5
+	// lossSampleLife is how long after its last exchange a connection still counts.
+	lossSampleLife = 3 * pathProbeEvery * time.Second
+	// minLossPackets is the number of packets below which the share of lost ones is mostly chance.
+	minLossPackets = 50
+)
+
+// PacketLoss returns the share of the packets to and from a node that were lost in about the last 20 seconds, from 0 to 1.
+// It returns false if too few packets were counted, or if the node's release does not report its counts.
+func (e *Endpoint) PacketLoss(node fsm.NodeID) (share float64, known bool) {
+	var total packetCounts
+	for _, c := range e.peers.of(nodeKey(node)) {
+		total = total.plus(c.loss.recent(time.Now()))
+	}
+	if total.sent < minLossPackets {
+		return 0, false
+	}
+	return max(0, 1-float64(total.received)/float64(total.sent)), true
+}
+
+type packetCounts struct{ sent, received uint64 }
+
+func (p packetCounts) plus(q packetCounts) packetCounts {
+	return packetCounts{p.sent + q.sent, p.received + q.received}
+}
+
+// connectionEnd says whose counts a probe carries. An earlier release echoes the dialler's counts, and sends none of its own.
+type connectionEnd byte
+
+const (
+	diallingEnd connectionEnd = iota + 1
+	acceptingEnd
+)
+
+// countsSize is the size of a connectionEnd and two counts.
+const countsSize = 1 + 8 + 8
+
+// put writes the counts of one end to the start of a probe.
+func (p packetCounts) put(probe []byte, of connectionEnd) {
+	if len(probe) >= countsSize {
+		probe[0] = byte(of)
+		binary.BigEndian.PutUint64(probe[1:], p.sent)
+		binary.BigEndian.PutUint64(probe[9:], p.received)
+	}
+}
+
+// countsIn returns the counts in a probe, if it carries those of the given end.
+func countsIn(probe []byte, of connectionEnd) (packetCounts, bool) {
+	if len(probe) < countsSize || connectionEnd(probe[0]) != of {
+		return packetCounts{}, false
+	}
+	return packetCounts{binary.BigEndian.Uint64(probe[1:]), binary.BigEndian.Uint64(probe[9:])}, true
+}
+
+// lossMeter remembers the sum of both ends' counts at the last exchanges of one connection.
+type lossMeter struct {
+	mu      sync.Mutex
+	samples []packetCounts // oldest first
+	updated time.Time
+}
+
+func (m *lossMeter) add(both packetCounts, now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if n := len(m.samples); n > 0 && (both.sent < m.samples[n-1].sent || both.received < m.samples[n-1].received) {
+		return // A later probe has overtaken this one.
+	}
+	if len(m.samples) == lossSamples {
+		m.samples = slices.Delete(m.samples, 0, 1)
+	}
+	m.samples, m.updated = append(m.samples, both), now
+}
+
+// recent returns the packets between the oldest exchange and the newest one.
+func (m *lossMeter) recent(now time.Time) packetCounts {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.samples) == 0 || now.Sub(m.updated) > lossSampleLife {
+		return packetCounts{}
+	}
+	first, last := m.samples[0], m.samples[len(m.samples)-1]
+	return packetCounts{last.sent - first.sent, last.received - first.received}
+}
+
+func (c *conn) counts() packetCounts {
+	stats := c.qc.ConnectionStats()
+	return packetCounts{stats.PacketsSent, stats.PacketsReceived}
+}
+
+// compareCounts records the counts that the other end has put into a probe.
+func (c *conn) compareCounts(probe []byte, from connectionEnd) {
+	if theirs, ok := countsIn(probe, from); ok {
+		c.loss.add(theirs.plus(c.counts()), time.Now())
+	}
+}
