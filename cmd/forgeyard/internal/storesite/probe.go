@@ -4,6 +4,7 @@ package storesite
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	probeEvery = 4 * time.Minute
 	// reprobeEvery applies after a failed probe, and after any other request to the bucket has failed.
 	reprobeEvery = 3 * time.Second
+	// foreignEvery applies once two probes in a row have found another site's name, which can last for weeks.
+	foreignEvery = 30 * time.Second
 	probeTimeout = 15 * time.Second
 )
 
@@ -25,6 +28,7 @@ type Condition struct {
 
 	at         time.Time
 	generation fsm.Generation
+	foreign    int // the number of probes in a row that have returned ErrOtherSite
 }
 
 func isBucket(storeURL string) bool { return strings.HasPrefix(storeURL, "s3:") }
@@ -42,10 +46,14 @@ func (k *Keeper) BucketCondition() (c Condition, ok bool) {
 
 // due reports whether c must be replaced. suspect is set if something since that probe may have changed its result.
 func (c Condition) due(now time.Time, generation fsm.Generation, suspect bool) bool {
-	if suspect || c.Health != nil || c.Ownership != nil {
-		return now.Sub(c.at) >= reprobeEvery
+	age := now.Sub(c.at)
+	switch {
+	case !suspect && c.foreign > 1 && generation == c.generation:
+		return age >= foreignEvery
+	case suspect || c.Health != nil || c.Ownership != nil:
+		return age >= reprobeEvery
 	}
-	return generation != c.generation || now.Sub(c.at) >= probeEvery
+	return generation != c.generation || age >= probeEvery
 }
 
 func (k *Keeper) probeIfDue(ctx context.Context) {
@@ -65,6 +73,9 @@ func (k *Keeper) probeIfDue(ctx context.Context) {
 		if c.Latency = checked.Sub(began); c.Ownership == nil {
 			c.Latency = min(c.Latency, time.Since(checked))
 		}
+	}
+	if errors.Is(c.Ownership, ErrOtherSite) {
+		c.foreign = last.foreign + 1
 	}
 	c.at = time.Now()
 	k.condition.Store(&c)

@@ -30,6 +30,8 @@ func TestProbeIsRepeatedSoonOnlyAfterTrouble(t *testing.T) {
 		"requests keep failing":    {Condition{at: now.Add(-time.Second), generation: 1}, true, false},
 		"unusable":                 {Condition{at: now.Add(-reprobeEvery), generation: 1, Health: failure}, false, true},
 		"another site's":           {Condition{at: now.Add(-reprobeEvery), generation: 1, Ownership: failure}, false, true},
+		"another site's for long":  {Condition{at: now.Add(-reprobeEvery), generation: 1, Ownership: failure, foreign: 2}, false, false},
+		"and then taken over":      {Condition{at: now.Add(-reprobeEvery), generation: 1, Ownership: failure, foreign: 2}, true, true},
 		"a recovery has been made": {Condition{at: now}, false, true},
 	} {
 		require.Equal(t, c.want, c.last.due(now, 1, c.suspect), name)

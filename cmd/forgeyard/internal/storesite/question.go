@@ -28,10 +28,14 @@ const (
 )
 
 // Each request to a bucket is billed, so a daemon looks for a question only every bucketPoll, and the asker waits longer.
+// At this interval the polls of three daemons add up to 194,000 requests a month.
 const (
-	bucketPoll     = 15 * time.Second
+	bucketPoll     = 40 * time.Second
 	bucketPatience = bucketPoll + 5*time.Second
 )
+
+// RecoveryTimeout is the time that a client should allow a recovery, including its wait for another site's answer.
+const RecoveryTimeout = time.Minute + bucketPatience
 
 // pollsBucket reports whether a daemon that last read the question so long ago must read it again. Every daemon polls, because a
 // clone of some machines takes the others for its own, and because the leader may be the one that cannot reach the bucket.
@@ -60,7 +64,7 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	var a answer
 	pause := lookEvery
 	if patience >= bucketPatience {
-		pause = time.Second
+		pause = bucketPatience / 15
 	}
 	for end := time.Now().Add(patience); user == "" && time.Now().Before(end); {
 		select {

@@ -108,6 +108,7 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, err)
 		return
 	}
+	AllowRecoveryTime(w)
 	p, err := k.Recover(r.Context(), req)
 	was := "no site"
 	if p.Store.Site.Generation != 0 {
@@ -117,6 +118,12 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 		access.Describe(r.Context(), "artifact store", was+" -> "+p.Site.String())
 	}
 	reply(w, p, err)
+}
+
+// AllowRecoveryTime extends the server's deadline for an answer, which leaves too little time after the wait for a bucket.
+func AllowRecoveryTime(w http.ResponseWriter) {
+	// This fails only if the writer has no deadline, or if the client has gone.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(RecoveryTimeout))
 }
 
 func reply(w http.ResponseWriter, p model.StoreRecovery, err error) {

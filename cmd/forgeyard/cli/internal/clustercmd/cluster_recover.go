@@ -5,7 +5,6 @@ package clustercmd
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -33,7 +32,7 @@ func (a *app) recoverDatabaseCommand() *cobra.Command {
 		Example: "  forgeyard cluster recover database --dry-run\n  forgeyard cluster recover database --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if !c.Flags().Changed("timeout") {
-				a.Timeout = time.Minute // whole tables are read
+				a.Timeout = storesite.RecoveryTimeout
 			}
 			ctx := c.Context()
 			var plan model.DatabaseRecovery

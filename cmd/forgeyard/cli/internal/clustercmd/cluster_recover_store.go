@@ -3,8 +3,6 @@
 package clustercmd
 
 import (
-	"time"
-
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -32,7 +30,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 		Example: "  forgeyard cluster recover store --dry-run\n  forgeyard cluster recover store --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if !c.Flags().Changed("timeout") {
-				a.Timeout = time.Minute // other sites get time to answer
+				a.Timeout = storesite.RecoveryTimeout
 			}
 			ctx := c.Context()
 			var plan model.StoreRecovery

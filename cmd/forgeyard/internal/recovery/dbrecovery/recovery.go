@@ -192,6 +192,7 @@ func (r Recovery) serve(w http.ResponseWriter, req *http.Request, leader *leader
 		return model.DatabaseRecovery{}, errUnconfirmed
 	}
 	access.Describe(req.Context(), "postgresql", "")
+	storesite.AllowRecoveryTime(w)
 	ctx, cancel := context.WithTimeout(req.Context(), recoveryTimeout)
 	defer cancel()
 	text, err := leader.Do(ctx, body.StoreChoices)
