@@ -272,12 +272,12 @@ func (p *parser) separator(open token, closing string) error {
 
 // unclosed says which bracket is open when the file ends inside it; any other error passes.
 func (p *parser) unclosed(open token, closing string, err error) error {
-	if p.tok.kind != tokEnd {
+	if atEnd := p.tok.kind == tokEnd && p.tok.off == len(p.src); !atEnd {
 		return err
 	}
 	var e *Error
-	if errors.As(err, &e) && !strings.HasSuffix(e.Message, "the end of the file") {
-		return err // an inner bracket was named already
+	if errors.As(err, &e) && e.Span != p.tok.span {
+		return err // The error points at an inner bracket.
 	}
 	return p.doc.errorAt(open.span, "this `%s` is never closed with `%s`", open.text, closing)
 }
