@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -31,11 +32,13 @@ func (a api) reject(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	if why := strings.Join(strings.Fields(store.Text(in.Reason, maxRejection)), " "); why != "" {
 		reason += ": " + why
 	}
+	var rejections []bool
 	p, err := a.change(r, func(b *pgx.Batch, id, caller string) {
 		b.Queue(`WITH cancelled AS (UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending' RETURNING id)
 			INSERT INTO forge.rejections SELECT id, $3 FROM cancelled`, id, caller, reason)
+		query.Rows(b, &rejections, pgx.RowTo[bool], `SELECT true FROM forge.rejections WHERE promotion_id = $1`, id)
 	})
-	if err == nil && (p.State != model.Cancelled || !strings.HasPrefix(p.Reason, rejected)) {
+	if err == nil && len(rejections) == 0 {
 		err = wrongState(p, rejected)
 	}
 	return http.StatusOK, p, err
