@@ -92,14 +92,20 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
 }
 
-// The lab's own PostgreSQL stands for a managed one.
+// The lab's own PostgreSQL stands for a managed one. Its authority is private, and the schema public belongs to the provider.
 func TestStartWithThreeMachines(t *testing.T) {
 	m := newThreeMachines(newLab(t, patroniPackages))
 	m.managed = true
+	m.giveSchemaToProvider()
+	m.useNode()
+	m.run("sudo install -m 644 db.crt /srv/share")
+	m.root(outside, `cd $(mktemp -d); cp /srv/share/db.crt .; printf 'FROM localhost/shop:ci\nCOPY db.crt /etc/\n' | podman build -q -t localhost/shop:ci -f - .
+cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar`)
 	m.writeFiles("server")
+	m.run("cat >service.yaml <<'E'\n" + neighbours.ShopService + "E")
 	m.writeFiles("availability")
 	m.run("sed -i '/# Patroni$/d' production.yaml")
-	m.variables = m.commands("A managed service")
+	m.variables = m.commands("A managed service") + m.blockAfter("availability", "and name it in the URLs", "sh")
 	m.pointDNS(serverName, 11, m.shell, outside)
 	for _, host := range allMachines {
 		m.prepareMachine(host)
@@ -108,11 +114,19 @@ func TestStartWithThreeMachines(t *testing.T) {
 		m.root(host, "echo 10.0.0.1 db.example.org >>/etc/hosts")
 	}
 	m.follow("The application's database")
-	m.run(m.variables + `cp /srv/share/shop.tar .; psql "$shop" -c 'CREATE TABLE orders (id bigint)'`)
+	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh")) // A rehearsal must leave the right to create tables.
+	m.run("cp /srv/share/shop.tar .")
 	m.follow("Start with three")
 	m.run(m.inLab.Replace(m.manual("recovery", "Back up the fleet", "sh")))
 	m.requireServing("first", allMachines...)
 	require.Equal(t, "stored\n", m.outside.run(visit+"/cgi-bin/order?1"))
+}
+
+// giveSchemaToProvider does what Azure does: the administrator is a member of the role that owns the schema public of new databases.
+func (m *threeMachines) giveSchemaToProvider() {
+	const script = `cd $LAB/pg; runuser -u postgres -- psql -h $PWD -v ON_ERROR_STOP=1 -d template1 \
+		-c 'CREATE ROLE provider ROLE admin' -c 'ALTER SCHEMA public OWNER TO provider'`
+	m.must(m.script("hub", "bash", "-euc", script))
 }
 
 // newThreeMachines has an application with a further secret and without a volume, and the guide's bucket.

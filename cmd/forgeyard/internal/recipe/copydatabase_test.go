@@ -123,3 +123,19 @@ func TestCopyRefusesAnotherCollation(t *testing.T) {
 	f.refuses("TEMPLATE template0 ENCODING 'UTF8' LC_COLLATE 'C' LC_CTYPE 'C'", f.url("secret"))
 	f.copies(f.url("secret"), "--allow-other-collation")
 }
+
+func TestCopyTakesTheAuthorityIntoTheContainer(t *testing.T) {
+	f := newCopyFixture(t)
+	file := filepath.Join(t.TempDir(), "the db.crt")
+	url := f.url("secret") + "&sslrootcert=" + strings.ReplaceAll(file, " ", "%20")
+	f.refuses("must name a certificate on this machine", url)
+
+	// The test's server has no TLS, so psql shows the file that it would use.
+	const showingTool = "#!/bin/sh\nfor arg; do case $arg in *sslrootcert=*) cat \"${arg##*sslrootcert=}\" >&2;; esac; done; exec \"$TOOLS/psql\" \"$@\"\n"
+	require.NoError(t, os.WriteFile(filepath.Join(f.dir, "psql"), []byte(showingTool), 0o755))
+	require.NoError(t, os.WriteFile(file, []byte("first line\nsecond line"), 0o644))
+	out, err := f.run(url)
+	require.NoError(t, err, out)
+	assert.Contains(t, out, "first line\nsecond line\n")
+	assert.True(t, f.copied())
+}

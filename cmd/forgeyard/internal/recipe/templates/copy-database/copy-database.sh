@@ -7,6 +7,7 @@
 #   --allow-older-server      copy although the target has an older major version
 #   --allow-other-collation   copy although the target has another encoding or sorts text differently
 #
+# If the URL has sslrootcert=FILE, that is a file on this machine.
 # Stop the application first, because rows that it writes during the copy are not copied. The source is never changed.
 set -euo pipefail
 
@@ -38,6 +39,15 @@ target="${BASH_REMATCH[1]}@${BASH_REMATCH[4]}" password=${BASH_REMATCH[3]}
 password=${password//\\/%5C}
 printf -v password %b "${password//%/\\x}"
 
+# The container does not have the authority's file, so it follows the password on standard input.
+authority=''
+pattern='[?&]sslrootcert=([^&]+)'
+if [[ $target =~ $pattern ]] && [ "${BASH_REMATCH[1]}" != system ]; then
+	file=${BASH_REMATCH[1]//\\/%5C}
+	printf -v file %b "${file//%/\\x}"
+	authority=$(cat -- "$file") && [ -n "$authority" ] || fail "the URL's sslrootcert must name a certificate on this machine, and $file is none"
+fi
+
 # This part runs in a container of the environment, which has the programs of the source's version.
 IFS= read -r -d '' copy <<'END' || true
 set -eu
@@ -45,6 +55,13 @@ target=$1 allow_older=$3 allow_collation=$4
 user=${POSTGRES_USER:-postgres}
 database=${2:-${POSTGRES_DB:-$user}}
 IFS= read -r password
+authority=$(cat)
+if [ -n "$authority" ]; then
+	file=$(mktemp)
+	trap 'rm "$file"' EXIT
+	printf '%s\n' "$authority" >"$file"
+	target="$target&sslrootcert=$file" # The last value of an option counts.
+fi
 
 ask_source() { psql -XAt -U "$user" -d "$database" -c "$1"; }
 ask_target() { PGPASSWORD=$password psql -XAtw -d "$target" -c "$1"; }
@@ -81,4 +98,4 @@ pg_dump -U "$user" -d "$database" -Fc -Z0 |
 echo "The database $database has been copied."
 END
 
-forgeyard env exec "$environment" -i --limit 24h -- sh -c "$copy" sh "$target" "$database" $allow_older $allow_collation <<<"$password"
+forgeyard env exec "$environment" -i --limit 24h -- sh -c "$copy" sh "$target" "$database" $allow_older $allow_collation <<<"$password"$'\n'"$authority"
