@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
+	services "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -64,6 +65,7 @@ type Fleet struct {
 	certificateDays  *int                // nil: the default
 	agentFlags       map[string][]string // by host, or for "all"
 	dockerAccess     []string            // agents, by their agentKey
+	balancers        services.Balancers
 }
 
 // Of lists the hosts that have a role.
@@ -85,6 +87,8 @@ type description struct {
 
 	PrivateAddresses map[string]string `yaml:"private_addresses"`
 	CertificateDays  *int              `yaml:"certificate_days"`
+	TrustedProxies   []string          `yaml:"trusted_proxies"`
+	ProxyProtocol    []string          `yaml:"proxy_protocol"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -142,7 +146,7 @@ func (f *Fleet) readDescription() error {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
 		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, " +
-			"private_addresses, certificate_days and docker_access"
+			"private_addresses, trusted_proxies, proxy_protocol, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
 			"into []string", "into a list", "into map[string]string", "into pairs like {HOST: ADDRESS}", "into int", "into a whole number").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
@@ -154,6 +158,9 @@ func (f *Fleet) readDescription() error {
 		return errFolder.Because("%s: %v", file, err).Hinted("give each name or address once, without user, scheme or port")
 	}
 	if err := errors.Join(checkCertificateDays(d.CertificateDays), d.checkPrivateAddresses()); err != nil {
+		return errFolder.Because("%s: %v", file, err)
+	}
+	if f.balancers, err = d.balancers(); err != nil {
 		return errFolder.Because("%s: %v", file, err)
 	}
 	f.certificateDays, f.privateAddresses = d.CertificateDays, d.PrivateAddresses

@@ -210,6 +210,11 @@ func (h HostFiles) writeHost(ca *pki.Authority, host string) error {
 			}
 		}
 	}
+	if p.DeployHost {
+		for _, file := range h.fleet.keeperFiles() {
+			manifest, generated[file.Source] = append(manifest, file.File), file.content
+		}
+	}
 	return errors.Join(
 		writeGenerated(dir, generated), writeManifest(dir, manifest), h.linkBinary(dir),
 		replace(filepath.Join(dir, markFile), fmt.Appendf(nil, "%s of cluster %s\n", h.fleet.NameOf(host), ca.Cluster()), 0o600),

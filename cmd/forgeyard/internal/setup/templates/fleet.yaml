@@ -11,8 +11,14 @@ deploy_hosts: []
 agent_flags:
   all: [--slots, "2"]
 
-# Flags of forgeyard host keep, such as [--trusted-proxies, "private,100.64.0.0/10"].
+# Flags of forgeyard host keep, such as [--log-size, 1GiB].
 keeper_flags: []
+
+# The TCP balancers that tell the hosts each visitor's address with the PROXY protocol.
+# proxy_protocol: [10.0.0.2]
+
+# The peers whose X-Forwarded-* headers the hosts believe. Behind a TCP balancer without the PROXY protocol, write [none].
+# trusted_proxies: [private, 100.64.0.0/10]
 
 # Where listen: private:PORT opens a port, for each of deploy_hosts that is not listed by a private IP address, such as
 # {db.example.org: 10.0.0.31}. With the word local, only that machine and its containers reach the port.

@@ -210,6 +210,7 @@ while read -r owner mode unit file path; do
 			;;
 		esac
 	fi
+	[ "$owner" != root ] || mkdir -p "$(dirname "$root$path")"
 	directory "$owner" "$(dirname "$root$path")"
 	{{if .TellsKeeperItsAddress}}readdress "$file" "$path" || {{end}}outdate "$unit"
 	put "$owner" "$mode" "$file" "$root$path"
@@ -247,6 +248,10 @@ for path in $(awk 'NR == FNR { wanted[$5]; next } !($2 in wanted) { print $2 }' 
 done
 
 systemctl daemon-reload
+{{- if .DeployHost}}
+# The target orders a shutdown only while it is active, and a keeper that runs already has not started it.
+systemctl start --no-block forgeyard-runtime.target
+{{- end}}
 for unit in{{range .Units}} {{.}}{{end}}; do
 	case $(systemctl show --property SubState --value $unit) in auto-restart* | failed) systemctl stop $unit && systemctl reset-failed $unit 2>/dev/null || true ;; esac
 	systemctl enable --quiet --now --no-block $unit

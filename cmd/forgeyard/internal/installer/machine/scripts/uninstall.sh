@@ -15,6 +15,16 @@ for unit in $units; do
 	systemctl reset-failed $unit 2>/dev/null || true
 	rm -rf "$root/etc/systemd/system/$unit" "$root/etc/systemd/system/$unit.d"
 done
+case $units in *forgeyard-keeper.service*)
+	systemctl stop forgeyard-runtime.target 2>/dev/null || true
+	for file in "$root"/etc/systemd/system/*.d/forgeyard-runtime.conf; do
+		rm -f "$file"
+		rmdir "${file%/*}" 2>/dev/null || true
+	done
+	rm -f "$root/etc/systemd/system/forgeyard-runtime.target" "$root/etc/needrestart/conf.d/forgeyard.conf" "$root/var/lib/forgeyard-host/proxy.json"
+	rmdir "$root/etc/needrestart/conf.d" "$root/etc/needrestart" 2>/dev/null || true
+	;;
+esac
 for user in $users; do # its user manager, which served Podman, would keep the user from being deleted
 	if [ -z "$root" ] && agent=$(id -u $user 2>/dev/null) && [ -e "/etc/systemd/system/user@$agent.service.d/forgeyard.conf" ]; then
 		loginctl disable-linger $user || true

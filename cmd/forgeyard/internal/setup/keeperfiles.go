@@ -1,0 +1,51 @@
+// This file lists the files of a deploy host that take effect without a restart of its keeper: the order of a shutdown, the
+// exception for needrestart, and the balancers that the proxy believes.
+
+package setup
+
+import (
+	"encoding/json"
+	"fmt"
+
+	services "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// keeperFile is a file of a deploy host with its content.
+type keeperFile struct {
+	File
+	content []byte
+}
+
+// keeperFiles returns the same files for every deploy host. uninstall.sh names them too.
+func (f Fleet) keeperFiles() (files []keeperFile) {
+	add := func(name, path string, content []byte) {
+		// A file below extra is deleted from the host's folder when it is no longer generated.
+		files = append(files, keeperFile{File{"root", 0o644, NoUnit, DeployHost.folder() + "/extra/" + name, path}, content})
+	}
+	addTemplate := func(name, path string) { add(name, path, render(name, page{})) }
+	const units = "/etc/systemd/system/"
+	addTemplate("forgeyard-runtime.target", units+"forgeyard-runtime.target")
+	addTemplate("keeper-stop.conf", units+string(KeeperUnit)+".d/10-stop.conf") // it sorts before an operator's override.conf
+	// These are the scopes of Podman's and Docker's containers, the user managers that hold rootless ones, and WireGuard's tunnels.
+	for _, pattern := range []string{"libpod-.scope", "docker-.scope", "user@.service", "wg-quick@.service"} {
+		addTemplate("before-runtime.conf", units+pattern+".d/forgeyard-runtime.conf")
+	}
+	addTemplate("needrestart.conf", "/etc/needrestart/conf.d/forgeyard.conf")
+	if len(f.balancers.TrustedProxies)+len(f.balancers.ProxyProtocol) > 0 {
+		text, _ := json.MarshalIndent(f.balancers, "", "  ") // only strings
+		add(services.BalancersFile, "/var/lib/forgeyard-host/"+services.BalancersFile, append(text, '\n'))
+	}
+	return files
+}
+
+// balancers returns the checked lists of trusted_proxies and proxy_protocol.
+func (d description) balancers() (services.Balancers, error) {
+	b := services.Balancers{TrustedProxies: d.TrustedProxies, ProxyProtocol: d.ProxyProtocol}
+	if _, err := b.TrustedRanges(); err != nil {
+		return b, fmt.Errorf("trusted_proxies: %w; write it like [private, 100.64.0.0/10] or [none]", err)
+	}
+	if _, err := b.ProxyProtocolRanges(); err != nil {
+		return b, fmt.Errorf("proxy_protocol: %w; list the addresses of your balancers, like [10.0.0.2, 10.0.1.0/24]", err)
+	}
+	return b, nil
+}

@@ -1,0 +1,53 @@
+// This file tests the balancers of fleet.yaml.
+
+package setup
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestBalancersChangeWithoutARestart(t *testing.T) {
+	const machines = "daemons: [a]\ndeploy_hosts: [b]\n"
+	f := writeFolder(t, machines, true)
+	reopen := func(settings string) (manifest []File, unit []byte, err error) {
+		require.NoError(t, os.WriteFile(descriptionFile(f.Dir), []byte(machines+settings), 0o600))
+		if f, err = Open(f.Dir); err != nil {
+			return nil, nil, err
+		}
+		if unit, err = os.ReadFile(filepath.Join(f.HostDir("b"), string(KeeperUnit))); err == nil {
+			manifest, err = f.HostFiles().Manifest("b")
+		}
+		return manifest, unit, err
+	}
+	plain, plainUnit, err := reopen("")
+	require.NoError(t, err)
+
+	manifest, unit, err := reopen("proxy_protocol: [10.0.0.2, \"fd00::/64\"]\ntrusted_proxies: [none]\n")
+	require.NoError(t, err)
+	require.Equal(t, plainUnit, unit)
+	added := File{"root", 0o644, NoUnit, "host/extra/proxy.json", "/var/lib/forgeyard-host/proxy.json"}
+	require.Equal(t, append(slices.Clone(plain), added), manifest)
+	text, err := os.ReadFile(filepath.Join(f.HostDir("b"), added.Source))
+	require.NoError(t, err)
+	require.JSONEq(t, `{"trusted_proxies": ["none"], "proxy_protocol": ["10.0.0.2", "fd00::/64"]}`, string(text))
+
+	manifest, _, err = reopen("proxy_protocol: []\n")
+	require.NoError(t, err)
+	require.Equal(t, plain, manifest)
+
+	for settings, want := range map[string]string{
+		"proxy_protocol: true":              "into a list",
+		"proxy_protocol: [lb.example.org]":  `proxy_protocol: "lb.example.org" is neither an IP address nor a CIDR range`,
+		"proxy_protocol: [0.0.0.0/0]":       "would let every visitor choose an address",
+		"trusted_proxies: [none, 10.0.0.2]": "trusted_proxies: none cannot stand beside other entries",
+	} {
+		_, _, err := reopen(settings)
+		require.ErrorContains(t, err, want)
+		require.ErrorContains(t, err, "FY-FLEET-001")
+	}
+}
