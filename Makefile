@@ -107,9 +107,8 @@ race: build postgres git ## the tests that run in one process, except the costly
 racebuild:
 	@GOGC=400 go list -race -export -test -deps $$(.ci/packages race) >/dev/null
 
-# Two packages run at once. With three, suites of real processes overlap, and their jobs, which have a low priority, time out on 2 cores.
 e2e: build postgres programs ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
-	$(NO_INLINING) $(WITHPG) go test -tags e2e -vet=off -p 2 -timeout 80m $(TESTFLAGS) $$(.ci/packages e2e)
+	$(NO_INLINING) PACKAGES_AT_ONCE=$(PACKAGES_AT_ONCE) $(WITHPG) .ci/e2e $(TESTFLAGS)
 
 # The tests of e2e often wait, so work without deadlines runs beside them, at the lowest priority.
 ci: ## what continuous integration runs: test, e2e, lint, race and demo

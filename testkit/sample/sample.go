@@ -1,5 +1,5 @@
 // Package sample decides how much of a test runs in make test and make race. make e2e runs every test and every case of each
-// package whose tests import it.
+// package whose tests call Costly, Of, Count or Reaching.
 package sample
 
 import (
@@ -27,7 +27,7 @@ func currentTier() tier {
 // Long marks a test that takes seconds. make test skips it, in order to finish within ten minutes on a fresh machine.
 func Long(t *testing.T) {
 	if currentTier() == testTier {
-		t.Skip("a long test; make race and make e2e run it")
+		t.Skip("a long test; make race runs it")
 	}
 }
 
