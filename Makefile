@@ -60,32 +60,12 @@ tutorial:
 
 programs: git tutorial
 	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, crane, ko, MinIO, Gitea and actionlint. What is missing is installed now."
-	@.ci/ensure-program pgbouncer pgbouncer
-	@.ci/ensure-program chromium chromium fonts-dejavu-core
-	@.ci/ensure-program certutil libnss3-tools
-	@.ci/ensure-program curl curl
-	@.ci/ensure-program nginx nginx-light
-	@.ci/ensure-program openssl openssl
-	@.ci/ensure-program systemd-analyze systemd
-	@.ci/ensure-program podman podman
-	@.ci/ensure-program runc runc
-	@.ci/ensure-program slirp4netns slirp4netns
-	@.ci/ensure-program newuidmap uidmap
-	@.ci/ensure-program /usr/lib/podman/netavark netavark
-	@.ci/ensure-program /usr/lib/podman/aardvark-dns aardvark-dns
-	@.ci/ensure-program dockerd docker.io
-	@.ci/ensure-program ip iproute2
-	@.ci/ensure-program iptables iptables
-	@.ci/ensure-program busybox busybox-static
-	@.ci/ensure-program skopeo skopeo
-	@.ci/ensure-program gunicorn gunicorn
-	@.ci/ensure-program rsyslogd rsyslog
-	@.ci/ensure-program docker-registry docker-registry
-	@.ci/ensure-program /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio
-	@.ci/ensure-program restic restic
-	@.ci/ensure-program age age
-	@.ci/ensure-program jq jq
-	@.ci/ensure-program strace strace
+	@.ci/ensure-program pgbouncer pgbouncer + chromium chromium fonts-dejavu-core + certutil libnss3-tools + curl curl \
+		+ nginx nginx-light + openssl openssl + systemd-analyze systemd + podman podman + runc runc + slirp4netns slirp4netns \
+		+ newuidmap uidmap + /usr/lib/podman/netavark netavark + /usr/lib/podman/aardvark-dns aardvark-dns + dockerd docker.io \
+		+ ip iproute2 + iptables iptables + busybox busybox-static + skopeo skopeo + gunicorn gunicorn + rsyslogd rsyslog \
+		+ docker-registry docker-registry + /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio + restic restic + age age \
+		+ jq jq + strace strace
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko
@@ -115,13 +95,8 @@ ci: ## what continuous integration runs: test, e2e, lint, race and demo
 	@.ci/tiers test e2e+lint+racebuild race demo
 
 hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
-	@.ci/ensure-program debootstrap debootstrap
-	@.ci/ensure-program ip iproute2
-	@.ci/ensure-program openssl openssl
-	@.ci/ensure-program pgrep procps
-	@.ci/ensure-program haproxy haproxy
-	@.ci/ensure-program mke2fs e2fsprogs
-	@.ci/ensure-program qemu-system-x86_64 qemu-system-x86
+	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
+		+ qemu-system-x86_64 qemu-system-x86
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 90m -v $(TESTFLAGS) ./testkit/internal/neighbours ./testkit/suites/hosts
