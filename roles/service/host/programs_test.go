@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +28,9 @@ func TestMain(m *testing.M) {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 		defer stop()
 		cfg := host.KeeperConfig{Name: "web-1", Dir: args[1], Bind: "127.0.0.1", Users: args[2] == "users", Logger: slog.Default()}
+		if port, err := strconv.ParseUint(args[2], 10, 16); err == nil {
+			cfg.HTTPPort = uint16(port)
+		}
 		replace := make(chan os.Signal, 1)
 		signal.Notify(replace, syscall.SIGUSR2)
 		cfg.Replace = replace

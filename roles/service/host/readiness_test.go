@@ -19,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -153,36 +154,57 @@ func TestEachServiceGetsItsWholeDrainAtAStop(t *testing.T) {
 	})
 }
 
-func TestProxySettingsChangeWhileTheServiceRuns(t *testing.T) {
-	m := startMachine(t)
-	m.deploy(m.web("1"), 0)
+func TestProxyProcessFollowsItsKeeper(t *testing.T) {
+	m := newMachine(t)
+	m.option = strings.TrimPrefix(m.listen(), ":") // the public port is that of the domains
+	m.startKeeper()
+	m.startLink()
+	own, err := fleet.FreeAddress("tcp")
+	require.NoError(t, err)
+	m.deploy(m.instance("1", own.String(), m.webService(), nil), 0)
+	m.addDomain("127.0.0.1")
 	pid := m.servingPID()
 	seesVisitor := func() bool {
 		conn, err := net.Dial("tcp", m.public)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = io.WriteString(conn, "PROXY TCP4 192.0.2.7 10.0.0.1 4000 80\r\nGET /headers HTTP/1.0\r\n\r\n")
+		_, err = io.WriteString(conn, "PROXY TCP4 192.0.2.7 10.0.0.1 4000 80\r\nGET /headers HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n")
 		require.NoError(t, err)
 		answer, _ := io.ReadAll(conn) // a refusal may reset the connection
 		return strings.Contains(string(answer), " 192.0.2.7 ")
 	}
-	awaitLog := func(text string) {
-		m.until(text, func() bool { log, _ := os.ReadFile(m.keeperLog); return strings.Contains(string(log), text) })
+	logged := func(text string) bool {
+		log, err := os.ReadFile(m.keeperLog)
+		require.NoError(t, err)
+		return strings.Contains(string(log), text)
 	}
 	file := filepath.Join(m.dir, model.BalancersFile)
 	require.False(t, seesVisitor())
 	require.NoError(t, atomicfile.Write(file, []byte("\ufeff{\"proxy_protocol\": [\"127.0.0.1\"]}\r\n"), 0o644))
 	m.until("the header is accepted", seesVisitor)
 
+	require.Equal(t, "ready\n", m.get(model.ReadyPath))
 	require.NoError(t, m.keeper.Signal(syscall.SIGUSR2))
-	awaitLog("took over from the last binary")
+	m.until("the hand-over", func() bool {
+		done := logged("took over from the last binary")
+		m.client.CloseIdleConnections()
+		require.Equal(t, "ready\n", m.get(model.ReadyPath), "a hand-over is neither a stop nor a start")
+		return done
+	})
 	require.True(t, seesVisitor())
 
 	require.NoError(t, atomicfile.Write(file, []byte(`{"proxy_protocol": ["balancer"]}`), 0o644))
-	awaitLog("the proxy keeps its settings")
+	m.until("the file is refused", func() bool { return logged("the proxy keeps its settings") })
 	require.True(t, seesVisitor())
 
 	require.NoError(t, os.Remove(file))
 	m.until("the header is refused", func() bool { return !seesVisitor() })
 	require.Equal(t, pid, m.servingPID())
+
+	require.NoError(t, m.keeper.Signal(syscall.SIGTERM))
+	m.until("the keeper has learned of the checks", func() bool { return logged("waiting for the balancer") })
+	require.Equal(t, "503 <nil>", m.get(model.ReadyPath))
+	require.Equal(t, "1", m.get("/"))
+	require.NoError(t, m.keeper.Kill()) // TestPlannedStopWaitsOnlyForABalancer waits for the rest, in virtual time
+	m.awaitEnd(pid)
 }

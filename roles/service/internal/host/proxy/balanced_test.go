@@ -183,6 +183,18 @@ func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
 	require.True(t, reconnects())
 }
 
+func TestAFailedRequestClosesItsConnectionOnceTheHostHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, w := NewHub(Trust{}, nil), httptest.NewRecorder()
+		h.Router("shop/production").Set(nil, Route{Hold: true})
+		h.serveReadiness(httptest.NewRecorder())
+		time.AfterFunc(holdLimit/2, func() { h.SetReadiness(Degraded) })
+		h.Router("shop/production").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+		require.Equal(t, http.StatusServiceUnavailable, w.Code)
+		require.Equal(t, "close", w.Header().Get("Connection"))
+	})
+}
+
 func TestAnIncompleteProxyHeaderIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()

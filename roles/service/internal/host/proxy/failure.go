@@ -58,6 +58,9 @@ func (r *Router) fail(w *answer, req *http.Request, err error) {
 	}
 	status, cause := explain(err, w.route)
 	r.journal.note(w.route.Version, fmt.Sprintf("%d for %s %s: %s", status, appendSafe(nil, req.Method, 32), appendSafe(nil, pathOf(req), 2048), cause))
+	if r.hub != nil && r.hub.shedsClients() { // the host may have left the balancer while this request waited
+		w.Header().Set("Connection", "close")
+	}
 	if files := r.files.Load(); files == nil || !sendErrorPage(w, *files, status) {
 		http.Error(w, http.StatusText(status), status)
 	}
