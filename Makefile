@@ -45,7 +45,7 @@ build: ## compile bin/forgeyard
 testbuild:
 	@$(NO_INLINING) $(BUILD) -o $(TEST_BIN) ./cmd/forgeyard
 
-dist: ## static archives for Linux and the CLI for macOS, with checksums, in bin/dist
+dist: ## archives for Linux and macOS, .deb and .rpm, in bin/dist; TARGETS=linux/amd64 builds one platform, BINARY=FILE packages that binary
 	@.ci/dist $(VERSION)
 
 postgres:
