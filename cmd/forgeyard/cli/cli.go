@@ -82,14 +82,15 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	root.SetErr(a.IO.Err)
 	root.SetFlagErrorFunc(shell.FlagError)
 	a.Globals(root)
-	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), servicecmd.EnvCommand(a.App), secretcmd.Command(a.App), servicecmd.DomainCommand(a.App),
-		deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App), deliverycmd.ReleaseCommand(a.App),
-		clustercmd.ConsoleCommand(a.App), a.loginCommand(), a.logoutCommand())
+	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), servicecmd.EnvCommand(a.App, secretcmd.ReadVariables), secretcmd.Command(a.App),
+		servicecmd.DomainCommand(a.App), deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App),
+		deliverycmd.ReleaseCommand(a.App), clustercmd.ConsoleCommand(a.App), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),
 		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser, deps.HostAddress), clustercmd.ActorsCommand(a.App),
 		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App),
 		runcmd.EventsCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
-	shell.Add(root, "Set up:", a.initCommand(), a.recipeCommand(), a.fleetCommand(), a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
+	shell.Add(root, "Set up:", a.initCommand(), a.recipeCommand(), a.withRememberedFolder(a.fleetCommand()),
+		a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
 	shell.Add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	acceptUsualForms(root)

@@ -47,7 +47,8 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 		Long: "Restore the folder, the database and the artifact store, install the machines that are empty, and connect those that have survived. " +
 			"It refuses a database that is not empty, and a fleet that still runs. This machine needs restic, pg_restore, and room for the snapshot.",
 		Example: "  forgeyard fleet restore shop.recovery --dry-run\n" +
-			"  forgeyard fleet restore shop.recovery \\\n      --postgres postgres://admin:PASSWORD@localhost/postgres",
+			"  forgeyard fleet restore shop.recovery --postgres local\n" +
+			"  forgeyard fleet restore shop.recovery \\\n      --postgres postgres://admin:PASSWORD@db.example.org/postgres",
 		RunE: func(c *cobra.Command, given []string) error {
 			in, err := f.installer()
 			if err != nil {
@@ -56,15 +57,22 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			if err := f.checkRestore(c.Context(), &o, userinput.Path(given[0])); err != nil {
 				return err
 			}
-			r, err := installer.NewRestore(in, o.RestoreOptions)
-			if err != nil {
-				return err
+			onThisServer := o.Database.Admin == setup.LocalPostgres && !o.dryRun && !o.folderOnly
+			err = f.withAdmin(c.Context(), &o.Database, func() error {
+				r, err := installer.NewRestore(in, o.RestoreOptions)
+				if err != nil {
+					return err
+				}
+				if err := f.restore(c.Context(), r, o); err != nil {
+					_ = r.Close() // the next restore deletes what is left
+					return err
+				}
+				return r.Close()
+			})
+			if err == nil && onThisServer {
+				f.rememberFleet(in.Folder.Dir)
 			}
-			if err := f.restore(c.Context(), r, o); err != nil {
-				_ = r.Close() // the next restore deletes what is left
-				return err
-			}
-			return r.Close()
+			return err
 		},
 	}
 	flags := c.Flags()
@@ -108,7 +116,7 @@ func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file strin
 		return err
 	}
 	if o.Database.Admin+o.Database.Owner == "" && !o.dryRun && !o.folderOnly {
-		return shell.Usagef("for example --postgres postgres://admin:PASSWORD@localhost/postgres; for a drill, add --dry-run", "--postgres is needed")
+		return shell.Usagef("give an administrator's URL, or the word local for this machine's; for a drill, add --dry-run", "--postgres is needed")
 	}
 	return nil
 }

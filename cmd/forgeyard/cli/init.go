@@ -29,8 +29,11 @@ const (
 	heartbeatURLVariable = "FORGEYARD_INIT_HEARTBEAT_URL"
 )
 
+const acmeDirectoryVariable = "FORGEYARD_INIT_ACME_DIRECTORY"
+
 func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
-	f.StringVar(&d.Admin, "postgres", "", "`URL` of a PostgreSQL user with CREATEROLE and CREATEDB; it is not stored (default $"+adminURLVariable+")")
+	f.StringVar(&d.Admin, "postgres", "", "`URL` of a PostgreSQL user with CREATEROLE and CREATEDB, which is not stored, "+
+		"or "+setup.LocalPostgres+" for this machine's PostgreSQL (default $"+adminURLVariable+")")
 	f.StringVar(&d.Name, "database", "forgeyard", "`name` of the database to create")
 	f.StringVar(&d.Owner, "postgres-owner", "", "`URL` of forgeyard_owner, when the roles exist")
 	f.StringVar(&d.App, "postgres-app", "", "`URL` of forgeyard_app, when the roles exist")
@@ -60,16 +63,34 @@ type initDocument struct {
 func (a *app) initCommand() *cobra.Command {
 	var f setup.Init
 	var printSQL bool
+	var server string
 	c := &cobra.Command{
-		Use: "init", Short: "Prepare the database and a folder for each machine of a fleet", Args: shell.NoArguments,
-		Long: "Creates the database roles and the database, the cluster's authority, and the folder that describes the fleet. " +
+		Use: "init", Short: "Install one server, or prepare a fleet of several machines", Args: shell.NoArguments,
+		Long: "With --server, make this machine a whole fleet, with its own PostgreSQL and a local artifact store, and remember it for your later commands. " +
+			"That needs root or sudo. Repeat it to add an --acme-email, a --chat-url or a --heartbeat-url.\n\n" +
+			"With --daemon, create the database roles and the database, the cluster's authority, and the folder that describes the fleet. " +
 			"Install it on the machines with forgeyard fleet apply. Running init again replaces no key, password or setting; give more machines to add them.",
-		Example: "  forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
+		Example: "  forgeyard init --server server.example.org --acme-email ops@example.org\n" +
+			"  forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
 			"      --postgres postgres://admin:PASSWORD@db.example.org/postgres \\\n      --cas s3://bucket/forgeyard",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
-			shown := filepath.Clean(f.Dir)
+			shown, isServer := filepath.Clean(f.Dir), c.Flags().Changed("server")
+			if isServer {
+				if printSQL || f.Adopt || len(f.Hosts)+len(f.Agents)+len(f.DeployHosts) > 0 {
+					return shell.Usagef("add further machines afterwards, with forgeyard fleet add",
+						"--server does not go with --daemon, --agent, --deploy-host, --adopt or --print-sql")
+				}
+				server = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(server), "."))
+				f.Hosts, f.DeployHosts = []string{server}, []string{server}
+				if !c.Flags().Changed("out") {
+					f.Dir = a.serverFolder(f.Dir, server)
+				}
+			}
 			if err := a.checkInit(&f); err != nil {
 				return err
+			}
+			if isServer {
+				return a.initServer(c.Context(), f, f.Hosts[0])
 			}
 			if printSQL {
 				text, err := f.Database.SQL(f.Dir)
@@ -80,9 +101,11 @@ func (a *app) initCommand() *cobra.Command {
 				return a.Print(shell.Result{Doc: doc, Names: []string{"sql/setup"}, Draw: func(p *shell.Painter) { p.WriteString(text) }})
 			}
 			if len(f.Hosts) == 0 {
-				return shell.Usagef("for one machine alone, use: forgeyard standalone", "--daemon is needed: the addresses of the daemons, usually three")
+				return shell.Usagef("for one server, give --server NAME; to try it without root, use: forgeyard standalone",
+					"--daemon is needed: the addresses of the daemons, usually three")
 			}
-			written, err := f.Write(c.Context())
+			var written setup.Result
+			err = a.withAdmin(c.Context(), &f.Database, func() error { written, err = f.Write(c.Context()); return err })
 			if err != nil {
 				return setupError(err)
 			}
@@ -97,6 +120,7 @@ func (a *app) initCommand() *cobra.Command {
 		},
 	}
 	flags := c.Flags()
+	flags.StringVar(&server, "server", "", "install everything on this machine, whose DNS `name` this is")
 	flags.StringSliceVar(&f.Hosts, "daemon", nil, "`address` or name of a daemon's machine, without a port; repeat it or use commas. --host is its older name")
 	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "host" {
@@ -109,6 +133,7 @@ func (a *app) initCommand() *cobra.Command {
 	databaseFlags(flags, &f.Database)
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.ACMEEmail, "acme-email", "", "get the certificates of domains from Let's Encrypt with this mail `address`, and accept its terms")
+	flags.StringVar(&f.ACMEDirectory, "acme-directory", "", "`URL` of another ACME authority's directory (default $"+acmeDirectoryVariable+")")
 	flags.StringVar(&f.ChatURL, "chat-url", "",
 		"`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
 	flags.StringVar(&f.HeartbeatURL, "heartbeat-url", "", "`URL` that the fleet calls each minute while it works (default $"+heartbeatURLVariable+")")
@@ -139,6 +164,10 @@ func (a *app) checkInit(f *setup.Init) (err error) {
 	}
 	f.ChatURL = strings.TrimSpace(cmp.Or(f.ChatURL, a.IO.Getenv(chatURLVariable)))
 	f.HeartbeatURL = strings.TrimSpace(cmp.Or(f.HeartbeatURL, a.IO.Getenv(heartbeatURLVariable)))
+	f.ACMEDirectory = strings.TrimSpace(cmp.Or(f.ACMEDirectory, a.IO.Getenv(acmeDirectoryVariable)))
+	if err := checkSecretURL("--acme-directory", f.ACMEDirectory); err != nil {
+		return err
+	}
 	if err := checkSecretURL("--chat-url", f.ChatURL); err != nil {
 		return err
 	}

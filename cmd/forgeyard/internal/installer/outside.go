@@ -81,7 +81,10 @@ type backupAPI interface {
 	LostReleases(context.Context) (model.LostReleases, error)
 }
 
-func dial(folder setup.Fleet, hosts []string) (API, error) {
+func dial(folder setup.Fleet, hosts []string) (API, error) { return Connect(folder, hosts) }
+
+// Connect returns a client that calls the daemons on these hosts as the folder's admin.
+func Connect(folder setup.Fleet, hosts []string) (*client.Client, error) {
 	admin := filepath.Join(folder.Dir, "admin")
 	authorities, err := os.ReadFile(filepath.Join(admin, pki.CAFile))
 	if err != nil {

@@ -47,6 +47,10 @@ type Init struct {
 	Binary    string // the Linux binary for the hosts
 	Adopt     bool   // take over the database of a standalone daemon
 
+	ACMEDirectory string // defaults to LetsEncrypt
+	// Amend adds the account, the chat and the heartbeat to existing settings that lack them.
+	Amend bool
+
 	// These are secrets, so the settings name files that hold them.
 	ChatURL, HeartbeatURL string
 }
@@ -129,11 +133,14 @@ func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	return f.Fleet, f.HostFiles().writeHosts()
 }
 
+// FewDaemonsWarning is among the warnings of a fleet with fewer than three voters.
+const FewDaemonsWarning = "with fewer than three daemons the fleet does not survive the loss of one"
+
 func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 	w := append([]string{}, f.AddressNotes()...)
 	w = append(w, f.ConnectionNotes(ctx)...)
 	if f.Voters() < 3 {
-		w = append(w, "with fewer than three daemons the fleet does not survive the loss of one")
+		w = append(w, FewDaemonsWarning)
 	}
 	settings, _ := os.ReadFile(settingsFile(f.Dir))
 	if !strings.Contains(string(settings), f.CAS) {
@@ -224,7 +231,10 @@ func (f Init) urlFiles() map[string]string {
 
 // writeSettings writes settings.ron and the files that it names, unless it exists.
 func (f Init) writeSettings(newFleet bool) error {
-	if exists(settingsFile(f.Dir)) {
+	switch again := exists(settingsFile(f.Dir)); {
+	case again && f.Amend:
+		return f.amendSettings()
+	case again:
 		return nil
 	}
 	for name, url := range f.urlFiles() {

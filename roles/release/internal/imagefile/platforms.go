@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/specs-go"
@@ -167,6 +169,22 @@ func (all Platforms) ID() artifact.Digest {
 	}
 	slices.SortFunc(configs, bytes.Compare)
 	return artifact.DigestOf(bytes.Join(configs, nil))
+}
+
+// ExposedPorts returns the TCP ports that any of the platforms exposes, in ascending order. A range counts as its two ends.
+func (all Platforms) ExposedPorts() (ports []int) {
+	for _, p := range all {
+		for exposed := range p.config.Config.ExposedPorts {
+			numbers, protocol, _ := strings.Cut(exposed, "/")
+			for number := range strings.SplitSeq(numbers, "-") {
+				if port, err := strconv.ParseUint(number, 10, 16); err == nil && port > 0 && (protocol == "" || strings.EqualFold(protocol, "tcp")) {
+					ports = append(ports, int(port))
+				}
+			}
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
 }
 
 // Layout stores new manifests with put, and returns all files of the image's layout.

@@ -4,6 +4,7 @@ package deliverycmd
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -37,15 +38,31 @@ func NotifyCommand(a *shell.App) *cobra.Command {
 			if err == nil {
 				err = a.Print(notificationsResult(l))
 			}
-			for _, n := range l.Notifications {
-				if i := slices.IndexFunc(n.Deliveries, func(d model.NotificationDelivery) bool { return d.State != model.Published }); i >= 0 && err == nil {
-					err = errNotReached.Because("%s has not taken the test message: %s", n.Deliveries[i].Receiver, n.Deliveries[i].Detail)
-				}
+			if err != nil {
+				return err
 			}
-			return err
+			return undelivered(l, errNotReached.Hint)
 		},
 	})
 	return c
+}
+
+// TestReceivers sends a test message to every receiver. If one does not accept it, the error has the given hint.
+func TestReceivers(ctx context.Context, api *client.Client, hint string) error {
+	l, err := api.TestNotification(ctx, model.NotificationTest{})
+	if err != nil {
+		return err
+	}
+	return undelivered(l, hint)
+}
+
+func undelivered(l model.NotificationList, hint string) error {
+	for _, n := range l.Notifications {
+		if i := slices.IndexFunc(n.Deliveries, func(d model.NotificationDelivery) bool { return d.State != model.Published }); i >= 0 {
+			return errNotReached.Because("%s has not taken the test message: %s", n.Deliveries[i].Receiver, n.Deliveries[i].Detail).Hinted("%s", hint)
+		}
+	}
+	return nil
 }
 
 func notificationsResult(l model.NotificationList) shell.Result {

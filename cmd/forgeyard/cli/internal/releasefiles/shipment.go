@@ -45,6 +45,9 @@ type Sources struct {
 	Image   string // "": as the service's file says
 	From    Origin
 	Files   []string // the values of --file
+
+	Generate bool // the service's file is generated from the image
+	Port     int  // for a generated file; 0 stands for the image's only exposed port
 }
 
 // Shipment is the content of a release. Set To, call Gather and Pack, upload Files, and then call Close.
@@ -55,7 +58,10 @@ type Shipment struct {
 	Pulled string
 	// ImageFolder has the layout of the image that was read, or is "".
 	ImageFolder string
+	// Port is the port in a generated service's file.
+	Port int
 
+	exposed   []int
 	platforms release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
 	pushedBy  Origin
 	received  []*os.File // the blobs that were pushed
@@ -103,9 +109,11 @@ func (s *Shipment) besideImage(files []model.File) []model.File {
 func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, settings service.Settings) (err error) {
 	name := cmp.Or(settings.Service, service.DefaultServiceFile)
 	from.Service = cmp.Or(from.Service, name)
-	text, err := os.ReadFile(from.Service)
-	if err != nil {
-		return shell.Usagef("run the command in the folder that has it, or name it with --service", "the service's file cannot be read: %v", err)
+	text := []byte("image: " + imageFolder + "\n")
+	if !from.Generate {
+		if text, err = os.ReadFile(from.Service); err != nil {
+			return shell.Usagef("run the command in the folder that has it, or name it with --service", "the service's file cannot be read: %v", err)
+		}
 	}
 	read := func(check func(service.Service) error) (service.Service, error) {
 		described, err := servicefile.ReadService(from.Service, bytes.NewReader(text), check)
@@ -147,14 +155,18 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		files = append(files, service.File{Name: f.Name, Size: f.Size, Digest: f.Digest.String(), Executable: f.Mode == model.Executable})
 	}
 	_, err = read(func(described service.Service) error { return described.Validate(files, settings) })
-	if err != nil || source == "" {
+	if err != nil {
 		return err
 	}
-	if err := s.readImage(ctx, a, from.From, source); err != nil {
-		if ctx.Err() != nil {
+	if source != "" {
+		if err := s.readImage(ctx, a, from, source); ctx.Err() != nil {
 			return ctx.Err()
+		} else if err != nil {
+			return imageError(err)
 		}
-		return imageError(err)
+	}
+	if from.Generate {
+		return s.completeGenerated(text, from)
 	}
 	return nil
 }
@@ -211,18 +223,22 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 	return imageFolder, source, nil
 }
 
-func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Origin, source string) (err error) {
+func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Sources, source string) (err error) {
 	var layout []File
 	switch {
-	case from != "":
-		layout, err = s.readLocal(ctx, a, source, from)
+	case from.From != "":
+		layout, err = s.readLocal(ctx, a, source, from.From)
 	case exists(source):
 		layout, err = s.spool.readPath(ctx, source)
 	default:
 		layout, err = s.readLocal(ctx, a, source, Podman, Docker)
 	}
-	if err == nil && s.To.Plan.Detailed {
-		s.platforms, err = release.ReadImage(Entries(layout), func(f model.File) ([]byte, error) { return withDigest(layout, f.Digest).read() })
+	if err == nil && (s.To.Plan.Detailed || from.Generate) {
+		var platforms release.ImagePlatforms
+		platforms, err = release.ReadImage(Entries(layout), func(f model.File) ([]byte, error) { return withDigest(layout, f.Digest).read() })
+		if s.exposed = platforms.ExposedPorts(); s.To.Plan.Detailed {
+			s.platforms = platforms
+		}
 	}
 	s.setImage(layout)
 	return err

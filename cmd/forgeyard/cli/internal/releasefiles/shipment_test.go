@@ -158,3 +158,38 @@ func TestVersionFollowsTheContent(t *testing.T) {
 func forAMD64(manifest string) string {
 	return `{"platform": {"os": "linux", "architecture": "amd64"}, ` + descriptor(manifest)[1:]
 }
+
+func TestImageWithoutServiceFileRunsOnItsOnlyPort(t *testing.T) {
+	for name, c := range map[string]struct {
+		exposed string
+		port    int
+		want    string
+	}{
+		"one port":            {`"3000/tcp": {}`, 0, "port: 3000\n"},
+		"no protocol":         {`"3000": {}`, 0, "port: 3000\n"},
+		"one besides UDP":     {`"3000/tcp": {}, "53/udp": {}`, 0, "port: 3000\n"},
+		"the flag":            {`"80/tcp": {}, "443/tcp": {}`, 8080, "port: 8080\n"},
+		"none":                {``, 0, "exposes no TCP port"},
+		"only UDP":            {`"53/udp": {}`, 0, "exposes no TCP port"},
+		"one of a base image": {`"3000/tcp": {}, "80/tcp": {}`, 0, "several ports (80, 3000)"},
+		"a range":             {`"8000-8010/tcp": {}`, 0, "several ports (8000, 8010)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := `{"config": {"ExposedPorts": {` + c.exposed + `}}}`
+			manifest := `{"config": ` + descriptor(config) + `}`
+			s, err := gather(t, tree{
+				"layout/oci-layout": "{}", "layout/index.json": `{"manifests": [` + descriptor(manifest) + `]}`,
+				blobName(manifest): manifest, blobName(config): config,
+			}, Sources{Image: "layout", Generate: true, Port: c.port})
+			if err != nil {
+				require.ErrorContains(t, err, c.want)
+				return
+			}
+			text, err := s.Files[s.index("service.yaml")].read()
+			require.NoError(t, err)
+			require.Equal(t, "image: image\n"+c.want, string(text))
+		})
+	}
+	_, err := gather(t, tree{}, Sources{Image: "127.0.0.1:5000/shop:1", Generate: true})
+	require.ErrorContains(t, err, "does not read the ports of a registry's image")
+}

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-func (a *app) envCommand() *cobra.Command {
+func (a *app) envCommand(read VariablesReader) *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "env", Short: "Deploy your applications, and back up and restore their data",
 		Long: "An environment is one project's service on the hosts that carry its labels.\nENV is PROJECT/NAME, such as shop/production.",
@@ -29,7 +29,7 @@ func (a *app) envCommand() *cobra.Command {
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
 		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
-	shell.Add(c, "Protect its data:", a.envBackupCommand(), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
+	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
 	return c
 }
@@ -67,18 +67,9 @@ func (a *app) envSetCommand() *cobra.Command {
 		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
 			"A running service gets them with its next deployment, and its domains and its backup at once.",
 		RunE: func(c *cobra.Command, given []string) error {
-			in := a.IO.In
-			if given[0] != "-" {
-				f, err := os.Open(userinput.Path(given[0]))
-				if err != nil {
-					return shell.Usagef("what a file holds: forgeyard env set --help", "the environment's file cannot be read: %s", err.Error())
-				}
-				defer f.Close()
-				in = f
-			}
-			settings, err := servicefile.ReadEnvironment(given[0], in)
+			settings, err := a.readSettings(given[0])
 			if err != nil {
-				return shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
+				return err
 			}
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).SetEnvironment, settings)
 			if err != nil {
@@ -87,6 +78,24 @@ func (a *app) envSetCommand() *cobra.Command {
 			return a.Print(environmentResult(e))
 		},
 	}
+}
+
+// readSettings reads an environment's file, or standard input for "-".
+func (a *app) readSettings(file string) (model.Settings, error) {
+	in := a.IO.In
+	if file != "-" {
+		f, err := os.Open(userinput.Path(file))
+		if err != nil {
+			return model.Settings{}, shell.Usagef("what a file holds: forgeyard env set --help", "the environment's file cannot be read: %s", err.Error())
+		}
+		defer f.Close()
+		in = f
+	}
+	settings, err := servicefile.ReadEnvironment(file, in)
+	if err != nil {
+		return settings, shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
+	}
+	return settings, nil
 }
 
 func (a *app) envDeleteCommand() *cobra.Command {

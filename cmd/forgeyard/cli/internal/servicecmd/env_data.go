@@ -17,13 +17,20 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
+	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-func (a *app) envBackupCommand() *cobra.Command {
+func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	var create, list, check, accept, detach bool
+	var secretsFile string
 	run := func(ctx context.Context, name string) error {
+		if secretsFile != "" {
+			if err := a.storeBackupSecrets(ctx, name, secretsFile, read); err != nil {
+				return err
+			}
+		}
 		switch {
 		case list:
 			return a.listSnapshots(ctx, name)
@@ -57,8 +64,33 @@ func (a *app) envBackupCommand() *cobra.Command {
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
+	c.Flags().StringVar(&secretsFile, "secrets", "", "first store the backup's secrets from this .env `file`, and none of its other variables")
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept")
+	c.MarkFlagsMutuallyExclusive("secrets", "list")
 	return c
+}
+
+// storeBackupSecrets accepts a variable under its secret's name, or under the name by which restic knows it.
+func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read VariablesReader) error {
+	variables, err := read(ctx, a.App, file)
+	if err != nil {
+		return err
+	}
+	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name)
+	if err != nil {
+		return err
+	}
+	if e.Settings.Backup == nil {
+		return shell.Usagef("add backup to its file; see: forgeyard env set --help", "%s has no backup", name)
+	}
+	request := secret.SetRequest{Scope: secret.Scope{Environment: name}, Values: map[string]string{}}
+	for _, wanted := range e.Settings.Backup.Secrets {
+		if request.Values[wanted] = cmp.Or(variables[wanted], variables[model.ResticVariable(wanted)]); request.Values[wanted] == "" {
+			return shell.Usagef("add it to the file; nothing was stored", "the file of --secrets has no value for %s", model.ResticVariable(wanted))
+		}
+	}
+	_, err = shell.Call1(ctx, a.App, (*client.Client).SetSecrets, request)
+	return err
 }
 
 // prepareBackup runs a task that comes before the backup. failure begins the error if the task fails.

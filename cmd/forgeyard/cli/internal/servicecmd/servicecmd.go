@@ -4,6 +4,8 @@
 package servicecmd
 
 import (
+	"context"
+
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -12,8 +14,11 @@ import (
 // app wraps the shell's App, so that this package can add methods to it.
 type app struct{ *shell.App }
 
+// VariablesReader reads a .env file, or standard input for "-".
+type VariablesReader func(ctx context.Context, a *shell.App, file string) (map[string]string, error)
+
 // EnvCommand returns "forgeyard env".
-func EnvCommand(a *shell.App) *cobra.Command { return (&app{a}).envCommand() }
+func EnvCommand(a *shell.App, read VariablesReader) *cobra.Command { return (&app{a}).envCommand(read) }
 
 // ShipCommand returns "forgeyard ship".
 func ShipCommand(a *shell.App) *cobra.Command { return (&app{a}).shipCommand() }

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -31,24 +32,29 @@ type shipper struct {
 	commit           *release.Commit // nil if it is not known
 	noDeploy         bool
 	absent           *int
+	domains          []string        // of --domain
+	fromFile         *model.Settings // nil without --settings
 }
 
 func (a *app) shipCommand() *cobra.Command {
 	s := shipper{app: a}
 	var sources releasefiles.Sources
 	var absent int
-	var commit string
+	var commit, settingsFile string
 	origins := []string{string(releasefiles.Podman), string(releasefiles.Docker), string(releasefiles.Registry)}
 	c := &cobra.Command{
 		Use: "ship ENV", Short: "Release an image or files, deploy them, and wait for the watch", Args: shell.Args(1, -1, "ENV"),
 		Long: "Create a release of service.yaml and an image or files, and deploy it. " +
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
+			"With --domain, an environment that does not exist is created on all hosts, and an image needs no service.yaml: " +
+			"its own command runs, and gets requests on its only exposed port. Only --settings changes an existing environment.\n\n" +
 			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
 			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken. " +
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
-			"  forgeyard ship shop/production --image shop.tar\n" +
+			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
+			"  forgeyard ship shop/production --image shop.tar --settings production.yaml\n" +
 			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
 		RunE: withEnv(func(c *cobra.Command, name string, rest []string) (err error) {
@@ -62,6 +68,14 @@ func (a *app) shipCommand() *cobra.Command {
 				return shell.Usagef("name the image, or leave the flag out", "--image is empty")
 			case c.Flags().Changed("commit") && commit == "":
 				return shell.Usagef("name the commit, or write --commit "+noCommit, "--commit is empty")
+			case c.Flags().Changed("port") && (sources.Port < 1 || sources.Port > 65535):
+				return shell.Usagef("for example --port 3000", "--port must be from 1 to 65535")
+			case c.Flags().Changed("domain") && len(s.domains) == 0:
+				return shell.Usagef("name the domain, or leave the flag out", "--domain is empty")
+			case len(s.domains) > 0 && c.Flags().Changed("settings"):
+				return shell.Usagef("list the domains in the file", "--domain does not go with --settings")
+			case s.noDeploy && (len(s.domains) > 0 || c.Flags().Changed("settings")):
+				return shell.Usagef("store the settings with forgeyard env set", "--no-deploy changes no environment, so it takes no --domain or --settings")
 			case absent < 0:
 				return shell.Usagef("for example --absent 1", "--absent must not be negative")
 			case c.Flags().Changed("version"):
@@ -76,6 +90,14 @@ func (a *app) shipCommand() *cobra.Command {
 				return err
 			}
 			s.environment, sources.Files = name, append(sources.Files, rest...) // a shell expands --file dist/* into arguments
+			if s.domains, err = readDomains(s.domains); err != nil {
+				return err
+			}
+			if c.Flags().Changed("settings") {
+				if err := s.readSettingsFile(settingsFile); err != nil {
+					return err
+				}
+			}
 			return a.withinTimeout(c, name, func() error { return s.ship(c, sources) })
 		}),
 	}
@@ -84,6 +106,9 @@ func (a *app) shipCommand() *cobra.Command {
 	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
 	f.StringVar(&sources.Service, "service", "", "the service's `file` (default: service.yaml, or what the environment names)")
+	f.StringSliceVar(&s.domains, "domain", nil, "create the environment with this `name` unless it exists, and wait for HTTPS; repeat it for more")
+	f.IntVar(&sources.Port, "port", 0, "without a service.yaml: the `port` on which the image listens (default: its only exposed port)")
+	f.StringVar(&settingsFile, "settings", "", "apply the environment's `file` before the deployment; a change needs the permission env.manage")
 	f.StringVar(&s.givenVersion, "version", "", "the release's version (default: derived from its content)")
 	f.StringVar(&commit, "commit", "", "the full `hash` of the commit that was built, or "+noCommit+" (default $CI_COMMIT_SHA or $GITHUB_SHA)")
 	f.BoolVar(&s.noDeploy, "no-deploy", false, "only create the release, for example before env restore")
@@ -94,21 +119,28 @@ func (a *app) shipCommand() *cobra.Command {
 
 func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	ctx := c.Context()
-	e, err := s.readEnvironment(ctx)
-	if shell.WorthWaiting(err) { // daemons whose PostgreSQL has just gone silent need a few seconds before they can say so
-		e, err = s.readEnvironment(ctx)
-	}
-	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 { // an endpoint that does not answer at all is more likely a mistake
-		err = s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err })
-	}
+	existing, err := s.findEnvironment(ctx)
 	if err != nil {
 		return s.explainDenial(err)
 	}
-	s.project, s.channel = e.Settings.Project(), followedChannel(e)
-	if s.channel != "" && s.absent != nil {
-		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", e.Name)
+	wanted, err := s.wantedSettings(ctx, existing)
+	if err != nil {
+		return s.explainDenial(err)
 	}
-	created, err := s.release(ctx, sources, e.Settings)
+	s.project, s.channel = wanted.Project(), followedChannel(model.Environment{Settings: wanted.Settings})
+	if s.channel != "" && s.absent != nil {
+		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", s.environment)
+	}
+	if sources.Generate, err = s.mayGenerateService(ctx, sources, wanted.Settings, existing); err != nil {
+		return s.explainDenial(err)
+	}
+	if sources.Port != 0 && !sources.Generate {
+		return shell.Usagef("set port in service.yaml instead", "--port is only for an --image that has always been shipped without a service.yaml")
+	}
+	created, err := s.release(ctx, sources, wanted.Settings)
+	if err == nil && (existing == nil || s.fromFile != nil) {
+		err = s.applySettings(ctx, wanted)
+	}
 	if err != nil {
 		return s.explainDenial(err)
 	}
@@ -124,7 +156,36 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	if err != nil {
 		return s.explainDenial(err)
 	}
-	return s.printWatched(c, r, func() error { return s.confirm(ctx) })
+	if err := s.printWatched(c, r, func() error { return s.confirm(ctx) }); err != nil {
+		return err
+	}
+	if s.fromFile != nil && s.channel != "" {
+		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {
+			s.Note("warning: the version was live already, so the new settings wait for: forgeyard env deploy %s", s.environment)
+		}
+	}
+	if len(s.domains) == 0 {
+		return nil
+	}
+	return s.awaitDomains(ctx)
+}
+
+// findEnvironment returns nil for an environment that does not exist, if the command may create it.
+func (s *shipper) findEnvironment(ctx context.Context) (*model.Environment, error) {
+	e, err := s.readEnvironment(ctx)
+	if shell.WorthWaiting(err) { // daemons whose PostgreSQL has just gone silent need a few seconds before they can say so
+		e, err = s.readEnvironment(ctx)
+	}
+	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status >= 500 { // an endpoint that does not answer at all is more likely a mistake
+		err = s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err })
+	}
+	if missing, ok := errors.AsType[*client.Error](err); ok && missing.Status == http.StatusNotFound {
+		if len(s.domains) > 0 || s.fromFile != nil {
+			return nil, nil
+		}
+		missing.Problem.Hint = "to create it, add --domain NAME or --settings FILE; see also: forgeyard env list"
+	}
+	return &e, err
 }
 
 func (s *shipper) readEnvironment(ctx context.Context) (model.Environment, error) {

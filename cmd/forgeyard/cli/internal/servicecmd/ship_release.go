@@ -64,6 +64,9 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if err := shipment.Gather(ctx, s.App, from, to); err != nil {
 		return r, err
 	}
+	if from.Generate {
+		s.progress("there is no service.yaml, so the image's own command runs, and gets requests on its port %d", shipment.Port)
+	}
 	if s.givenVersion == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
 		return r, shell.Usagef("use a tag for each build or a digest, or give each build a --version",
 			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)

@@ -41,7 +41,8 @@ func (a *App) Globals(root *cobra.Command) {
 	f.BoolVar(&a.noColour, "no-color", false, "same as --color=never")
 	f.BoolVar(&a.NoInput, "no-input", false, "never ask")
 	f.StringArrayVar(&a.endpoints, "endpoint", nil,
-		"daemon to call: http(s)://host:port or unix:///path; repeat it to try more (default $FORGEYARD_ENDPOINTS, then "+client.DefaultEndpoint+")")
+		"daemon to call: http(s)://host:port or unix:///path; repeat it to try more "+
+			"(default $FORGEYARD_ENDPOINTS, then the fleet of init --server, then "+client.DefaultEndpoint+")")
 	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "total time limit of a call")
 	a.Shown.flags(f)
 	CompleteFlag(root, "output", formats())
@@ -81,7 +82,11 @@ func (a *App) Client(ctx context.Context) (*client.Client, error) {
 		a.api, err = client.NewWithTransport(a.EndpointNames(), a.Transport)
 		return a.api, err
 	}
-	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return a.Shown.read(a.IO) })
+	shown, err := a.credentialsToUse()
+	if err != nil {
+		return nil, err
+	}
+	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return shown.read(a.IO) })
 	if err != nil {
 		return nil, err
 	}
@@ -102,8 +107,8 @@ func (a *App) Close() {
 	}
 }
 
-// EndpointNames are the endpoints of the flags, the environment or the default.
-func (a *App) EndpointNames() []string {
+// namedEndpoints returns the endpoints of the flags, or else those of the environment.
+func (a *App) namedEndpoints() []string {
 	list := slices.Clone(a.endpoints)
 	if len(list) == 0 {
 		for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
@@ -111,6 +116,15 @@ func (a *App) EndpointNames() []string {
 				list = append(list, name)
 			}
 		}
+	}
+	return list
+}
+
+// EndpointNames returns the endpoints of the flags, the environment, the remembered fleet or the default.
+func (a *App) EndpointNames() []string {
+	list := a.namedEndpoints()
+	if dir := a.usedFleet(); dir != "" {
+		list, _ = endpointsOf(dir) // Client reports the error.
 	}
 	if len(list) == 0 {
 		list = []string{client.DefaultEndpoint}

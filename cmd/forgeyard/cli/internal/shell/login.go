@@ -16,13 +16,10 @@ import (
 
 // LoginFiles names the file of each endpoint that needs a token; none without a home directory.
 func (a *App) LoginFiles() (files []string) {
-	dir := a.IO.Getenv("XDG_CONFIG_HOME")
-	if !filepath.IsAbs(dir) {
-		dir = filepath.Join(a.IO.Getenv("HOME"), ".config")
-	}
+	dir := a.configPath("logins")
 	for _, endpoint := range a.EndpointNames() {
-		if filepath.IsAbs(dir) && !strings.HasPrefix(endpoint, "unix:") {
-			files = append(files, filepath.Join(dir, "forgeyard", "logins", url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/")))))
+		if dir != "" && !strings.HasPrefix(endpoint, "unix:") {
+			files = append(files, filepath.Join(dir, url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/")))))
 		}
 	}
 	return files

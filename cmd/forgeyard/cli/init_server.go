@@ -1,0 +1,174 @@
+// This file is forgeyard init --server, which makes this machine a whole fleet.
+
+package cli
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+const (
+	serverStore = "file:///var/lib/forgeyard-store"
+	serverLabel = "env=production"
+)
+
+// gap is something that a server still lacks for production.
+type gap struct {
+	What    string `json:"what"`
+	Command string `json:"command"`
+}
+
+type serverDocument struct {
+	initDocument
+	Missing []gap `json:"missing"`
+}
+
+// initServer can be repeated: each of its steps does only what is missing.
+func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
+	if err := a.ensureSudo(ctx); err != nil {
+		return err
+	}
+	if err := installer.CheckServer(ctx, name); err != nil {
+		return err
+	}
+	written, err := a.writeServer(ctx, f)
+	if err != nil {
+		return err
+	}
+	fleet := fleetApp{app: a, dir: f.Dir, jobWait: time.Hour}
+	in, _, err := fleet.open(nil)
+	if err != nil {
+		return err
+	}
+	a.rememberFleet(f.Dir)
+	if _, err := in.ApplyAll(ctx, setup.Fleet{}); err != nil {
+		return err
+	}
+	if err := installer.LabelIfBare(ctx, in, name, []string{serverLabel}); err != nil {
+		return err
+	}
+	if f.ChatURL != "" {
+		if err := a.testChat(ctx, in.Folder); err != nil {
+			return err
+		}
+	}
+	settings, err := setup.Settings(in.Folder)
+	if err != nil {
+		return err
+	}
+	installed := func(program string) bool { _, err := exec.LookPath(program); return err == nil }
+	doc := serverDocument{
+		initDocument: initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written},
+		Missing:      gaps(name, settings, in.Folder.Backup().HasRecoveryFile(), installed),
+	}
+	return a.Print(shell.Result{Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { doc.draw(p, name) }})
+}
+
+func (a *app) writeServer(ctx context.Context, f setup.Init) (written setup.Result, err error) {
+	if !setup.HasSettings(f.Dir) {
+		if f.CAS == "" {
+			f.CAS = serverStore
+		}
+		if f.Database.Admin+f.Database.Owner == "" {
+			f.Database.Admin = setup.LocalPostgres
+		}
+		a.Note("preparing the database and the folder %s", f.Dir)
+	}
+	f.Amend = true
+	err = a.withAdmin(ctx, &f.Database, func() error { written, err = f.Write(ctx); return err })
+	written.Waiting = []string{} // The command goes on to install them.
+	written.Warnings = slices.DeleteFunc(written.Warnings, func(w string) bool { return w == setup.FewDaemonsWarning })
+	return written, setupError(err)
+}
+
+// withAdmin calls do. If the administrator is given as setup.LocalPostgres, d has the URL of a temporary one meanwhile.
+func (a *app) withAdmin(ctx context.Context, d *setup.Database, do func() error) error {
+	if d.Admin != setup.LocalPostgres {
+		return do()
+	}
+	if err := a.ensureSudo(ctx); err != nil {
+		return err
+	}
+	url, drop, err := setup.BorrowLocalAdmin(ctx)
+	if err != nil {
+		return err
+	}
+	d.Admin = url
+	err = do()
+	if left := drop(); left != nil {
+		a.Note("warning: %v", left)
+	}
+	return err
+}
+
+// ensureSudo lets sudo ask for the user's password, which it then remembers for the steps that cannot ask.
+func (a *app) ensureSudo(ctx context.Context) error {
+	if os.Geteuid() == 0 || setup.AsUser(ctx, "root", "true").Run() == nil {
+		return nil
+	}
+	if a.IO.InTTY && !a.NoInput {
+		ask := exec.CommandContext(ctx, "sudo", "--validate")
+		ask.Stdin, ask.Stderr = a.IO.In, a.IO.Err
+		if ask.Run() == nil {
+			return nil
+		}
+	}
+	return &shell.Refusal{Message: "this command needs root, and sudo has not granted it", Hint: "run it as root, or as a user who may use sudo"}
+}
+
+// testChat calls this folder's fleet, whichever one the shell's variables name.
+func (a *app) testChat(ctx context.Context, folder setup.Fleet) error {
+	api, err := installer.Connect(folder, folder.Hosts)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(ctx, 3*a.Timeout)
+	defer cancel()
+	if err := deliverycmd.TestReceivers(ctx, api, "repeat the command with the right --chat-url"); err != nil {
+		return err
+	}
+	a.Note("the chat has accepted a test message")
+	return nil
+}
+
+func gaps(name string, settings config.Config, backedUp bool, installed func(program string) bool) []gap {
+	missing, again := []gap{}, "forgeyard init --server "+name
+	add := func(present bool, what, command string) {
+		if !present {
+			missing = append(missing, gap{what, command})
+		}
+	}
+	add(installed("podman") || installed("docker"), "Podman, which runs images", "sudo apt-get install podman")
+	add(settings.ACME.Directory != "", "an account for certificates", again+" --acme-email ADDRESS")
+	add(installed("restic"), "restic, which takes backups", "sudo apt-get install restic")
+	add(backedUp, "backups", "forgeyard fleet backup --init REPOSITORY --secrets FILE --recovery-file FILE")
+	add(len(settings.Notify.Receivers) > 0, "a chat for alarms", again+" --chat-url URL")
+	add(!settings.Notify.Heartbeat.IsZero(), "a heartbeat, so that a monitor notices a dead server", again+" --heartbeat-url URL")
+	return missing
+}
+
+func (d serverDocument) draw(p *shell.Painter, name string) {
+	for _, w := range d.Warnings {
+		p.Prose("warning: %s", w)
+	}
+	p.Prose("%s: %s runs Forgeyard. Its keys and settings are in %s; keep that folder private.", p.Good("ready"), name, d.Dir)
+	p.Line("to deploy an application:")
+	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
+	if len(d.Missing) > 0 {
+		p.Line("still missing for production:")
+	}
+	for _, g := range d.Missing {
+		p.Line("  %s:", g.What)
+		p.Line("    %s", g.Command)
+	}
+}

@@ -1,0 +1,93 @@
+// This file checks the domains of forgeyard ship --domain: their DNS records first, and their certificates last.
+
+package servicecmd
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// certificatePatience is how long after the watch ship waits for a first certificate.
+const certificatePatience = 2 * time.Minute
+
+var errUnreachable = &access.Fault{Code: "FY-DOMAIN-003", Message: "visitors cannot reach the domain"}
+
+// readDomains normalizes the values of --domain.
+func readDomains(given []string) (names []string, err error) {
+	for _, name := range given {
+		name = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(name), "."))
+		if err := model.CheckDomain(name); err != nil {
+			return nil, shell.Usagef("for example --domain shop.example.org", "--domain: %v", err)
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+// checkRecords refuses a name that does not exist, because certificate authorities limit failed validations. It ignores any
+// other failure of a lookup, since a CI job may have no name server.
+func checkRecords(ctx context.Context, names []string) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	for _, name := range names {
+		if model.IsLocal(name) || strings.HasPrefix(name, "*") {
+			continue
+		}
+		_, err := net.DefaultResolver.LookupHost(ctx, name)
+		if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
+			return errUnreachable.Because("no DNS record was found for %s; nothing was changed", name).
+				Hinted("create an A record with the server's public address, and repeat the command when this prints it: getent hosts %s", name)
+		}
+	}
+	return nil
+}
+
+// awaitDomains returns once visitors get an answer at each name of --domain.
+func (s *shipper) awaitDomains(ctx context.Context) error {
+	deadline := time.Now().Add(certificatePatience)
+	var domains []model.Domain
+	err := s.poll(ctx, s.environment, func() (bool, string, error) {
+		e, err := s.readEnvironment(ctx)
+		if err != nil {
+			return false, "", err
+		}
+		domains = slices.DeleteFunc(e.Domains, func(d model.Domain) bool { return !slices.Contains(s.domains, d.Name) })
+		return judgeDomains(domains, time.Now(), deadline)
+	})
+	if err != nil {
+		return err
+	}
+	for _, d := range domains {
+		scheme := "https"
+		if d.TLS == model.TLSNone {
+			scheme = "http"
+		}
+		s.progress("%s answers at %s://%s", s.environment, scheme, d.Name)
+	}
+	return nil
+}
+
+// judgeDomains gives up early if the next order of a certificate comes after the deadline.
+func judgeDomains(domains []model.Domain, now, deadline time.Time) (done bool, status string, err error) {
+	for _, d := range domains {
+		switch {
+		case d.State == model.DomainReady || d.State == model.DomainWarning:
+		case d.State == model.DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline):
+			return false, "", errUnreachable.Because("the version is live, but %s does not work yet: %s", d.Name, d.Detail).
+				Hinted("point its A and AAAA records at the hosts, and open the TCP ports 80 and 443. The fleet keeps trying; see: forgeyard domain list")
+		default:
+			return false, d.Name + ": " + d.Detail, nil
+		}
+	}
+	return true, "", nil
+}

@@ -1,0 +1,181 @@
+// This file lets forgeyard ship create an environment for --domain, or apply the file of --settings.
+
+package servicecmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// servesLabel begins the label that ship gives to hosts which share no other.
+const servesLabel = "serves="
+
+// target is the environment as the command line wants it.
+type target struct {
+	model.Settings
+	// unlabelled are the hosts that must get the labels of Settings first.
+	unlabelled []string
+}
+
+// readSettingsFile reads the file of --settings.
+func (s *shipper) readSettingsFile(file string) error {
+	settings, err := s.readSettings(file)
+	if err != nil {
+		return err
+	}
+	if settings.Name != s.environment {
+		return shell.Usagef("name the file of "+s.environment, "--settings: %s describes %s", file, settings.Name)
+	}
+	s.fromFile = &settings
+	return nil
+}
+
+// wantedSettings changes nothing. existing is nil if the environment does not exist.
+func (s *shipper) wantedSettings(ctx context.Context, existing *model.Environment) (target, error) {
+	switch {
+	case s.fromFile != nil:
+		return target{Settings: *s.fromFile}, nil
+	case existing != nil:
+		return target{Settings: existing.Settings}, s.checkHasDomains(existing.Settings)
+	}
+	if err := checkRecords(ctx, s.domains); err != nil {
+		return target{}, err
+	}
+	list, err := shell.Call(ctx, s.App, (*client.Client).Hosts)
+	if err != nil {
+		return target{}, err
+	}
+	if len(list.Hosts) == 0 {
+		return target{}, &shell.Refusal{
+			Message: "the fleet has no host that could run " + s.environment, Hint: "add one: forgeyard fleet add deploy-host MACHINE",
+		}
+	}
+	t := onAllHosts(s.environment, list.Hosts)
+	t.Domains = s.domains
+	return t, nil
+}
+
+func (s *shipper) checkHasDomains(settings model.Settings) error {
+	for _, name := range s.domains {
+		if !slices.Contains(settings.Domains, name) {
+			return &shell.Refusal{
+				Message: fmt.Sprintf("%s exists without the domain %s, and --domain changes no environment", s.environment, name),
+				Hint: "list the domain in the environment's file, and ship with --settings FILE instead. If you have no such file, write one: " +
+					"forgeyard recipe app " + s.environment + " --domain " + name + " --port NUMBER",
+			}
+		}
+	}
+	return nil
+}
+
+// onAllHosts selects the hosts by the labels that they share. If they share none, they get one that no other environment uses.
+func onAllHosts(environment string, hosts []model.Host) target {
+	t := target{Settings: model.Settings{Name: environment}}
+	t.Hosts = slices.DeleteFunc(slices.Clone(hosts[0].Labels), func(label string) bool {
+		ofAnother := strings.HasPrefix(label, servesLabel) && label != servesLabel+environment
+		return ofAnother || slices.ContainsFunc(hosts, func(h model.Host) bool { return !slices.Contains(h.Labels, label) })
+	})
+	if len(t.Hosts) == 0 {
+		t.Hosts = []string{servesLabel + environment}
+		for _, h := range hosts {
+			t.unlabelled = append(t.unlabelled, h.Name)
+		}
+	}
+	return t
+}
+
+// changedFields returns the names of the top-level fields in which two settings differ.
+func changedFields(before, after model.Settings) (changed []string) {
+	fields := func(s model.Settings) (byName map[string]json.RawMessage) {
+		s.Hosts = slices.Sorted(slices.Values(s.Hosts))
+		text, _ := json.Marshal(s) // Settings always travel as JSON.
+		_ = json.Unmarshal(text, &byName)
+		return byName
+	}
+	old, now := fields(before), fields(after)
+	all := maps.Clone(old)
+	maps.Copy(all, now)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return bytes.Equal(old[name], now[name]) })
+}
+
+// applySettings runs once the release exists, so that a wrong image or an overtaken pipeline changes no setting.
+func (s *shipper) applySettings(ctx context.Context, t target) error {
+	existing, err := s.findEnvironment(ctx) // The upload may have taken long.
+	if err != nil {
+		return err
+	}
+	done := fmt.Sprintf("created %s on the hosts with %s", s.environment, strings.Join(t.Hosts, ", "))
+	if existing != nil {
+		changed := changedFields(existing.Settings, t.Settings)
+		if s.fromFile == nil || len(changed) == 0 {
+			return s.checkHasDomains(existing.Settings)
+		}
+		done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
+	}
+	if err := s.recheckCommit(ctx); err != nil {
+		return err
+	}
+	err = s.persist(ctx, func() error { return s.store(ctx, t) })
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Code == access.ErrDenied.Code {
+		refusal.Problem.Message = "nothing was deployed, because the settings of " + s.environment + " must change first: " + refusal.Problem.Message
+		if s.fromFile != nil {
+			refusal.Problem.Hint = fmt.Sprintf("an admin applies the file with forgeyard env set, or creates a token that may: "+
+				"forgeyard token create NAME --ship %s --permission %s", s.environment, limited(access.EnvManage, s.environment))
+		} else {
+			refusal.Problem.Hint = "let an admin run this command once"
+		}
+	}
+	if err == nil {
+		s.progress("%s", done)
+	}
+	return err
+}
+
+func (s *shipper) store(ctx context.Context, t target) error {
+	for _, host := range t.unlabelled {
+		if _, err := shell.Call2(ctx, s.App, (*client.Client).LabelHost, host, model.LabelRequest{Add: t.Hosts}); err != nil {
+			return err
+		}
+	}
+	_, err := shell.Call1(ctx, s.App, (*client.Client).SetEnvironment, t.Settings)
+	return err
+}
+
+// mayGenerateService reports whether the image's own command and port stand in for a missing service.yaml. They never replace
+// a file that somebody has written, because a command in the wrong directory would then drop the service's volumes and secrets.
+func (s *shipper) mayGenerateService(ctx context.Context, from releasefiles.Sources, settings model.Settings, existing *model.Environment) (bool, error) {
+	_, err := os.Lstat(model.DefaultServiceFile)
+	switch {
+	case from.Service+settings.Service != "" || from.Image == "" || !errors.Is(err, os.ErrNotExist):
+		return false, nil
+	case existing == nil || existing.Live == nil:
+		return len(s.domains) > 0 || from.Port != 0, nil
+	}
+	version := existing.Live.Version
+	if version == "" { // The environment is stopped.
+		history, err := shell.Call2(ctx, s.App, (*client.Client).Rollouts, s.environment, client.Page{})
+		i := slices.IndexFunc(history.Rollouts, func(r model.Rollout) bool { return r.State == model.Live && r.Version != "" })
+		if i < 0 {
+			return false, err
+		}
+		version = history.Rollouts[i].Version
+	}
+	live, err := shell.Call2(ctx, s.App, (*client.Client).Release, s.project, version)
+	if refusedAs(err, access.ErrNotFound) {
+		return false, nil
+	}
+	return releasefiles.HasGeneratedService(live), err
+}

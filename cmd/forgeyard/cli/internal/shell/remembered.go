@@ -1,0 +1,100 @@
+// This file remembers a fleet's folder for the user, so that a new shell needs no variables.
+
+package shell
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// configPath returns the path of a file in the user's configuration, or "" without a home directory.
+func (a *App) configPath(name string) string {
+	dir := a.IO.Getenv("XDG_CONFIG_HOME")
+	if !filepath.IsAbs(dir) {
+		dir = filepath.Join(a.IO.Getenv("HOME"), ".config")
+	}
+	if !filepath.IsAbs(dir) {
+		return ""
+	}
+	return filepath.Join(dir, "forgeyard", name)
+}
+
+// RememberFleet makes the folder at an absolute path the default of this user's commands. It returns the file that records it.
+func (a *App) RememberFleet(dir string) (string, error) {
+	file := a.configPath("fleet")
+	if file == "" {
+		return "", errors.New("HOME is not set")
+	}
+	return file, replacePrivate(file, dir+"\n")
+}
+
+// ForgetFleet undoes RememberFleet, if dir is the remembered folder.
+func (a *App) ForgetFleet(dir string) error {
+	if a.RememberedFleet() != dir {
+		return nil
+	}
+	if err := os.Remove(a.configPath("fleet")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("forget the fleet: %w", err)
+	}
+	return nil
+}
+
+// RememberedFleet returns the remembered folder, or "".
+func (a *App) RememberedFleet() string {
+	text, _ := os.ReadFile(a.configPath("fleet")) // Most users have no such file.
+	return strings.TrimSpace(string(userinput.Text(text)))
+}
+
+// usedFleet returns the remembered folder if this invocation calls its fleet, and otherwise "". The folder's certificate
+// therefore never reaches an endpoint that the user has named.
+func (a *App) usedFleet() string {
+	if len(a.namedEndpoints()) > 0 || onInstalledHost() {
+		return ""
+	}
+	return a.RememberedFleet()
+}
+
+var endpointsLine = regexp.MustCompile(`(?m)^export FORGEYARD_ENDPOINTS='([^']+)'`)
+
+// endpointsOf reads a folder's file env, which the fleet commands keep up to date.
+func endpointsOf(dir string) ([]string, error) {
+	file := filepath.Join(dir, "env")
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	line := endpointsLine.FindSubmatch(text)
+	if line == nil {
+		return nil, fmt.Errorf("%s names no endpoints", file)
+	}
+	return strings.Split(string(line[1]), ","), nil
+}
+
+// credentialsToUse adds those of the remembered fleet to the credentials of the flags. Any that the user gives take precedence.
+func (a *App) credentialsToUse() (credentials, error) {
+	c, dir := a.Shown, a.usedFleet()
+	if dir == "" {
+		return c, nil
+	}
+	if _, err := endpointsOf(dir); err != nil {
+		return c, Usagef(Readable(err, "write the folder's present path into "+a.configPath("fleet")+", or delete that file"),
+			"the remembered fleet's folder cannot be read: %v", err)
+	}
+	admin, variable := filepath.Join(dir, "admin"), a.IO.Getenv
+	if c.ca+variable("FORGEYARD_CA") == "" {
+		c.ca = filepath.Join(admin, "ca.crt")
+	}
+	hasToken := c.TokenFile+variable("FORGEYARD_TOKEN_FILE")+variable("FORGEYARD_TOKEN") != ""
+	hasCertificate := c.cert+c.certKey+variable("FORGEYARD_CERT")+variable("FORGEYARD_CERT_KEY") != ""
+	if !hasToken && !hasCertificate {
+		c.cert, c.certKey = filepath.Join(admin, "admin.crt"), filepath.Join(admin, "admin.key")
+	}
+	return c, nil
+}

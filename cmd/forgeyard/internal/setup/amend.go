@@ -1,0 +1,93 @@
+// This file adds an ACME account, a chat or a heartbeat to the settings.ron of an earlier init, and finds out which are missing.
+
+package setup
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+)
+
+// LetsEncrypt is the default ACME directory.
+const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
+
+// ACME returns the value of the setting acme.
+func (f Init) ACME() string {
+	return "(email: " + strconv.Quote(f.ACMEEmail) + ", directory: " + strconv.Quote(cmp.Or(f.ACMEDirectory, LetsEncrypt)) + ")"
+}
+
+// notifyFields has the field of the setting notify that names each file of urlFiles.
+var notifyFields = []struct{ file, name, value string }{
+	{"chat.url", "receivers", `[Slack(name: "chat", url_from: File("/etc/forgeyard/chat.url"))]`},
+	{"heartbeat.url", "heartbeat", `File("/etc/forgeyard/heartbeat.url")`},
+}
+
+var (
+	commentLine   = regexp.MustCompile(`(?m)^\s*//.*$`)
+	settingsStart = regexp.MustCompile(`(?m)^\(`)
+	notifyStart   = regexp.MustCompile(`(?m)^\s*notify\s*:\s*\(`)
+)
+
+func hasField(text, name string) bool {
+	return regexp.MustCompile(`\b` + name + `\s*:`).MatchString(commentLine.ReplaceAllString(text, ""))
+}
+
+// insertAfter returns the text unchanged if the pattern does not match.
+func insertAfter(text string, pattern *regexp.Regexp, addition string) string {
+	if at := pattern.FindStringIndex(text); at != nil {
+		return text[:at[1]] + addition + text[at[1]:]
+	}
+	return text
+}
+
+// amended returns the settings with the fields that they lack. It changes no existing field.
+func (f Init) amended(text string) string {
+	for _, field := range notifyFields {
+		if f.urlFiles()[field.file] == "" || hasField(text, field.name) {
+			continue
+		}
+		if !hasField(text, "notify") {
+			text = insertAfter(text, settingsStart, "\n    notify: (\n    ),")
+		}
+		text = insertAfter(text, notifyStart, "\n        "+field.name+": "+field.value+",")
+	}
+	if f.ACMEEmail != "" && !hasField(text, "acme") {
+		text = insertAfter(text, settingsStart, "\n    acme: "+f.ACME()+",")
+	}
+	return text
+}
+
+// amendSettings also replaces the URLs in the files that the settings name.
+func (f Init) amendSettings() error {
+	raw, err := os.ReadFile(settingsFile(f.Dir))
+	if err != nil {
+		return err
+	}
+	before := string(userinput.Text(raw))
+	after := f.amended(before)
+	for name, url := range f.urlFiles() {
+		if strings.Contains(after, `"/etc/forgeyard/`+name+`"`) {
+			err = errors.Join(err, replace(filepath.Join(f.Dir, "files", "daemon", name), []byte(url+"\n"), 0o600))
+		}
+	}
+	if err != nil || after == before {
+		return err
+	}
+	return replace(settingsFile(f.Dir), []byte(after), 0o600)
+}
+
+// HasSettings reports whether an init has got as far as writing the settings into dir. The database is then prepared.
+func HasSettings(dir string) bool { return exists(settingsFile(dir)) }
+
+// Settings returns the settings of the folder's first daemon.
+func Settings(f Fleet) (config.Config, error) {
+	_, cfg, err := f.HostFiles().settingsOf(f.HostFiles().page(f.Hosts[0]))
+	return cfg, err
+}

@@ -1,0 +1,97 @@
+// This file gives init and restore a temporary administrator of the PostgreSQL on this machine.
+
+package setup
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+)
+
+// LocalPostgres stands for this machine's own PostgreSQL where an administrator's URL is expected.
+const LocalPostgres = "local"
+
+const (
+	// setupRole is a superuser, because PostgreSQL does not drop an ordinary role whose grants are in use.
+	setupRole        = "forgeyard_setup"
+	dropSetupRole    = "DROP ROLE IF EXISTS " + setupRole + ";\n"
+	minServerVersion = 15
+)
+
+var errLocalPostgres = &cluster.Error{
+	Kind: cluster.StorageFailure, Code: "FY-INIT-005", Message: "this machine's PostgreSQL cannot be used",
+	Hint: "start it with: sudo systemctl start postgresql; if it is not installed, run: sudo apt-get install postgresql",
+}
+
+// AsUser returns a command that runs as another user of this machine. Unless this process is root's, it uses sudo, without a prompt.
+func AsUser(ctx context.Context, user string, args ...string) *exec.Cmd {
+	prefix := []string{"sudo", "-n", "-u", user, "--"}
+	if os.Geteuid() == 0 { // After su, root's PATH lacks the folders of system programs.
+		prefix = []string{"env", "PATH=" + os.Getenv("PATH") + ":/usr/sbin:/sbin", "runuser", "-u", user, "--"}
+	}
+	cmd := exec.CommandContext(ctx, prefix[0], append(prefix[1:], args...)...)
+	cmd.Dir = "/" // The other user may not enter the working directory.
+	return cmd
+}
+
+// superuserSQL runs statements through the Unix socket. They travel on standard input, so other users do not see them.
+func superuserSQL(ctx context.Context, sql string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var problem strings.Builder
+	cmd := AsUser(ctx, "postgres", "psql", "--no-psqlrc", "--no-password", "-qAt", "-F", " ", "-v", "ON_ERROR_STOP=1")
+	cmd.Stdin, cmd.Stderr = strings.NewReader(sql), &problem
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s (%w)", strings.Join(strings.Fields(problem.String()), " "), err)
+	}
+	return string(out), nil
+}
+
+// BorrowLocalAdmin creates a role in this machine's PostgreSQL, and returns its URL and a function that drops it. The password
+// is stored nowhere, so a role that a killed command leaves behind is useless, and the next command replaces it.
+func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err error) {
+	if _, err := exec.LookPath("psql"); err != nil {
+		return "", nil, errLocalPostgres.Because("PostgreSQL is not installed on this machine").
+			Hinted("give --postgres the URL of another server, or install it: sudo apt-get install postgresql")
+	}
+	var port, version int
+	out, err := superuserSQL(ctx, "SELECT current_setting('port'), current_setting('server_version_num')::int / 10000")
+	if err == nil {
+		_, err = fmt.Sscan(out, &port, &version)
+	}
+	if err != nil {
+		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL does not answer")
+	}
+	if version < minServerVersion {
+		return "", nil, errLocalPostgres.Because("this machine has PostgreSQL %d, and Forgeyard needs %d or later", version, minServerVersion).
+			Hinted("use Debian 12, Ubuntu 24.04 or a later release, or give --postgres the URL of another server")
+	}
+	password := rand.Text()
+	create := "CREATE ROLE " + setupRole + " LOGIN SUPERUSER PASSWORD '" + pglogin.ScramVerifier(password) + "';"
+	if _, err := superuserSQL(ctx, dropSetupRole+create); err != nil {
+		return "", nil, errLocalPostgres.Wrap(err, "the role %s was not created", setupRole).Hinted("give --postgres the URL of an administrator")
+	}
+	drop = func() error {
+		if _, err := superuserSQL(context.WithoutCancel(ctx), dropSetupRole); err != nil {
+			return fmt.Errorf("the temporary role %s is still in PostgreSQL: %w", setupRole, err)
+		}
+		return nil
+	}
+	url = fmt.Sprintf("postgres://%s:%s@localhost:%d/postgres", setupRole, password, port)
+	conn, err := connect(ctx, url)
+	if err != nil {
+		_ = drop() // The failed login is the more useful error.
+		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL accepts no password on localhost").
+			Hinted("let it listen on localhost, put \"host all all localhost scram-sha-256\" first in its pg_hba.conf, and restart it")
+	}
+	_ = conn.Close(ctx) // Nothing is open on it.
+	return url, drop, nil
+}

@@ -1,0 +1,52 @@
+// forgeyard ship creates an environment for --domain, and changes one only for --settings.
+
+package services
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		admin := &pipeline{w: w, admin: true}
+		blog := func(service string, flags ...string) []string {
+			args := w.shipping(service, flags...)
+			args[1] = "blog/production"
+			return args
+		}
+		t.Log("neither a forgotten flag nor a wrong service creates an environment")
+		admin.exits(1, "add --domain NAME or --settings FILE", blog(good)...)
+		admin.exits(2, "helth", blog("helth: /up", "--domain", "blog.localhost")...)
+		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.environments`))
+
+		first := blog(good, "--domain", "Blog.localhost.")
+		require.Contains(t, admin.exits(0, "answers at https://blog.localhost", first...), "created blog/production")
+		admin.exits(0, "3/3", "env", "list")
+		require.NotContains(t, admin.exits(0, "answers at https://blog.localhost", first...), "created")
+		admin.exits(5, "--domain changes no environment", blog(good, "--domain", "other.localhost")...)
+		require.Equal(t, 1, w.rolloutCount())
+
+		t.Log("an image's defaults do not replace a service.yaml that somebody has written")
+		admin.exits(2, "the service's file cannot be read", "ship", "blog/production", "--image", "127.0.0.1:5000/blog:1", "--domain", "blog.localhost")
+		admin.exits(2, "set port in service.yaml", "ship", "blog/production", "--image", "127.0.0.1:5000/blog:1", "--port", "80")
+
+		t.Log("a file that changes something needs the permission, and one that does not needs none")
+		file := filepath.Join(t.TempDir(), "production.yaml")
+		settings := "{name: " + production + ", hosts: [" + w.environment().Settings.Hosts[0] + "], listen: ':8080', rollout: {watch: 5s}, env: {A: b}}"
+		require.NoError(t, os.WriteFile(file, []byte(settings), 0o600))
+		admin.exits(2, "describes "+production, blog(good, "--settings", file)...)
+		job, ci := w.shipping(good, "--settings", file), w.withToken("ci", "--ship", production)
+		ci.exits(7, "--permission env.manage:"+production, job...)
+		require.Nil(t, w.environment().Live)
+		manager := w.withToken("manager", "--ship", production, "--permission", "env.manage:"+production)
+		manager.exits(0, "changed the settings of "+production+": env\n", job...)
+		require.Equal(t, "b", w.environment().Settings.Env["A"])
+		require.False(t, w.environment().Changed)
+		require.NotContains(t, ci.exits(0, passed, w.shipping(good, "--settings", file)...), "changed")
+	})
+}
