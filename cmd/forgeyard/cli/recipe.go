@@ -27,7 +27,9 @@ func (a *app) recipeCommand() *cobra.Command {
 			"The files then belong to you: a recipe overwrites nothing, and repeating it creates only the files that are missing. " +
 			"Passwords and keys go into the folder secrets, which Git ignores.",
 	})
-	c.AddCommand(a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand())
+	c.AddCommand(a.appRecipeCommand(), a.postgresRecipeCommand(),
+		a.ciRecipeCommand(recipe.GitHub, "GitHub Actions", "main"), a.ciRecipeCommand(recipe.GitLab, "GitLab CI", ""),
+		a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand())
 	return c
 }
 

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
@@ -24,21 +24,35 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestActionlintAcceptsTheWorkflow(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/ci.md")
+// jobOfRecipe returns the file that forgeyard recipe writes for a CI system.
+func jobOfRecipe(t testing.TB, system, file string) []byte {
+	var out strings.Builder
+	dir := t.TempDir()
+	args := []string{"recipe", system, production, "--server", "server.example.org", "--dir", dir}
+	require.Zero(t, cli.Run(t.Context(), cli.IO{Out: &out, Err: &out}, cli.Deps{}, args), out.String())
+	text, err := os.ReadFile(filepath.Join(dir, file))
 	require.NoError(t, err)
-	workflow := regexp.MustCompile("(?s)## GitHub Actions\n.*?```yaml\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, workflow)
+	return text
+}
+
+func TestActionlintAcceptsTheWorkflows(t *testing.T) {
+	workflow := string(jobOfRecipe(t, "github", ".github/workflows/ship.yml"))
 	lint := func(text string) (string, error) {
 		cmd := exec.Command(programs.Find(t, "actionlint"), "-")
 		cmd.Stdin = strings.NewReader(text)
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
-	out, err := lint(string(workflow[1]))
+	out, err := lint(workflow)
 	require.NoError(t, err, out)
-	_, err = lint(strings.Replace(string(workflow[1]), "secrets.", "secret.", 1))
+	_, err = lint(strings.Replace(workflow, "secrets.", "secret.", 1))
 	require.Error(t, err)
+
+	own, err := filepath.Glob("../../../.github/workflows/*.yml")
+	require.NoError(t, err)
+	require.NotEmpty(t, own)
+	report, err := exec.Command(programs.Find(t, "actionlint"), own...).CombinedOutput()
+	require.NoError(t, err, "%s", report)
 }
 
 // shipShop builds images in one store, and has a host with another.
@@ -175,15 +189,12 @@ func (s *shipShop) startNginx() {
 
 // checkJobsOfTheGuide runs what follows the build in both jobs, through nginx, with a first endpoint that is down.
 func (s *shipShop) checkJobsOfTheGuide() {
-	page, err := os.ReadFile("../../../docs/ci.md")
-	require.NoError(s.t, err)
-	blocks := regexp.MustCompile("(?s)```yaml\n(# \\.git.*?)```").FindAllSubmatch(page, -1)
 	var github struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }
 	}
 	var gitlab map[string]struct{ Script []string }
-	require.NoError(s.t, yaml.Unmarshal(blocks[0][1], &github))
-	require.NoError(s.t, yaml.Unmarshal(blocks[1][1], &gitlab))
+	require.NoError(s.t, yaml.Unmarshal(jobOfRecipe(s.t, "github", ".github/workflows/ship.yml"), &github))
+	require.NoError(s.t, yaml.Unmarshal(jobOfRecipe(s.t, "gitlab", ".gitlab-ci.yml"), &gitlab))
 	s.startNginx()
 	s.sh("forgeyard token create ci --ship " + production + " --out ci.token --endpoint unix://" + s.Nodes()[0].Socket())
 	token, authority := strings.TrimSpace(s.sh("cat ci.token")), s.sh("base64 -w0 front/api-ca.crt")

@@ -75,7 +75,7 @@ func (p Patroni) Check() error {
 	if err := runs.ValidateLabels(p.Labels); err != nil {
 		return fmt.Errorf("--label: %w", err)
 	}
-	return checkRepository(p.Repository)
+	return checkRepository("--dumps", p.Repository)
 }
 
 // Servers returns each address between a prefix and a suffix, separated by commas.
@@ -149,13 +149,13 @@ func (p Patroni) Next(dir string) []Step {
 }
 
 // checkRepository refuses a repository that lies on one host, and one whose address would put a password into Git.
-func checkRepository(repository string) error {
+func checkRepository(flag, repository string) error {
 	kind, rest, _ := strings.Cut(repository, ":")
 	switch {
 	case kind != "s3" || !bucketAddress.MatchString(rest):
-		return errors.New("--dumps: give restic's address of an S3 bucket, such as s3:https://s3.example.org/backups/dumps")
+		return errors.New(flag + ": give restic's address of an S3 bucket, such as s3:https://s3.example.org/backups/dumps")
 	case strings.Contains(rest, "@"):
-		return errors.New("--dumps: the address must not contain credentials, because it is written into a file for Git")
+		return errors.New(flag + ": the address must not contain credentials, because it is written into a file for Git")
 	}
 	return nil
 }

@@ -14,6 +14,9 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"text/template"
 
@@ -108,6 +111,21 @@ func (f File) create(name string) (State, error) {
 	return Written, atomicfile.Write(name, f.Content, mode)
 }
 
+var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList}
+
+// yamlList returns a list on one line. It quotes each item that YAML could misread.
+func yamlList(items []string) string {
+	words := slices.Clone(items)
+	for i, word := range words {
+		if !strings.ContainsAny(word, "=.") || !plainScalar.MatchString(word) {
+			words[i] = strconv.Quote(word)
+		}
+	}
+	return "[" + strings.Join(words, ", ") + "]"
+}
+
+var plainScalar = regexp.MustCompile(`^[a-z][\w.=/-]*$`)
+
 // render executes each template below templates/folder with the recipe as its data.
 func render(folder string, r Recipe) (files []File, err error) {
 	root := path.Join("templates", folder)
@@ -115,7 +133,7 @@ func render(folder string, r Recipe) (files []File, err error) {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		t, err := template.New(entry.Name()).Funcs(template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll}).ParseFS(templates, name)
+		t, err := template.New(entry.Name()).Funcs(functions).ParseFS(templates, name)
 		if err != nil {
 			return err
 		}

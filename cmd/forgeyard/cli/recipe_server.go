@@ -1,0 +1,92 @@
+// This file has the subcommands of forgeyard recipe for one server: an application, its PostgreSQL, and the jobs of a CI system.
+
+package cli
+
+import (
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
+)
+
+// checkedRecipe is a recipe whose flags can be wrong.
+type checkedRecipe interface {
+	recipe.Recipe
+	Check() error
+}
+
+// environmentRecipe completes a command whose argument is an environment. Its Example has one command.
+func (a *app) environmentRecipe(c *cobra.Command, defaultDir string, build func(environment string) checkedRecipe) *cobra.Command {
+	dir := c.Flags().String("dir", defaultDir, "`directory` to write")
+	c.Args = shell.Args(1, 1, "ENV")
+	c.RunE = func(c *cobra.Command, given []string) error {
+		r := build(given[0])
+		if err := r.Check(); err != nil {
+			example := strings.Join(strings.Fields(strings.ReplaceAll(c.Example, "\\", "")), " ")
+			return shell.Usagef("for example: "+example, "%s", err.Error())
+		}
+		return a.writeRecipe(*dir, r)
+	}
+	return c
+}
+
+func (a *app) appRecipeCommand() *cobra.Command {
+	var r recipe.App
+	c := &cobra.Command{
+		Use: "app ENV", Short: "Write the two files of an application",
+		Long:    "Write service.yaml, which says how an image runs, and the environment's file, such as production.yaml, which says where.",
+		Example: "  forgeyard recipe app shop/production --domain shop.example.org \\\n      --port 3000 --database db/production",
+	}
+	flags := c.Flags()
+	flags.StringSliceVar(&r.Domains, "domain", nil, "a `name` at which it is served; repeat it or use commas")
+	flags.StringVar(&r.Image, "image", "", "an `archive` beside service.yaml, or a registry's name (default: PROJECT.tar)")
+	flags.IntVar(&r.Port, "port", 0, "the `port` on which the image listens (default: it listens on $PORT)")
+	flags.StringVar(&r.Health, "health", "", "a `path` that answers once the application is ready")
+	flags.StringVar(&r.Database, "database", "", "the `environment` that it reaches as db, with the secret DATABASE_URL")
+	flags.StringArrayVar(&r.Volumes, "volume", nil, "a folder that outlasts deployments, as `NAME=PATH`; repeat it for more")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the volumes")
+	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its hosts")
+	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
+		if r.Environment = environment; !flags.Changed("image") {
+			r.Image = path.Dir(environment) + ".tar"
+		}
+		return r
+	})
+}
+
+func (a *app) postgresRecipeCommand() *cobra.Command {
+	var r recipe.Postgres
+	c := &cobra.Command{
+		Use: "postgres ENV", Short: "Write the files for PostgreSQL on one server",
+		Long: "Write the files for PostgreSQL in a container on one host, with hourly dumps into a bucket, " +
+			"and a script that starts it and gives its URL to an application.",
+		Example: "  forgeyard recipe postgres db/production --app shop/production \\\n      --backups s3:https://s3.example.org/backups/db",
+	}
+	flags := c.Flags()
+	flags.StringVar(&r.Application, "app", "", "the `environment` that gets the secret DATABASE_URL")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps")
+	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
+	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
+	return a.environmentRecipe(c, "postgres", func(environment string) checkedRecipe { r.Environment = environment; return r })
+}
+
+func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch string) *cobra.Command {
+	r := recipe.CI{System: system}
+	c := &cobra.Command{
+		Use: string(system) + " ENV", Short: "Write a job of " + title + " that ships each push",
+		Long:    "Write a job of " + title + " that builds the repository's Dockerfile, downloads the CLI from the fleet, and runs forgeyard ship.",
+		Example: "  forgeyard recipe " + string(system) + " shop/production --server server.example.org",
+	}
+	flags := c.Flags()
+	flags.StringSliceVar(&r.Servers, "server", nil, "`name` of a daemon's machine; repeat it or use commas")
+	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
+	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
+	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
+		r.Environment, r.Authority = environment, shellPath(filepath.Join(a.folderOrRemembered(defaultFleetDir), "pki", "api-ca.crt"))
+		return r
+	})
+}

@@ -1,0 +1,141 @@
+// This file is the recipe for an application: how its image runs, and where.
+
+package recipe
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// These are the names of the two templates that describe an environment.
+const (
+	serviceTemplate  = "service.yaml"
+	settingsTemplate = "environment.yaml"
+)
+
+// App describes an image that serves HTTP at some domains.
+type App struct {
+	Environment string
+	Domains     []string
+	Labels      []string
+	// Image is an archive or a registry's name.
+	Image string
+	// Port is 0 if the image listens on $PORT.
+	Port int
+	// Health is a path, or "".
+	Health string
+	// Database is the environment that the application reaches as db, or "".
+	Database string
+	// Volumes have the form NAME=PATH.
+	Volumes []string
+	// Repository is restic's address for the backups of the volumes, or "".
+	Repository string
+}
+
+// Check returns an error that names the first invalid flag or field.
+func (a App) Check() error {
+	if err := checkEnvironment("ENV", a.Environment); err != nil {
+		return err
+	}
+	switch {
+	case a.SettingsFile() == serviceTemplate:
+		return errors.New("an environment named service would need a second service.yaml")
+	case len(a.Domains) == 0:
+		return errors.New("--domain: the application needs at least one")
+	case a.Image == "":
+		return errors.New("--image is empty")
+	case len(a.VolumePaths()) < len(a.Volumes):
+		return errors.New("--volume: write NAME=PATH, and give each name once")
+	case a.Repository != "" && len(a.Volumes) == 0:
+		return errors.New("--backups: without a --volume the application has nothing to back up")
+	}
+	if a.Database != "" {
+		if err := checkEnvironment("--database", a.Database); err != nil {
+			return err
+		}
+	}
+	return checkDescription("app", a, a.Repository)
+}
+
+func checkEnvironment(flag, name string) error {
+	if model.CheckName(name) != nil {
+		return fmt.Errorf("%s: %.140q is not PROJECT/NAME in lower case", flag, name)
+	}
+	return nil
+}
+
+// checkDescription passes the two files of an environment through the parsers that ship uses.
+func checkDescription(folder string, r Recipe, repository string) error {
+	if repository != "" {
+		if err := checkRepository("--backups", repository); err != nil {
+			return err
+		}
+	}
+	files, err := render(folder, r)
+	if err != nil {
+		return err
+	}
+	content := map[string][]byte{}
+	for _, f := range files {
+		content[f.Path] = f.Content
+	}
+	if _, err := servicefile.ReadEnvironment(settingsTemplate, bytes.NewReader(content[settingsTemplate])); err != nil {
+		return fmt.Errorf("the flags give an invalid %w", err)
+	}
+	if _, err := servicefile.ReadService(serviceTemplate, bytes.NewReader(content[serviceTemplate]), model.Service.ValidateAlone); err != nil {
+		return fmt.Errorf("the flags give an invalid %w", err)
+	}
+	return nil
+}
+
+// SettingsFile returns the name of the environment's file, such as production.yaml.
+func (a App) SettingsFile() string { return path.Base(a.Environment) + ".yaml" }
+
+// VolumePaths returns the path of each well-formed volume, by its name.
+func (a App) VolumePaths() map[string]string {
+	paths := map[string]string{}
+	for _, volume := range a.Volumes {
+		if name, folder, ok := strings.Cut(volume, "="); ok {
+			paths[name] = folder
+		}
+	}
+	return paths
+}
+
+// Files implements Recipe.
+func (a App) Files(fs.FS) ([]File, error) {
+	files, err := render("app", a)
+	for i := range files {
+		if files[i].Path == settingsTemplate {
+			files[i].Path = a.SettingsFile()
+		}
+	}
+	return files, err
+}
+
+// Next implements Recipe.
+func (a App) Next(dir string) []Step {
+	ship := "forgeyard ship " + a.Environment + " --settings " + a.SettingsFile()
+	if dir != "." {
+		ship = fmt.Sprintf("forgeyard ship %s --settings %s/%s --service %[2]s/service.yaml", a.Environment, dir, a.SettingsFile())
+	}
+	purpose := "Read both files, and deploy"
+	if a.Port == 0 {
+		purpose = "Read both files. If the image does not listen on $PORT, set its port in service.yaml. Then deploy"
+	}
+	steps := []Step{{purpose, []string{ship}}}
+	if a.Repository != "" {
+		steps = append(steps, Step{
+			"Start the backups of the volumes; backup.env has RESTIC_PASSWORD and the bucket's keys",
+			[]string{"forgeyard env backup " + a.Environment + " --init --secrets backup.env"},
+		})
+	}
+	return steps
+}

@@ -1,0 +1,118 @@
+// This file is the recipe for a job of GitHub Actions or GitLab CI that builds an image and ships it.
+
+package recipe
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"path"
+	"regexp"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// CISystem is a system that runs jobs. Its value is the folder of its template.
+type CISystem string
+
+// The systems.
+const (
+	GitHub CISystem = "github"
+	GitLab CISystem = "gitlab"
+)
+
+// plainWord needs no quotes in a shell, and is no pattern.
+var plainWord = regexp.MustCompile(`^[\w.][\w./-]*$`)
+
+// CI describes the job.
+type CI struct {
+	System      CISystem
+	Environment string
+	// Servers are the machines of the daemons.
+	Servers []string
+	// Branch is the one that is deployed. For GitLab, "" stands for the default branch.
+	Branch string
+	// Settings is the environment's file in the repository, or "" if the job does not apply one.
+	Settings string
+	// Authority is the path of the fleet's api-ca.crt, quoted for a shell.
+	Authority string
+}
+
+// Check returns an error that names the flag of the first invalid field.
+func (c CI) Check() error {
+	switch {
+	case len(c.Servers) == 0:
+		return errors.New("--server: name the machine of each daemon")
+	case !plainWord.MatchString(c.Branch) && (c.Branch != "" || c.System == GitHub):
+		return fmt.Errorf("--branch: %.80q is not the name of one branch", c.Branch)
+	case !plainWord.MatchString(c.Settings) && c.Settings != "":
+		return fmt.Errorf("--settings: %.80q is not a relative path of letters, digits, dots and hyphens", c.Settings)
+	}
+	for _, server := range c.Servers {
+		if pki.CheckHost(server) != nil || strings.HasPrefix(server, "*") {
+			return fmt.Errorf("--server: %.80q is not a name or an address without a scheme and a port", server)
+		}
+	}
+	return checkEnvironment("ENV", c.Environment)
+}
+
+// Endpoints returns the value of FORGEYARD_ENDPOINTS.
+func (c CI) Endpoints() string {
+	var urls []string
+	for _, server := range c.Servers {
+		urls = append(urls, "https://"+net.JoinHostPort(server, "7480"))
+	}
+	return strings.Join(urls, ",")
+}
+
+// Image returns the local name of the image that the job builds.
+func (c CI) Image() string { return path.Dir(c.Environment) + ":ci" }
+
+// downloadCLI takes the program from the first daemon that answers.
+const downloadCLI = `# The CLI comes from the fleet, so the versions match.
+echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt
+for url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
+  curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed --cacert ca.crt --oauth2-bearer "$FORGEYARD_TOKEN" \
+    -o forgeyard "$url/v1/cli?arch=$(uname -m)" && break
+  grep -s '^{"error"' forgeyard || true; rm -f forgeyard
+done
+chmod +x forgeyard
+`
+
+// Script returns what both jobs run after the build.
+func (c CI) Script() string {
+	script := downloadCLI + "./forgeyard ship " + c.Environment + " --image " + c.Image() + " --ca ca.crt --timeout 20m"
+	if c.Settings != "" {
+		script += " --settings " + c.Settings
+	}
+	return script
+}
+
+// Files implements Recipe.
+func (c CI) Files(fs.FS) ([]File, error) {
+	files, err := render(string(c.System), c)
+	if err != nil {
+		return nil, err
+	}
+	files[0].Path = map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: ".gitlab-ci.yml"}[c.System]
+	return files, nil
+}
+
+// Next implements Recipe.
+func (c CI) Next(string) []Step {
+	name := path.Dir(c.Environment) + "-ci"
+	token := "forgeyard token create " + name + " --ship " + c.Environment + " --ttl 365d"
+	if c.Settings != "" {
+		token += " --permission env.manage:" + c.Environment
+	}
+	secret, variable := "the repository's secret", "the repository's variable"
+	if c.System == GitLab {
+		secret, variable = "the masked and protected variable", "the variable"
+	}
+	return []Step{
+		{"On the server, create a token, and store it as " + secret + " FORGEYARD_TOKEN", []string{token}},
+		{"Store this output as " + variable + " FORGEYARD_CA_BASE64, and then commit the job", []string{"base64 -w0 " + c.Authority}},
+	}
+}

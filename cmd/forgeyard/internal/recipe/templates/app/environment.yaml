@@ -1,0 +1,26 @@
+# Where the application runs. Keep this file in Git, and apply it with: forgeyard ship {{.Environment}} --settings {{.SettingsFile}}
+
+name: {{.Environment}}
+
+# It runs on every host that has all these labels.
+hosts: {{list .Labels}}
+
+# Each name gets a certificate, so its DNS records must point at the hosts.
+domains: {{list .Domains}}
+
+# Variables that are not secret:
+# env: {LOG_LEVEL: info}
+{{- if .Database}}
+
+# Its containers reach this environment under the host name db.
+uses: {db: {{.Database}}}
+{{- end}}
+{{- if .Repository}}
+
+# Each hour, restic copies the volumes into this repository. The secrets never reach the application.
+backup:
+  repository: {{printf "%q" .Repository}}
+  cron: "10 * * * *"
+  keep: {last: 10, hourly: 24, daily: 30}
+  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
+{{- end}}

@@ -1,0 +1,15 @@
+# Builds the image of each push to {{or .Branch "the default branch"}}, and ships it to {{.Environment}}.
+# The project needs the variables FORGEYARD_TOKEN and FORGEYARD_CA_BASE64, both masked and protected.
+ship:
+  image: docker:28
+  services: [docker:28-dind]
+  rules:
+    - if: $CI_COMMIT_BRANCH == {{if .Branch}}{{printf "%q" .Branch}}{{else}}$CI_DEFAULT_BRANCH{{end}}
+  resource_group: {{.Environment}}   # one at a time, so that each version gets its whole watch
+  variables:
+    FORGEYARD_ENDPOINTS: {{printf "%q" .Endpoints}}
+  before_script: [apk add curl]
+  script:
+    - docker build -t {{.Image}} .
+    - |
+      {{replace .Script "\n" "\n      "}}

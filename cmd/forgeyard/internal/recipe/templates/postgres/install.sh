@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Starts PostgreSQL as {{.Environment}}, stores its URL as the secret DATABASE_URL of {{.Application}}, and takes its first backup.
+#
+#   install.sh [FILE]   FILE has RESTIC_PASSWORD, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for the backups
+#
+# Repeat it after a failure, or after a change of the files beside it. It never changes a password that the fleet has.
+set -euo pipefail
+
+here=$(dirname "$0") keys=${1:-}
+database={{.Environment}} application={{.Application}}
+
+fail() {
+	echo "install.sh: $*" >&2
+	exit 1
+}
+
+[ -z "$keys" ] || [ -r "$keys" ] || fail "$keys cannot be read; nothing was changed"
+forgeyard env status $application >/dev/null || fail "create $application first, with forgeyard ship or forgeyard env set; nothing was changed"
+
+echo "== storing the settings and the secrets of $database"
+forgeyard env set "$here/environment.yaml" >/dev/null
+stored=$(forgeyard secret list --env $database -o name 2>/dev/null)
+
+if [ -z "$keys" ] && grep -q '^backup:' "$here/environment.yaml" && ! grep -qx secret/RESTIC_PASSWORD <<<"$stored"; then
+	fail "the backups need a password and the bucket's keys; name the file that has them, as in: $0 backup.env"
+fi
+
+# PostgreSQL keeps the password of its first start. That secret is stored last, so an interrupted run stores both again.
+if ! grep -qx secret/POSTGRES_PASSWORD <<<"$stored"; then
+	password=$(cat "$here/secrets/password")
+	forgeyard secret set DATABASE_URL --env $application <<<"postgres://postgres:$password@db:{{.Port}}/postgres"
+	forgeyard secret set POSTGRES_PASSWORD --env $database <<<"$password"
+fi
+
+echo "== starting $database"
+forgeyard ship $database --service "$here/service.yaml" --commit none
+
+if [ -n "$keys" ]; then
+	echo "== backing up $database"
+	forgeyard env backup $database --init --secrets "$keys"
+fi
