@@ -36,11 +36,11 @@ func readmeBlocks(t *testing.T) (blocks [][]string) {
 
 func TestReadme(t *testing.T) {
 	blocks := readmeBlocks(t)
-	require.Len(t, blocks, 3)
-	install, push, failover := blocks[0], blocks[1], blocks[2]
+	require.Len(t, blocks, 4)
+	install, push, failover := blocks[0], blocks[2], blocks[3] // make hosttest runs the second block, which needs a server.
 
 	// The first block clones this repository and runs its tests. Its `make run` is `forgeyard dev --example`.
-	require.Equal(t, []string{"make run", "make test"}, install[1:])
+	require.Equal(t, []string{"make run", "make test"}, install[2:])
 	exe, temp := product(t), scratch(t)
 	d := startDev(t, exe, temp, filepath.Join(temp, "out"), "--example")
 	require.Contains(t, d.output(), "Push a change and watch it arrive")

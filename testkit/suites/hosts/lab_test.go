@@ -152,11 +152,12 @@ func (l *lab) startPostgres() {
 	l.copy(filepath.Join(l.dir, "pg", "data", "server.crt"), "/home/installer/db.crt")
 }
 
-// try runs a script in the operator's shell, which has read fleet/env once that exists.
+// try runs a script in the operator's shell, which has read fleet/env once that exists, unless the fleet is remembered.
 func (l *lab) try(script string) (string, error) {
 	l.t.Helper()
 	began := time.Now()
-	out, err := l.script("on", fmt.Sprint(l.shell), "runuser", "-u", "installer", "--", "bash", "-euc", "cd; [ ! -e fleet/env ] || . fleet/env\n"+script)
+	const login = "cd; [ ! -e fleet/env ] || [ -e .config/forgeyard/fleet ] || . fleet/env\n"
+	out, err := l.script("on", fmt.Sprint(l.shell), "runuser", "-u", "installer", "--", "bash", "-euc", login+script)
 	l.t.Logf("%s\n%s(%.0f s)", regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(script), "$ "), out, time.Since(began).Seconds())
 	return out, err
 }

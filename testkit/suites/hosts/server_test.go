@@ -24,8 +24,8 @@ const (
 	serverName = "server.example.org"
 	visit      = "curl -sSf -m 20 --cacert /srv/share/visitors.crt https://shop.example.org"
 	// buildShop stands for a job's docker build. The image answers /up with the given word.
-	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' \
-    -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p $PORT -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
+	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
+    -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p 3000 -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
 	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
 	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
 )
@@ -44,10 +44,14 @@ type oneServer struct {
 
 func TestOneServerByTheGuide(t *testing.T) {
 	s := newOneServer(newLab(t, serverPackages))
-	s.install()
-	s.refuses("forgeyard env backup db/production --timeout 2m", "there is no repository") // not even its bucket
+	s.requireTenCommands()
+	s.firstHourWithMistakes()
+	s.addDatabaseAndAlarms()
+	s.refuses("forgeyard env backup shop/production --init --secrets - <<<RESTIC_PASSWORD=alone", "has no value for AWS_ACCESS_KEY_ID")
 	s.run(s.guide("Back up") + "sudo install -m 644 shop.recovery /srv/share")
+	s.repeatGuide()
 	s.drill()
+	s.removePackage()
 
 	t.Log("everything starts again after a power cut")
 	s.powerOff(s.shell)
@@ -71,7 +75,8 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.replaceServer(3, serverName)
 	recovery := s.guide("When the server is lost")
 	require.LessOrEqual(t, strings.Count(recovery, "\n"), 4)
-	restoreFleet, restoreData, _ := strings.Cut(recovery, "\n")
+	steps := strings.SplitN(recovery, "\n", 3)
+	restoreFleet, restoreData := steps[0]+"\n"+steps[1], steps[2]
 	s.run(restoreFleet)
 	s.requireHomesWait()
 	s.run(restoreData)
@@ -105,15 +110,15 @@ func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.startOutside()
 	s := &oneServer{lab: l, name: serverName, outside: l.at(outside), inLab: strings.NewReplacer(append(replacements,
 		"https://s3.example.org", l.startBucket(), "KEY-ID", neighbours.BucketKeyID, "SECRET-KEY", neighbours.BucketSecret,
-		"https://chat.example.org", receivers, "https://monitor.example.org", receivers, "postgres:17", "postgres.tar",
-		"forgeyard fleet apply", useLabAuthority+"forgeyard fleet apply",
+		"https://chat.example.org", receivers, "https://monitor.example.org", receivers,
+		"forgeyard init --server", "FORGEYARD_INIT_ACME_DIRECTORY="+acmeDirectory+" forgeyard init --server",
 		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
 		"hosts: [env=production]\n", "hosts: [env=production]\nrollout: {watch: 2s}\n",
 	)...)}
 	s.outside.copy(scenario.Binary(l.t), "/usr/local/bin/forgeyard")
 	l.root(outside, "("+packApplication+") >/srv/share/tree.tar\n"+labPodman+"\n"+s.build("first")+
 		`podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/postgres
-cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o postgres.tar localhost/postgres; chmod 644 *.tar`)
+cd /srv/share; podman save -q -o shop.tar localhost/shop:ci; podman save -q -o postgres.tar localhost/postgres; cp shop.tar first.tar; chmod 644 *.tar`)
 	s.prepare()
 	return s
 }
@@ -136,7 +141,7 @@ func (s *oneServer) useNode() {
 func (s *oneServer) guide(heading string) string {
 	script := s.manual("server", heading, "sh")
 	if s.withoutVolume {
-		script = regexp.MustCompile(`.*# volume\n`).ReplaceAllString(script, "")
+		script = regexp.MustCompile(`.*# volume\n|--volume .*`).ReplaceAllString(script, "")
 	}
 	return s.inLab.Replace(script)
 }
@@ -146,31 +151,44 @@ func (s *oneServer) prepare() {
 	s.pointDNS(s.name, s.shell, s.shell, outside)
 	s.root(s.shell, labPodman+`
 systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt; until pg_isready -q; do sleep .2; done`)
-	s.run(s.guide("Prepare the server"))
 }
 
-// writeFiles writes the files that a page shows, each of which begins with its name in a comment.
+// writeFiles writes the files that a page shows, each of which begins with its name in a comment. For the page server, it also
+// runs the application's recipe.
 func (s *oneServer) writeFiles(page string) {
 	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\\s.*?)```").FindAllStringSubmatch(s.page(page), -1) {
 		s.run("cat >" + file[2] + " <<'E'\n" + s.inLab.Replace(file[1]) + "E")
 	}
-	if s.withoutVolume && page == "server" {
-		s.run("sed -i /^volumes:/d service.yaml; sed -i '/^backup:/,$d' production.yaml")
+	if page == "server" {
+		s.run(commandsOf(s.guide("Deploy"))[0])
+		s.run("cat >production.yaml <<'E'\n" + s.inLab.Replace(s.run("cat production.yaml")) + "E")
 	}
 }
 
+// install follows the guide up to its section "Back up".
 func (s *oneServer) install() {
-	s.run(s.guide("Install"))
-	s.writeFiles("server")
+	s.bringPackage()
+	s.run("cp /srv/share/first.tar shop.tar\n" + s.inLab.Replace(s.readmeCommands()))
+	s.addDatabaseAndAlarms()
+}
+
+func (s *oneServer) addDatabaseAndAlarms() {
 	createTable := s.manual("database", "Connect to it", "sh")
-	if s.withNode { // Its migration creates the table.
+	if s.withNode { // Its migration creates the table. The recipe keeps this file.
 		createTable = ""
-		s.run("cat >service.yaml <<'E'\n" + strings.Replace(neighbours.ShopService, "[DATABASE_URL]", "[DATABASE_URL, MAIL_KEY]", 1) + "E")
+		s.run("cat >service.yaml <<'E'\n" + strings.Replace(neighbours.ShopService, "[DATABASE_URL]", "[DATABASE_URL, MAIL_KEY]", 1) + "E\n" +
+			"echo for-customers | forgeyard secret set MAIL_KEY --env shop/production")
 	}
-	s.run("cp /srv/share/{shop,postgres}.tar .\n" + s.guide("Deploy") + createTable)
+	s.writeFiles("server")
+	database := commandsOf(s.guide("Add a database"))
+	s.run(database[0] + `cp /srv/share/shop.tar .; cp /srv/share/postgres.tar postgres
+sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/ 0 1 1 *"/' postgres/*.yaml
+echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
+` + database[1] + createTable + s.guide("Deploy"))
 	s.outside.await(visit + "/up")
 	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
 	s.saved = []string{"1"}
+	require.Contains(s.t, s.run(s.guide("Add alarms")), "the chat has accepted a test message")
 }
 
 // drill checks that the copy has production's data, and that a write to the copy stays there.
@@ -199,11 +217,11 @@ func (s *oneServer) destroyUnderWrites() {
 	visitors.stop()
 }
 
-// replaceServer prepares a new server, which gets the binary and the first server's recovery file.
+// replaceServer prepares a new server, which gets the package and the first server's recovery file.
 func (s *oneServer) replaceServer(host int, name string) {
 	s.lab, s.name = s.at(host), name
 	s.boot(host)
-	s.copy(scenario.Binary(s.t), "/usr/local/bin/forgeyard")
+	s.bringPackage()
 	s.prepare()
 	s.run("install -m 600 /srv/share/shop.recovery .")
 }
@@ -231,19 +249,23 @@ func (s *oneServer) requireWatched() {
 	s.outside.await(fmt.Sprintf("grep '^10.0.0.%d ' /srv/hook && grep '^10.0.0.%[1]d ' /srv/ping", s.shell))
 }
 
-// githubJob and gitlabJob return what follows the build in the jobs of the guide.
+// githubJob and gitlabJob return what follows the build in the jobs that the guide's recipes write.
 func (s *oneServer) githubJob() string {
 	var workflow struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }
 	}
-	require.NoError(s.t, yaml.Unmarshal([]byte(s.manual("ci", "GitHub Actions", "yaml")), &workflow))
+	require.NoError(s.t, yaml.Unmarshal(s.jobFile("GitHub Actions", ".github/workflows/ship.yml"), &workflow))
 	return workflow.Jobs["ship"].Steps[2].Run
 }
 
 func (s *oneServer) gitlabJob() string {
 	var jobs map[string]struct{ Script []string }
-	require.NoError(s.t, yaml.Unmarshal([]byte(s.manual("ci", "GitLab CI", "yaml")), &jobs))
+	require.NoError(s.t, yaml.Unmarshal(s.jobFile("GitLab CI", ".gitlab-ci.yml"), &jobs))
 	return strings.Join(jobs["ship"].Script[1:], "\n")
+}
+
+func (s *oneServer) jobFile(heading, file string) []byte {
+	return []byte(s.root(outside, "cd $(mktemp -d); {\n"+s.manual("ci", heading, "sh")+"} >/dev/null; cat "+file))
 }
 
 // runJob ships a version with the token and the authority that the first server has handed out.

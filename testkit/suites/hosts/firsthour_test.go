@@ -1,0 +1,112 @@
+// This file has the first hour of TestOneServerByTheGuide: the package, the README's three commands, and a newcomer's mistakes.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// commandLine matches a command with its continuation lines, which follow a backslash or a pipe.
+var commandLine = regexp.MustCompile(`(?:.*(?:\\|\| *(?:#.*)?)\n)*.+\n`)
+
+func commandsOf(script string) []string { return commandLine.FindAllString(script, -1) }
+
+func (s *oneServer) readmeCommands() string {
+	return s.manual("../README", "From a new server to HTTPS", "sh")
+}
+
+func (s *oneServer) requireTenCommands() {
+	require.Equal(s.t, s.readmeCommands(), s.manual("server", "Install", "sh"))
+	total := 0
+	for _, heading := range []string{"Install", "Add a database", "Deploy", "Add alarms", "Back up"} {
+		script := s.manual("server", heading, "sh")
+		require.NotRegexp(s.t, `;|&&`, script)
+		require.LessOrEqual(s.t, len(commandsOf(script)), 3, heading)
+		total += len(commandsOf(script))
+	}
+	require.LessOrEqual(s.t, total, 10)
+	require.Len(s.t, regexp.MustCompile("```(ini|yaml|ron)").FindAllString(s.page("server"), -1), 1, "files to write by hand")
+}
+
+// bringPackage replaces the server's binary by the package that make dist builds of it, which is not installed yet.
+func (s *oneServer) bringPackage() {
+	folder := filepath.Join(s.dir, "share", "dist")
+	if _, err := os.Stat(folder); err != nil {
+		dist := exec.Command("make", "-C", "../../..", "dist", "BINARY="+scenario.Binary(s.t), "FORMATS=deb", "DIST="+folder)
+		out, err := dist.CombinedOutput()
+		s.must(string(out), err)
+	}
+	s.run("sudo rm -f /usr/local/bin/forgeyard; cp /srv/share/dist/*.deb .; if command -v go forgeyard; then exit 1; fi")
+}
+
+// firstHourWithMistakes runs each of the README's commands in a new shell, after the mistakes that can precede it.
+func (s *oneServer) firstHourWithMistakes() {
+	commands := commandsOf(s.inLab.Replace(s.readmeCommands()))
+	require.Len(s.t, commands, 3)
+	install, initServer, ship := commands[0], commands[1], commands[2]
+	s.bringPackage()
+	s.run(install + `test -z "$(pgrep forgeyard)"; cd /usr/share; test -s doc/forgeyard/licenses/go/LICENSE; bash -n bash-completion/completions/forgeyard`)
+
+	s.refuses(strings.Replace(initServer, serverName, "typo.example.org", 1), "create an A record")
+	s.refuses(strings.Replace(initServer, serverName, "second.example.org", 1), "correct its A and AAAA records")
+	s.root(s.shell, "systemd-run --unit other busybox httpd -f -p 80; until ss -Hlnt | grep -q ':80 '; do sleep .1; done")
+	s.refuses(initServer, "TCP port 80 is in use by busybox")
+	s.root(s.shell, "systemctl stop other postgresql@17-main; mv /usr/bin/psql /usr/bin/psql.away")
+	s.refuses(initServer, "sudo apt-get install postgresql")
+	s.root(s.shell, "mv /usr/bin/psql.away /usr/bin/psql")
+	s.refuses(initServer, "sudo systemctl start postgresql")
+	s.root(s.shell, "systemctl start postgresql; until pg_isready -q; do sleep .2; done; test ! -e ~installer/fleet")
+	require.Regexp(s.t, `(?s)still missing for production:\n  backups:.*a chat.*a heartbeat`, s.run(initServer))
+	require.Equal(s.t, "forgeyard_app\nforgeyard_owner\n",
+		s.root(s.shell, `runuser -u postgres -- psql -Atc "SELECT rolname FROM pg_roles WHERE rolname ~ 'forgeyard' ORDER BY 1"`))
+
+	s.root(outside, `cd /srv/share; tar -cf /tmp/small.tar -C /etc hostname
+podman import -q /tmp/small.tar localhost/none; podman import -q -c 'EXPOSE 80' -c 'EXPOSE 443' /tmp/small.tar localhost/several
+for image in none several; do podman save -q -o $image.tar localhost/$image; done; chmod 644 *.tar`)
+	s.refuses("cp /srv/share/none.tar shop.tar\n"+ship, "exposes no TCP port")
+	s.refuses("cp /srv/share/several.tar shop.tar\n"+ship, "--port 80")
+	s.refuses("cp /srv/share/first.tar shop.tar\n"+strings.Replace(ship, "shop.example.org", "typo.example.org", 1), "create an A record")
+	require.Empty(s.t, s.run("forgeyard env list -o name"))
+	require.Contains(s.t, s.run(ship), "answers at https://shop.example.org")
+	require.Equal(s.t, "first\n", s.outside.run(visit+"/up"))
+
+	s.t.Log("the commands can be repeated, also in another directory and after a reboot")
+	s.requireHarmless(install + initServer + ship + "cd /tmp\n" + initServer + "forgeyard fleet plan; test ! -e fleet")
+	s.powerOff(s.shell)
+	s.boot(s.shell)
+	s.outside.await(visit + "/up")
+	s.await("cd /; forgeyard host list | grep present")
+	s.run("sudo forgeyard ship shop/production --image shop.tar; forgeyard cluster doctor || true")
+}
+
+// requireHarmless checks that a script restarts neither a unit nor a container, and starts no rollout.
+func (s *oneServer) requireHarmless(script string) {
+	const state = `systemctl show -p InvocationID forgeyard forgeyard-keeper forgeyard-host; podman ps -q | sort
+for name in $(forgeyard env list -o name); do forgeyard env history $name -o name; done`
+	before := s.root(s.shell, state)
+	s.run(script)
+	require.Equal(s.t, before, s.root(s.shell, state))
+}
+
+// repeatGuide also runs the database's recipe without its password, as in a checkout of Git.
+func (s *oneServer) repeatGuide() {
+	s.requireHarmless("rm -r postgres/secrets\n" + s.guide("Add a database") + s.guide("Deploy") + s.guide("Add alarms") + s.guide("Back up"))
+	require.Equal(s.t, "1\n", s.outside.run(visit+"/cgi-bin/orders"))
+	s.refuses("cd /tmp; forgeyard ship shop/production --image ~/shop.tar --domain shop.example.org", "run the command in the folder that has it")
+}
+
+// removePackage leaves the server without the package, so the test's next reboot shows that nothing depends on it.
+func (s *oneServer) removePackage() {
+	s.requireHarmless("sudo apt-get purge -y forgeyard; test ! -e /usr/bin/forgeyard")
+	require.Equal(s.t, "1\n", s.outside.run(visit+"/cgi-bin/orders"))
+}
