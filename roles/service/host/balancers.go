@@ -12,12 +12,12 @@ import (
 	"log/slog"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // readBalancersEvery is how soon a change of the file takes effect.
@@ -48,7 +48,7 @@ func (b *balancers) follow(file string, hub *proxy.Hub) (stop func()) {
 	hub.SetTrust(trust)
 	b.reload(file, hub)
 	ctx, cancel := context.WithCancel(context.Background())
-	var reader sync.WaitGroup
+	var reader tasks.Children
 	reader.Go(func() {
 		for backoff.Sleep(ctx, readBalancersEvery) == nil {
 			b.reload(file, hub)

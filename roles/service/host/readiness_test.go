@@ -131,7 +131,8 @@ func TestEachServiceGetsItsWholeDrainAtAStop(t *testing.T) {
 		const database, pooler, api, worker = "shop/database", "shop/pooler", "shop/api", "shop/worker"
 		deploy := func(name, listen string, protocol model.Protocol, uses string) {
 			d := s.about(name)
-			i := d.instance("1", listen, model.Service{Run: []string{"serve", "ignore-sigterm"}, Protocol: protocol, Drain: model.Duration(5 * time.Minute)}, nil)
+			service := model.Service{Run: []string{"serve", "ignore-sigterm"}, Protocol: protocol, Drain: model.Duration(5 * time.Minute)}
+			i := d.instance("1", listen, service, nil)
 			if uses != "" {
 				i.Revision.Uses, i.Revision.Addresses = map[string]string{"used": uses}, map[string]string{"used": "10.1.0.1:1"}
 			}

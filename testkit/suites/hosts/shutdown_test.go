@@ -46,7 +46,8 @@ func TestRebootWaitsForTheBalancerAndTheDrain(t *testing.T) {
 			l := newLab(t, c.packages)
 			l.boot(server)
 			l.root(server, c.prepare+strings.Replace(saveImage, "RUNTIME", runtime, 1))
-			l.run(`forgeyard init --daemon 10.0.0.11 --deploy-host 10.0.0.11 --cas file:///var/lib/store --postgres postgres://admin:PASSWORD@db.example.org/postgres
+			l.run(`forgeyard init --daemon 10.0.0.11 --deploy-host 10.0.0.11 --cas file:///var/lib/store \
+    --postgres postgres://admin:PASSWORD@db.example.org/postgres
 forgeyard fleet add deploy-host 10.0.0.11 --label here`)
 			l.root(server, withoutShutdownOrder)
 			l.run(shipSlowWorker)

@@ -53,7 +53,8 @@ func newBalancedSite(t *testing.T) balancedSite {
 }
 
 func (s balancedSite) trust(trusted, senders string) {
-	require.NoError(s.t, s.ApplyHostState(HostState{Balancers: model.Balancers{TrustedProxies: strings.Fields(trusted), ProxyProtocol: strings.Fields(senders)}}))
+	balancers := model.Balancers{TrustedProxies: strings.Fields(trusted), ProxyProtocol: strings.Fields(senders)}
+	require.NoError(s.t, s.ApplyHostState(HostState{Balancers: balancers}))
 }
 
 func (s balancedSite) open(port PortName) (address string) {
@@ -118,12 +119,13 @@ func TestReadinessNeedsNoHostHeader(t *testing.T) {
 func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
 	s := newBalancedSite(t)
 	ports := []string{s.open(HTTPPort), s.open("shop/production")}
+	extended := signatureV2 + "\x21\x11\x02\x0c" + addressesV2 + "\x04\x01\xfd" + strings.Repeat("x", 509)
 	const refused = "400 400 Bad Request"
 	for _, c := range []struct{ name, trusted, senders, header, want string }{
 		{"version 1", "", "127.0.0.1", headerV1, "200 192.168.7.7"},
 		{"version 1 with IPv6", "", "127.0.0.0/8", "PROXY TCP6 2001:db8::7 2001:db8::1 4000 80\r\n", "200 2001:db8::7"},
 		{"version 2", "", "::ffff:127.0.0.1", headerV2, "200 192.168.7.7"},
-		{"version 2 with long extensions", "", "127.0.0.1", signatureV2 + "\x21\x11\x02\x0c" + addressesV2 + "\x04\x01\xfd" + strings.Repeat("x", 509), "200 192.168.7.7"},
+		{"version 2 with long extensions", "", "127.0.0.1", extended, "200 192.168.7.7"},
 		{"no header", "", "127.0.0.1", "", "200 127.0.0.1"},
 		{"LOCAL", "", "127.0.0.1", localV2, "200 127.0.0.1"},
 		{"LOCAL with addresses", "", "127.0.0.1", signatureV2 + "\x20\x11\x00\x0c" + addressesV2, "200 127.0.0.1"},
