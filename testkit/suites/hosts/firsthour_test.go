@@ -86,7 +86,10 @@ for image in none several; do podman save -q -o $image.tar localhost/$image; don
 	s.boot(s.shell)
 	s.outside.await(visit + "/up")
 	s.await("cd /; forgeyard host list | grep present")
-	s.run("sudo forgeyard ship shop/production --image shop.tar; forgeyard cluster doctor || true")
+
+	s.t.Log("they also work for root, whose commands use the daemon's socket")
+	asRoot := s.root(s.shell, "cd ~installer; mkdir -p ~/.config; cp -r .config/forgeyard ~/.config\n"+ship+"forgeyard console")
+	require.Contains(s.t, asRoot, "https://server.example.org:7480/console/")
 }
 
 // requireHarmless checks that a script restarts neither a unit nor a container, and starts no rollout.

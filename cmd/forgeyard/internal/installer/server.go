@@ -49,7 +49,7 @@ func foreignName(name string, addresses []string) error {
 		return errServer.Because("no DNS record was found for %s", name).
 			Hinted("create an A record with this machine's public address, and repeat the command when this prints it: getent hosts %s", name)
 	}
-	return errServer.Because("%s leads to %s, which is not only this machine", name, strings.Join(addresses, " and ")).
+	return errServer.Because("%s must lead only to this machine, but it leads to %s", name, strings.Join(addresses, " and ")).
 		Hinted("correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates "+
 			"the public address (NAT), first run: echo '127.0.1.1 %s' | sudo tee -a /etc/hosts", name)
 }

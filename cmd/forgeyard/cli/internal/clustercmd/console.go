@@ -21,6 +21,7 @@ func (a *app) consoleCommand() *cobra.Command {
 			"until your token or certificate expires or is revoked. It needs no sign-in provider.",
 		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
 		RunE: func(c *cobra.Command, _ []string) error {
+			a.AvoidSocket = true // Only a daemon that is called over the network knows its address for a browser.
 			link, err := shell.Call1(c.Context(), a.App, (*client.Client).ConsoleLink, req)
 			if err != nil {
 				return err

@@ -112,7 +112,11 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	text := []byte("image: " + imageFolder + "\n")
 	if !from.Generate {
 		if text, err = os.ReadFile(from.Service); err != nil {
-			return shell.Usagef("run the command in the folder that has it, or name it with --service", "the service's file cannot be read: %v", err)
+			hint := "run the command in the folder that has it, or name it with --service"
+			if from.Image != "" {
+				hint += "; the first version of an image needs none if you give --domain or --port"
+			}
+			return shell.Usagef(hint, "the service's file cannot be read: %v", err)
 		}
 	}
 	read := func(check func(service.Service) error) (service.Service, error) {

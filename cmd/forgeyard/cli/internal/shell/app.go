@@ -29,6 +29,9 @@ type App struct {
 	Shown     credentials
 	Transport http.RoundTripper // nil: the network
 
+	// AvoidSocket lets root call the remembered fleet over the network, although its daemon runs on this machine.
+	AvoidSocket bool
+
 	calling sync.Mutex
 	api     *client.Client // once it is needed
 }

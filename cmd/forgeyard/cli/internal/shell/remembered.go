@@ -55,7 +55,7 @@ func (a *App) RememberedFleet() string {
 // usedFleet returns the remembered folder if this invocation calls its fleet, and otherwise "". The folder's certificate
 // therefore never reaches an endpoint that the user has named.
 func (a *App) usedFleet() string {
-	if len(a.namedEndpoints()) > 0 || onInstalledHost() {
+	if len(a.namedEndpoints()) > 0 || onInstalledHost() && !a.AvoidSocket {
 		return ""
 	}
 	return a.RememberedFleet()
