@@ -12,10 +12,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -76,6 +78,7 @@ type process struct {
 	listensAt            time.Time
 	kill                 func()
 	gone                 chan struct{}
+	frozen               atomic.Bool
 }
 
 var errExit1, errKilled = hostprocess.ExitError{Code: 1}, hostprocess.ExitError{Code: 137, Signal: "killed"}
@@ -195,6 +198,23 @@ func (m *machine) Connect(_ context.Context, address string) error {
 	return err
 }
 
+func (m *machine) Ping(ctx context.Context, address string) error {
+	if p, err := m.listener(address); err == nil && p.frozen.Load() {
+		<-ctx.Done()
+		return probe.ErrNotClosed
+	}
+	return m.Connect(ctx, address)
+}
+
+func (m *machine) CheckRoute(context.Context, string) error { return nil }
+
+// Freeze makes the running processes of an environment answer nothing until they are restarted.
+func (h *Host) Freeze(environment string) {
+	for _, p := range h.booted().processesOf(environment) {
+		p.frozen.Store(true)
+	}
+}
+
 func (m *machine) Transport(model.Protocol) http.RoundTripper { return m }
 
 func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -205,6 +225,13 @@ func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	w.Header().Set(versionHeader, p.version)
 	switch isProbe := req.UserAgent() == "forgeyard-health"; {
+	case p.frozen.Load():
+		select {
+		case <-req.Context().Done():
+			return nil, req.Context().Err()
+		case <-p.gone:
+			return nil, syscall.ECONNRESET
+		}
 	case isProbe && p.has("never-healthy"):
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case !isProbe && p.has("answer-after"):

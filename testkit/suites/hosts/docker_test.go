@@ -5,7 +5,9 @@
 package hosts
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -22,7 +24,7 @@ func TestDockerUnderTheUnits(t *testing.T) {
 	l.boot(11, 12, 13, agent, dockerAgent, web)
 	l.root(agent, labDocker)
 	l.root(dockerAgent, labDocker)
-	l.root(web, labDocker+"\ndocker save -o /srv/share/image localhost/box; chmod 644 /srv/share/image; docker rmi localhost/box")
+	l.root(web, strings.Replace(labDocker, `"iptables": false, `, "", 1)+"\ndocker save -o /srv/share/image localhost/box; chmod 644 /srv/share/image; docker rmi localhost/box")
 	l.run(l.manual("install", "A fleet", "sh"))
 	require.Contains(t, l.run("forgeyard run exec -- sh -c 'docker ps 2>&1 || true'"), "permission denied")
 
@@ -60,4 +62,17 @@ forgeyard env set production.yaml; forgeyard release create shop 1 --file boxed;
 	l.root(web, "systemctl restart docker")
 	l.await(serves)
 	require.NotEqual(t, before, l.root(web, "docker ps --quiet"))
+
+	t.Log("after a reload of the firewall, the keeper restarts Docker, but not while that would stop another container")
+	const reachesOthers = "forgeyard env exec shop/production -- busybox nc -w 2 10.0.0.1 5432" // That needs Docker's masquerading.
+	l.await(reachesOthers)
+	l.root(web, "docker run --detach --name foreign $(docker images --quiet | head -1) busybox sleep 600")
+	l.root(web, "for table in nat filter; do iptables -t $table -F; iptables -t $table -X; done")
+	_, err := l.try(reachesOthers)
+	require.Error(t, err)
+	l.awaitFor(time.Minute, "forgeyard env status shop/production | tr -s ' \n' ' ' | grep 'systemctl restart docker, which also stops foreign'")
+	l.run(serves)
+	l.root(web, "docker rm --force foreign")
+	l.awaitFor(time.Minute, serves+" && "+reachesOthers)
+	l.await("forgeyard env status shop/production >status && ! grep firewall status")
 }

@@ -136,6 +136,8 @@ type Decision struct {
 	// rollout that has not been decided does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
+	// LeftOut says that the host does not take part in the watch. If it has switched back meanwhile, it converges again.
+	LeftOut bool `json:"left_out,omitempty"`
 }
 
 // FewUsers begins the warning of a host that is running out of user ids.
@@ -143,6 +145,9 @@ const FewUsers = "the host is running out of user ids for environments"
 
 // SharedUser is the prefix of the warning that two environments share user ids.
 const SharedUser = "it runs with the same user id"
+
+// Blocked begins the warning that a process cannot connect to an environment which it uses.
+const Blocked = "a firewall may be in the way"
 
 // MinRequests is the number of requests below which a share of errors means nothing.
 const MinRequests = 20
@@ -192,6 +197,8 @@ type Report struct {
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`
+	// CatchingUp says that the host is on its first attempt to adopt the order's decision, and is not overdue.
+	CatchingUp bool `json:"catching_up,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet

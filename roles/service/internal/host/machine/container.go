@@ -35,6 +35,7 @@ type containers struct {
 	runArgs []string
 
 	launchers container.Launchers
+	rules     firewallRules
 
 	mu    sync.Mutex
 	found *container.Runtime
@@ -203,22 +204,6 @@ func (m *Machine) CheckImage(ctx context.Context, i process.Image, s model.Servi
 // runsHere reports whether this machine runs the programs of an architecture without an emulator.
 func runsHere(architecture string) bool {
 	return architecture == "" || architecture == runtime.GOARCH || architecture == map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
-}
-
-// checkListens fails unless a process in the container listens on the service's port. Connecting would prove nothing,
-// because the runtime accepts connections to a published port before the process does.
-func (c *containers) checkListens(ctx context.Context, s *supervised) error {
-	r, err := c.runtime()
-	if err != nil {
-		return err
-	}
-	if s.insidePID.Load() == 0 {
-		s.insidePID.Store(int64(r.PID(ctx, s.Container)))
-	}
-	if container.Listens(int(s.insidePID.Load()), s.insidePort) != container.Reachable {
-		return fmt.Errorf("nothing in the container listens on 0.0.0.0:%d; name the process's port in service.yaml as `port`", s.insidePort)
-	}
-	return nil
 }
 
 // contain turns a task into one that runs the command in a container. finish must be called with the task's result.

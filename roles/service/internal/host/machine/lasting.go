@@ -107,6 +107,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	s.insidePort, s.secrets = cmp.Or(c.ImagePort, c.Publish), secretsOf(c)
 	m.running.set(c.Key, s)
 	c.Started()
+	defer m.watchNetwork(c, s.Container)()
 	if s.Container == "" {
 		return m.follow(ctx, c, s, s.process())
 	}

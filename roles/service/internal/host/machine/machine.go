@@ -4,7 +4,6 @@
 package machine
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -172,18 +171,6 @@ func (m *Machine) ReservePort() (_ int, _ func(), err error) {
 // Transport returns a new transport to private ports.
 func (m *Machine) Transport(protocol model.Protocol) http.RoundTripper {
 	return proxy.NewTransport(protocol)
-}
-
-// Connect checks that a process listens at an address.
-func (m *Machine) Connect(ctx context.Context, address string) error {
-	if s := m.running.containerAt(address); s != nil {
-		return m.containers.checkListens(ctx, s)
-	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return err
-	}
-	return conn.Close()
 }
 
 // DiskFree returns the free bytes of the file system that holds dir.

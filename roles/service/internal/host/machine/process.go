@@ -126,6 +126,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 		explain := m.diagnose(c, owner, containerName(task))
 		defer func() { err = explain(err); finish(err) }()
 	}
+	defer m.watchNetwork(c, containerName(task))()
 	task.Env = append(task.Env, m.mark(), mark)
 	if !c.Until.IsZero() {
 		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))

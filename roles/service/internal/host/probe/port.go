@@ -21,6 +21,11 @@ type Network interface {
 	Transport(protocol model.Protocol) http.RoundTripper
 	// Connect checks that a process listens at an address. A container's runtime that forwards the port does not count.
 	Connect(ctx context.Context, address string) error
+	// Ping connects to an address, sends the end of the stream, and waits until the process closes the connection too. The kernel
+	// accepts connections for a process that hangs, so only this shows that it is running.
+	Ping(ctx context.Context, address string) error
+	// CheckRoute returns ErrNoRoute if a container listens, but connections to its published address do not arrive there.
+	CheckRoute(ctx context.Context, address string) error
 }
 
 // Target is a process that listens on a port.
@@ -29,55 +34,102 @@ type Target struct {
 	Health      model.Health
 	Protocol    model.Protocol
 	InContainer bool
-	Busy        func() bool // reports whether the process has open requests; it may be nil
+	Busy        func() bool  // reports whether the process has open requests; it may be nil
+	Answers     func() int64 // counts the answers that visitors have got; it may be nil
 }
+
+func (t Target) visitorAnswers() int64 {
+	if t.Answers == nil {
+		return 0
+	}
+	return t.Answers()
+}
+
+// ErrNoRoute says that the container runtime's forwarding of a published port does not work.
+var ErrNoRoute = errors.New("connections to its published port do not reach the container; a reload of the firewall may have removed the runtime's rules")
+
+// tcpContainerInterval is the default of health.interval for a steady tcp service in a container. Databases log each connection
+// that ends without a login.
+const tcpContainerInterval = 10 * time.Second
 
 var errNoAnswer = errors.New("no answer within health.timeout")
 
 // Port returns a probe that asks for health.http, or else connects to the port.
 func Port(n Network, t Target, o Observer) Probe {
-	limit := cmp.Or(time.Duration(t.Health.Timeout), probeTimeout)
-	get := &httpProbe{Target: t, transport: n.Transport(t.Protocol), observer: o}
-	run := func(outer context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(outer, limit)
-		defer cancel()
-		switch {
-		case t.Health.HTTP != "":
-			err = get.run(ctx)
-		case t.InContainer && t.Protocol != model.ProtocolTCP: // the runtime accepts connections before the process listens
-			_, _, err = get.get(ctx, false)
-		default:
-			err = n.Connect(ctx, t.Address)
-		}
-		if err != nil && ctx.Err() == nil && t.InContainer && errors.As(err, new(noAnswer)) {
-			return fmt.Errorf("%w; in a container the process must listen on 0.0.0.0, at $PORT or at its `port`", err)
-		}
-		if err != nil && ctx.Err() != nil && outer.Err() == nil {
-			return fmt.Errorf("%s: %w (%s)", cmp.Or(t.Health.HTTP, "its port"), errNoAnswer, limit)
-		}
-		return err
+	port := &portProbe{
+		network: n, limit: cmp.Or(time.Duration(t.Health.Timeout), probeTimeout),
+		httpProbe: httpProbe{Target: t, transport: n.Transport(t.Protocol), observer: o},
 	}
-	return Probe{
-		run: run, least: 5 * time.Millisecond, every: cmp.Or(time.Duration(t.Health.Interval), probeInterval),
-		excuse: excuseWhileBusy(t, o), neverGivesUp: t.Protocol == model.ProtocolTCP,
+	p := Probe{
+		run: port.probe, watch: port.watch, least: 5 * time.Millisecond, every: cmp.Or(time.Duration(t.Health.Interval), probeInterval),
+		silence: &silence{target: t, observer: o}, neverGivesUp: t.Protocol == model.ProtocolTCP,
 	}
+	if t.InContainer && t.Protocol == model.ProtocolTCP && t.Health.Interval == 0 {
+		p.watchEvery = tcpContainerInterval
+	}
+	return p
 }
 
-// excuseWhileBusy lets a server with one worker finish a long request, for as long as the server may take to start.
-func excuseWhileBusy(t Target, o Observer) func(error) bool {
-	var since time.Time
-	return func(err error) bool {
-		silent := errors.Is(err, errNoAnswer) && t.Busy != nil && t.Busy()
-		if silent && since.IsZero() {
-			since = time.Now()
-			o.Silent(true)
-		} else if err == nil && !since.IsZero() {
-			since = time.Time{}
-			o.Silent(false)
-		}
-		return silent && time.Since(since) < time.Duration(t.Health.Within)
-	}
+// portProbe probes one process at its private port.
+type portProbe struct {
+	httpProbe
+	network Network
+	limit   time.Duration
+	steady  bool // steady is set once watch has been called.
+	closes  bool // closes is set once the process has answered a Ping. Some servers never do, and are only connected to.
 }
+
+func (p *portProbe) watch(ctx context.Context) error {
+	p.steady = true
+	return p.probe(ctx)
+}
+
+func (p *portProbe) probe(outer context.Context) error {
+	ctx, cancel := context.WithTimeout(outer, p.limit)
+	defer cancel()
+	var err error
+	switch {
+	case p.Health.HTTP != "":
+		err = p.run(ctx)
+	case p.InContainer && p.Protocol != model.ProtocolTCP: // the runtime accepts connections before the process listens
+		_, _, err = p.get(ctx, false)
+	default:
+		err = p.connect(ctx)
+	}
+	if err == nil || outer.Err() != nil {
+		return err
+	}
+	timedOut, unanswered := ctx.Err() != nil, errors.As(err, new(noAnswer))
+	if p.InContainer && (timedOut || unanswered && p.steady) {
+		if noRoute := p.network.CheckRoute(outer, p.Address); noRoute != nil {
+			return noRoute
+		}
+	}
+	switch {
+	case timedOut:
+		return fmt.Errorf("%s: %w (%s)", cmp.Or(p.Health.HTTP, "its port"), errNoAnswer, p.limit)
+	case p.InContainer && unanswered:
+		return fmt.Errorf("%w; in a container the process must listen on 0.0.0.0, at $PORT or at its `port`", err)
+	}
+	return err
+}
+
+// connect probes a process that has no health path.
+func (p *portProbe) connect(ctx context.Context) error {
+	if !p.steady {
+		return p.network.Connect(ctx, p.Address)
+	}
+	answers := p.visitorAnswers()
+	err := p.network.Ping(ctx, p.Address)
+	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) { // An overloaded server has a long queue.
+		return nil
+	}
+	p.closes = p.closes || err == nil
+	return err
+}
+
+// ErrNotClosed says that a Ping has reached the process's port, and the process has not closed the connection.
+var ErrNotClosed = errors.New("it accepts no connection, or does not close it")
 
 // noAnswer is the error of a probe that has got no status.
 type noAnswer struct{ error }

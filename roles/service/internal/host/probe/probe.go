@@ -22,6 +22,9 @@ type Observer interface {
 	Unhealthy(why error)
 	// Silent says whether the probes are timing out while the process has open requests.
 	Silent(bool)
+	// Unresponsive says why the process answers neither probes nor visitors. A nil error says that it answers again. It may only
+	// be working on one long request, so this is not a failure yet.
+	Unresponsive(why error)
 	// Warn reports a probe that succeeds but proves little.
 	Warn(warning string)
 }
@@ -31,8 +34,10 @@ type Probe struct {
 	run   func(context.Context) error
 	least time.Duration // between probes while the process starts
 	every time.Duration // between probes once the process is steady
-	// excuse reports whether a probe's error, which may be nil, is no sign of bad health. It is optional.
-	excuse func(error) bool
+	// watch replaces run once the process is steady, and watchEvery replaces every between its calls. Both are optional.
+	watch      func(context.Context) error
+	watchEvery time.Duration
+	silence    *silence // optional
 	// neverGivesUp leaves the process running after health.within, because a database may recover for a long time.
 	neverGivesUp bool
 }
@@ -63,9 +68,7 @@ func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) err
 		} else if err != nil {
 			return err
 		}
-		if p.excuse != nil {
-			p.excuse(nil)
-		}
+		p.silence.reset()
 		o.Healthy()
 		err := p.holdHealth(ctx, steady)
 		if err == nil {
@@ -85,7 +88,7 @@ func (p Probe) awaitHealth(ctx context.Context, within time.Duration) error {
 		return ctx.Err()
 	}
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, p.silence.remaining(within))
 	defer cancel()
 	for last := error(nil); ; {
 		err := p.run(ctx)
@@ -122,13 +125,29 @@ func (p Probe) awaitFailure(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	for misses := 0; backoff.Sleep(ctx, p.every>>misses) == nil; {
-		err := p.run(ctx)
-		if excused := p.excuse != nil && p.excuse(err); excused || err == nil {
+	run := p.run
+	if p.watch != nil {
+		run = p.watch
+	}
+	for misses := 0; backoff.Sleep(ctx, p.pause(misses)) == nil; {
+		p.silence.beginProbe()
+		err := run(ctx)
+		if excused := p.silence.observe(err); excused || err == nil {
 			misses = 0
 		} else if misses++; misses > missesAllowed {
 			return fmt.Errorf("%d probes in a row failed: %w", misses, err)
 		}
 	}
 	return ctx.Err()
+}
+
+// pause returns the time until the next probe of a steady process. It is shorter while the process's health is in doubt.
+func (p Probe) pause(misses int) time.Duration {
+	if p.silence.inDoubt() {
+		misses = max(misses, 1)
+	}
+	if misses > 0 {
+		return p.every >> misses
+	}
+	return cmp.Or(p.watchEvery, p.every)
 }

@@ -57,6 +57,7 @@ func (r *recorder) Healthy()            { r.events = append(r.events, "healthy")
 func (r *recorder) Steady()             { r.events = append(r.events, "steady") }
 func (r *recorder) Unhealthy(error)     { r.events = append(r.events, "unhealthy") }
 func (r *recorder) Silent(bool)         {}
+func (r *recorder) Unresponsive(error)  {}
 func (r *recorder) Warn(warning string) { r.warning = warning }
 
 func probed(health model.Health) (*recorder, Probe, *proxy.Router) {

@@ -67,6 +67,12 @@ type Command struct {
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
 	Publish   int               // the host's private port that is forwarded to the container; 0: none
 
+	// Uses has the addresses of the environments that the revision uses, by name. If Blocked is not nil, the machine tests them
+	// from the command's network while it runs, and passes each result to Blocked: what is in the way, or "".
+	// No call follows the return of Run.
+	Uses    map[string]string
+	Blocked func(problem string)
+
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
 

@@ -75,7 +75,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	defer masker.Flush()
 	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
 	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
-	c.Hosts = rev.UsedHosts()
+	c.Hosts, c.Uses = rev.UsedHosts(), rev.Addresses
 	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
 		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
 		defer out.Flush()
@@ -97,9 +97,16 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
 	defer cancel()
 	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
-	err := r.Run(ctx, rev, Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, last)
+	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
+	if purpose == Before { // A migration is the first command of a deployment that needs the database.
+		c.Blocked = func(problem string) { blocked = problem }
+	}
+	err := r.Run(ctx, rev, c, last)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
+	}
+	if err != nil && blocked != "" {
+		err = fmt.Errorf("%w; %s", err, blocked)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", purpose, err)

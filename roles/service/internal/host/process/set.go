@@ -193,6 +193,7 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 		}
 	}
 	countRestarts(serving)
+	blocked := serving.status.Blocked
 	for _, name := range slices.Sorted(maps.Keys(s.workers)) {
 		w := s.workers[name]
 		if process, _, _ := strings.Cut(name, "."); w.Status().Healthy {
@@ -202,7 +203,11 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 			countRestarts(w)
 			r.Restarts += w.Restarts()
 			r.Problem = cmp.Or(r.Problem, w.Problem())
+			blocked = cmp.Or(blocked, w.status.Blocked)
 		}
+	}
+	if blocked != "" {
+		r.Warning = strings.TrimPrefix(r.Warning+"; "+blocked, "; ")
 	}
 	if target.ID == serving.ID {
 		r.Healthy = r.Healthy && s.WorkersAre(target, IsHealthy)

@@ -44,9 +44,13 @@ type Config struct {
 // Status is the state of a unit at one moment.
 type Status struct {
 	Healthy   bool
-	Steady    bool           // the present process has been healthy for health.steady
-	WasSteady bool           // some process of the unit has been steady
-	Silent    bool           // the process has open requests, and its probes time out
+	Steady    bool // the present process has been healthy for health.steady
+	WasSteady bool // some process of the unit has been steady
+	Silent    bool // the process has open requests, and its probes time out
+	// Unresponsive says why a running process is not healthy although it has not failed yet: it answers nobody.
+	Unresponsive string
+	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
+	Blocked   string
 	Backend   *proxy.Backend // from the first health of an HTTP process until its end
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
 	Exits     int            // those of Faults that were not a loss of health
@@ -84,10 +88,10 @@ func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit
 	return u
 }
 
-// Status returns the unit's state. A unit whose public port cannot be opened is neither healthy nor steady.
+// Status returns the unit's state. A unit that is unresponsive, or whose public port cannot be opened, is neither healthy nor steady.
 func (u *Unit) Status() Status {
 	s := u.status
-	s.Healthy = s.Healthy && s.PortError == ""
+	s.Healthy = s.Healthy && s.PortError == "" && s.Unresponsive == ""
 	s.Steady = s.Steady && s.Healthy
 	return s
 }
@@ -117,10 +121,11 @@ func (u *Unit) Restarts() int {
 // Problem says why the unit is not healthy; "" if it is healthy or is only starting.
 func (u *Unit) Problem() string {
 	s := u.Status()
-	if s.Healthy || s.PortError == "" && s.Problem == "" {
+	why := cmp.Or(s.PortError, s.Unresponsive, s.Problem)
+	if s.Healthy || why == "" {
 		return ""
 	}
-	return u.Revision.Version + ": " + cmp.Or(s.PortError, s.Problem)
+	return u.Revision.Version + ": " + why
 }
 
 // LastLines returns the output of the process that failed last, and whether that process was one of the instance's workers.
@@ -199,13 +204,21 @@ func (u *Unit) ended(ctx context.Context, why error) {
 func (u *Unit) fault(why error) {
 	s := &u.status
 	s.Faults++
-	s.Healthy, s.Silent, s.Problem, u.blamed = false, false, why.Error(), nil
-	if name := u.processName(); name != "" {
-		s.Problem = name + ": " + s.Problem
+	s.Healthy, s.Silent, s.Unresponsive, s.Problem, u.blamed = false, false, "", u.describe(why), nil
+	if s.Blocked != "" {
+		s.Problem += "; " + s.Blocked
 	}
 	if u.failed != nil {
 		u.failed()
 	}
+}
+
+// describe names the unit's process in front of an error, if the service has several.
+func (u *Unit) describe(why error) string {
+	if name := u.processName(); name != "" {
+		return name + ": " + why.Error()
+	}
+	return why.Error()
 }
 
 func (u *Unit) activate(ctx context.Context) error {
@@ -259,6 +272,9 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if listens {
 			c.Publish = port
 		}
+		if _, number, _ := strings.Cut(u.worker, "."); number == "" || number == "1" { // the copies of a worker share their fate
+			c.Blocked = observer{u, nil}.Blocked
+		}
 		err := r.Run(running, rev, c, &u.tail)
 		if err == nil {
 			err = errExitZero
@@ -269,7 +285,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	var backend *proxy.Backend
 	if rev.Kind() == model.HTTP {
 		backend = proxy.NewBackend(target.Address, r.Machine.Transport(target.Protocol))
-		target.Busy = backend.Busy
+		target.Busy, target.Answers = backend.Busy, backend.Answers
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
 			defer cancel()
@@ -325,6 +341,25 @@ func (o observer) Steady() {
 func (o observer) Unhealthy(why error) { o.cfg.Loop.Post(func() { o.fault(why) }) }
 
 func (o observer) Silent(silent bool) { o.cfg.Loop.Post(func() { o.status.Silent = silent }) }
+
+func (o observer) Unresponsive(why error) {
+	problem, note := "", "it answers again"
+	if why != nil {
+		problem, note = o.describe(why), why.Error()
+	}
+	o.cfg.Runner.Output.Note(output.Source(o.Revision.Version, o.processName()), note)
+	o.cfg.Loop.Post(func() { o.status.Unresponsive = problem })
+}
+
+// Blocked implements Command.Blocked.
+func (o observer) Blocked(problem string) {
+	o.cfg.Loop.Post(func() {
+		if o.status.Blocked != problem {
+			o.status.Blocked = problem
+			o.cfg.Runner.Output.Note(output.Source(o.Revision.Version, o.processName()), cmp.Or(problem, "it reaches the environments that it uses again"))
+		}
+	})
+}
 
 func (o observer) Warn(warning string) {
 	o.cfg.Loop.Post(func() {

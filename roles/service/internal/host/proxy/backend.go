@@ -27,6 +27,7 @@ type Backend struct {
 	tally     atomic.Pointer[Tally]
 
 	answered, failed atomic.Int64 // since the last Usage
+	answers          atomic.Int64 // all answers so far that were not failures, including those of the proxy's process
 
 	started     time.Time
 	lastSuccess atomic.Int64 // nanoseconds from started until its last successful answer
@@ -137,6 +138,8 @@ func (b *Backend) count(failed bool) {
 	count, errs := &b.answered, int64(0)
 	if failed {
 		count, errs = &b.failed, 1
+	} else {
+		b.answers.Add(1)
 	}
 	count.Add(1)
 	if t := b.tally.Load(); t != nil {

@@ -9,3 +9,6 @@ func (b *Backend) Busy() bool {
 	}
 	return b.open.Load() > 0
 }
+
+// Answers returns the number of requests that the backend has answered without a server error.
+func (b *Backend) Answers() int64 { return b.answers.Load() }

@@ -253,5 +253,6 @@ func (h *Hub) AddUsage(u Usage) {
 			t.add(u.Answered+u.Failed, u.Failed)
 		}
 		b.suspects.Add(u.Suspects)
+		b.answers.Add(u.Answered)
 	}
 }

@@ -1,0 +1,114 @@
+// This file finds a runtime's rules in the machine's firewall, and makes the runtime write them again.
+
+package container
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// RuleSet is one place in the firewall where a runtime with root keeps rules.
+type RuleSet struct {
+	list []string       // list is the command that prints the rules.
+	mark *regexp.Regexp // mark matches one that belongs to the runtime.
+}
+
+var (
+	listMasquerading = []string{"iptables", "-w", "2", "-t", "nat", "-S", "POSTROUTING"}
+	listForwarding   = []string{"iptables", "-w", "2", "-S", "FORWARD"}
+	podmanChain      = regexp.MustCompile(`-j (NETAVARK|CNI-)`)
+
+	dockerRuleSets = []RuleSet{
+		{listMasquerading, regexp.MustCompile(`-o docker0 -j MASQUERADE`)},
+		{listForwarding, regexp.MustCompile(`-j DOCKER`)},
+		{[]string{"nft", "list", "tables"}, regexp.MustCompile(`docker-bridges`)},
+	}
+	podmanRuleSets = []RuleSet{
+		{listMasquerading, podmanChain},
+		{listForwarding, podmanChain},
+		{[]string{"nft", "list", "tables"}, regexp.MustCompile(`netavark`)},
+	}
+)
+
+// RuleSets returns the places in which the runtime has rules now. They depend on its version and its settings.
+func (r *Runtime) RuleSets(ctx context.Context) (found []RuleSet) {
+	sets := podmanRuleSets
+	if r.engine.docker {
+		sets = dockerRuleSets
+	}
+	for _, set := range sets {
+		if present, err := set.look(ctx); err == nil && present {
+			found = append(found, set)
+		}
+	}
+	return found
+}
+
+// Missing reports whether the rules are known to be gone. It returns false if they cannot be listed.
+func (s RuleSet) Missing(ctx context.Context) bool {
+	present, err := s.look(ctx)
+	return err == nil && !present
+}
+
+func (s RuleSet) look(ctx context.Context) (present bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, s.list[0], s.list[1:]...).Output()
+	return s.mark.Match(out), err
+}
+
+// ReloadNetwork makes Podman write the rules of a running container again. The container keeps its address.
+func (r *Runtime) ReloadNetwork(ctx context.Context, name string) error {
+	_, err := r.ask(ctx, "network", "reload", name)
+	return err
+}
+
+// WouldStop lists the running containers without a label that a restart of Docker's engine would stop.
+func (r *Runtime) WouldStop(ctx context.Context, label, value string) ([]string, error) {
+	if live, err := r.ask(ctx, "info", "--format", "{{.LiveRestoreEnabled}}"); err != nil || live == "true" {
+		return nil, err
+	}
+	running, err := r.ask(ctx, "ps", "--format", "{{.Names}}")
+	if err != nil {
+		return nil, err
+	}
+	labelled, err := r.Names(ctx, label, value)
+	return slices.DeleteFunc(strings.Fields(running), func(name string) bool { return slices.Contains(labelled, name) }), err
+}
+
+// RestartEngine asks systemd to restart Docker's engine, and does not wait for that.
+func (r *Runtime) RestartEngine(ctx context.Context) error {
+	if out, err := exec.CommandContext(ctx, "systemctl", "try-restart", "--no-block", "docker.service").CombinedOutput(); err != nil {
+		return fmt.Errorf("restart Docker: %w: %s", err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+// Arrivals counts the TCP connections that have arrived in the network of a process, including those that a full queue has
+// dropped. It returns false if the process has exited.
+func Arrivals(pid int) (count uint64, ok bool) {
+	snmp, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "snmp"))
+	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // It exists if the first does.
+	return counter(string(snmp), "PassiveOpens") + counter(string(netstat), "ListenDrops"), err == nil
+}
+
+// counter reads one of the kernel's tables in which each line of names is followed by a line of values.
+func counter(table, name string) uint64 {
+	lines := strings.Split(table, "\n")
+	for i := 0; i+1 < len(lines); i += 2 {
+		values := strings.Fields(lines[i+1])
+		if at := slices.Index(strings.Fields(lines[i]), name); at >= 0 && at < len(values) {
+			n, _ := strconv.ParseUint(values[at], 10, 64) // The kernel has written it.
+			return n
+		}
+	}
+	return 0
+}

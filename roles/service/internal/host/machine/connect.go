@@ -1,0 +1,114 @@
+// This file probes the private ports of processes, along the same path as the proxy's connections.
+
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// routeTimeout is how long a connection to a published port may take to arrive in its container. It allows for one lost ARP request.
+const routeTimeout = 1500 * time.Millisecond
+
+// Connect checks that a process listens at an address.
+func (m *Machine) Connect(ctx context.Context, address string) error {
+	conn, err := m.dialProcess(ctx, address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// Ping implements probe.Network.
+func (m *Machine) Ping(ctx context.Context, address string) error {
+	conn, err := m.dialProcess(ctx, address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	_ = conn.CloseWrite() // If that fails, the process has closed the connection already.
+	// A greeting, a reset and the end of the stream all show that the process has accepted the connection.
+	if _, err := conn.Read(make([]byte, 1)); err != nil && ctx.Err() != nil {
+		return probe.ErrNotClosed
+	}
+	_ = conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	_, _ = io.CopyN(io.Discard, conn, 64<<10) // Unread bytes would turn the close into a reset, which servers log.
+	return nil
+}
+
+// CheckRoute implements probe.Network.
+func (m *Machine) CheckRoute(ctx context.Context, address string) error {
+	if err := m.Connect(ctx, address); errors.Is(err, probe.ErrNoRoute) {
+		return err
+	}
+	return nil
+}
+
+// dialProcess connects to a private port. For a container it also checks that a process listens inside, and that the connection
+// arrives there, because the runtime's own socket accepts connections in any case.
+func (m *Machine) dialProcess(ctx context.Context, address string) (*net.TCPConn, error) {
+	s := m.running.containerAt(address)
+	if s == nil {
+		return dialTCP(ctx, address)
+	}
+	pid, err := m.containers.checkListens(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	before, counted := container.Arrivals(pid)
+	arriving, cancel := context.WithTimeout(ctx, routeTimeout)
+	defer cancel()
+	conn, err := dialTCP(arriving, address)
+	for pause := (backoff.Pause{First: time.Millisecond, Limit: 50 * time.Millisecond}); ; {
+		if now, running := container.Arrivals(pid); !counted || !running || now != before {
+			return conn, err
+		}
+		if pause.Sleep(arriving) != nil {
+			break
+		}
+	}
+	if conn != nil {
+		_ = conn.Close()
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if _, err := m.containers.checkListens(ctx, s); err != nil { // The process may have just closed its port.
+		return nil, err
+	}
+	m.containers.rules.suspect()
+	return nil, probe.ErrNoRoute
+}
+
+func dialTCP(ctx context.Context, address string) (*net.TCPConn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return conn.(*net.TCPConn), nil
+}
+
+// checkListens fails unless a process in the container listens on the service's port. It returns the container's first process.
+func (c *containers) checkListens(ctx context.Context, s *supervised) (pid int, err error) {
+	r, err := c.runtime()
+	if err != nil {
+		return 0, err
+	}
+	if s.insidePID.Load() == 0 {
+		s.insidePID.Store(int64(r.PID(ctx, s.Container)))
+	}
+	pid = int(s.insidePID.Load())
+	if container.Listens(pid, s.insidePort) != container.Reachable {
+		return 0, fmt.Errorf("nothing in the container listens on 0.0.0.0:%d; name the process's port in service.yaml as `port`", s.insidePort)
+	}
+	return pid, nil
+}

@@ -1,0 +1,199 @@
+// This file restores the container runtime's firewall rules after a reload of the host's firewall has removed them. Only the
+// runtime writes those rules, and the operator's own rules are never touched.
+
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// rulesInterval is the time between two looks at the rules. A loss counts once two looks in a row have seen it, because a
+	// firewall's script may restore the rules itself.
+	rulesInterval = 4 * time.Second
+	// restorePause is the least time between two attempts to restore the rules, in case something else is at fault.
+	restorePause = 20 * time.Second
+)
+
+// firewallRules follows the runtime's rules while long-running containers exist. Its zero value is ready for use.
+type firewallRules struct {
+	mu        sync.Mutex
+	watched   map[string]*networkReport // watched has the running containers by name.
+	stop      func()                    // stop ends the goroutine, and is nil if there is none.
+	suspected bool                      // suspected is set when a probe has found a published port without its route.
+
+	// Only the goroutine uses the following fields, and holds looking meanwhile. They outlast it.
+	looking    sync.Mutex
+	seen       []container.RuleSet // seen lists the rule sets that this runtime has had.
+	missing    bool                // missing is set if the last look has missed one of them.
+	restoredAt time.Time
+}
+
+// networkReport passes the problems of one command's network on.
+type networkReport struct {
+	command process.Command
+
+	mu          sync.Mutex
+	rules, uses string
+	closed      bool
+}
+
+// set changes one of the report's two problems. Lost rules come first, because they explain a blocked address.
+func (r *networkReport) set(field *string, problem string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	*field = problem
+	if r.command.Blocked != nil && !r.closed {
+		r.command.Blocked(cmp.Or(r.rules, r.uses))
+	}
+}
+
+func (r *networkReport) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+}
+
+// suspect asks for the rules to be restored.
+func (f *firewallRules) suspect() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.suspected = true
+}
+
+// watchNetwork watches the runtime's rules and the addresses that a command uses, until the returned function is called.
+// name is the command's container, or "".
+func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	report := &networkReport{command: c}
+	var checks tasks.Children
+	if c.Blocked != nil && len(c.Uses) > 0 {
+		checks.Go(func() { m.checkUses(ctx, c.Uses, name, func(problem string) { report.set(&report.uses, problem) }) })
+	} else if name != "" {
+		report.set(&report.rules, "") // The last container's problem no longer applies.
+	}
+	forget := func() {}
+	if name != "" && c.Key != "" {
+		forget = m.watchRules(name, report)
+	}
+	return func() { cancel(); checks.Wait(); report.close(); forget() }
+}
+
+// watchRules adds a container to those whose rules are restored. The first one starts the goroutine, and the last one stops it.
+func (m *Machine) watchRules(name string, report *networkReport) (forget func()) {
+	f := &m.containers.rules
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stop == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		var watching tasks.Children
+		watching.Go(func() { m.followRules(ctx) })
+		f.watched, f.stop = map[string]*networkReport{}, func() { cancel(); watching.Wait() }
+	}
+	f.watched[name] = report
+	return func() {
+		f.mu.Lock()
+		delete(f.watched, name)
+		stop := func() {}
+		if len(f.watched) == 0 {
+			stop, f.stop = f.stop, nil
+		}
+		f.mu.Unlock()
+		stop()
+	}
+}
+
+func (m *Machine) followRules(ctx context.Context) {
+	r, err := m.containers.runtime()
+	if err != nil || r.Rootless() { // Without root, the runtime has no rules on the host.
+		return
+	}
+	if r.Docker() { // Its rules exist without a container, and no container starts without them.
+		m.checkRules(ctx, r)
+	}
+	for tick := time.Tick(rulesInterval); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+			m.checkRules(ctx, r)
+		}
+	}
+}
+
+// checkRules restores the rules if they are gone.
+func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
+	f := &m.containers.rules
+	f.looking.Lock()
+	defer f.looking.Unlock()
+	ctx = context.WithoutCancel(ctx) // Each command has a time limit, and half of the rules would be worse than none.
+	if f.seen == nil {
+		f.seen = r.RuleSets(ctx)
+	}
+	wasMissing := f.missing
+	f.missing = slices.ContainsFunc(f.seen, func(set container.RuleSet) bool { return set.Missing(ctx) })
+	f.mu.Lock()
+	watched, suspected := maps.Clone(f.watched), f.suspected
+	f.suspected = false
+	f.mu.Unlock()
+	if wasMissing && !f.missing {
+		for _, report := range watched {
+			report.set(&report.rules, "")
+		}
+	}
+	// Podman restores rules without a restart, so a suspicion is enough. Docker is restarted only if its rules are missing.
+	lost := f.missing && wasMissing || suspected && !r.Docker()
+	if !lost || len(watched) == 0 || time.Since(f.restoredAt) < restorePause {
+		return
+	}
+	f.restoredAt = time.Now()
+	done, err := restoreRules(ctx, r, slices.Sorted(maps.Keys(watched)), m.dir)
+	m.log.Warn("the container runtime's firewall rules are gone", "result", done, "err", err)
+	if err == nil || !r.Docker() {
+		f.seen, f.missing = nil, false
+	}
+	for _, report := range watched {
+		switch note := report.command.Note; {
+		case err != nil && r.Docker():
+			report.set(&report.rules, fmt.Sprintf("%s: its reload has removed Docker's rules; %v", wire.Blocked, err))
+		case note == nil:
+		case err != nil:
+			note(fmt.Sprintf("Podman's firewall rules are gone, and cannot be restored: %v", err))
+		default:
+			note("the container runtime's firewall rules were gone, as after a reload of the firewall; " + done)
+		}
+	}
+}
+
+// restoreRules makes the runtime write its rules again, and says how. Docker does that only when it starts.
+func restoreRules(ctx context.Context, r *container.Runtime, names []string, owner string) (done string, err error) {
+	if !r.Docker() {
+		for _, name := range names {
+			if failed := r.ReloadNetwork(ctx, name); failed != nil && r.PID(ctx, name) != 0 {
+				err = errors.Join(err, failed)
+			}
+		}
+		return "Podman has written them again", err
+	}
+	others, err := r.WouldStop(ctx, ownerLabel, owner)
+	if err != nil {
+		return "", err
+	}
+	if len(others) > 0 {
+		return "", fmt.Errorf("run systemctl restart docker, which also stops %s", strings.Join(others[:min(len(others), 3)], ", "))
+	}
+	return "Docker is being restarted to write them again", r.RestartEngine(ctx)
+}

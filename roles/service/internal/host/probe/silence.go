@@ -1,0 +1,91 @@
+// This file tells a process that is busy from one that answers nothing, when its probes time out.
+
+package probe
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// unresponsiveAfter is the number of probes in a row that must time out, without an answer to any visitor meanwhile.
+const unresponsiveAfter = 2
+
+// silence follows the timeouts of one process's probes. Its methods do nothing on a nil value.
+type silence struct {
+	target   Target
+	observer Observer
+
+	busySince    time.Time // busySince is when a probe first timed out while the process had open requests.
+	answers      int64     // answers is the visitors' count at the start of the probes that unanswered counts.
+	unanswered   int       // unanswered counts the probes in a row during which nobody has got an answer.
+	unresponsive time.Time // unresponsive is when the process was reported as such, or zero.
+}
+
+// beginProbe must be called before each probe whose result is passed to observe.
+func (s *silence) beginProbe() {
+	if s != nil && s.unanswered == 0 {
+		s.answers = s.target.visitorAnswers()
+	}
+}
+
+// observe takes the result of a probe, and reports whether a failure is excused. A server with one worker may finish a long
+// request for as long as it may take to start. It is reported as unresponsive meanwhile, so that it gets no further visitors.
+func (s *silence) observe(err error) (excused bool) {
+	if s == nil {
+		return false
+	}
+	if err == nil {
+		s.reset()
+		return false
+	}
+	timedOut := errors.Is(err, errNoAnswer)
+	if s.target.visitorAnswers() != s.answers {
+		s.respond()
+	} else if timedOut || errors.Is(err, ErrNoRoute) {
+		if s.unanswered++; s.unanswered == unresponsiveAfter {
+			s.unresponsive = time.Now()
+			s.observer.Unresponsive(fmt.Errorf("it has answered neither %d probes nor any visitor: %w", s.unanswered, err))
+		}
+	}
+	busy := timedOut && s.target.Busy != nil && s.target.Busy()
+	if busy && s.busySince.IsZero() {
+		s.busySince = time.Now()
+		s.observer.Silent(true)
+	}
+	return busy && time.Since(s.busySince) < time.Duration(s.target.Health.Within)
+}
+
+// respond records that the process has answered a probe or a visitor.
+func (s *silence) respond() {
+	if !s.unresponsive.IsZero() {
+		s.observer.Unresponsive(nil)
+	}
+	s.unanswered, s.unresponsive = 0, time.Time{}
+}
+
+// reset records a successful probe.
+func (s *silence) reset() {
+	if s == nil {
+		return
+	}
+	s.respond()
+	if !s.busySince.IsZero() {
+		s.busySince = time.Time{}
+		s.observer.Silent(false)
+	}
+}
+
+// inDoubt reports whether the next probe decides if the process is unresponsive.
+func (s *silence) inDoubt() bool { return s != nil && s.unanswered == unresponsiveAfter-1 }
+
+// remaining returns how much of within is left for the process to become healthy. The time since it was reported as unresponsive
+// counts once, but one more probe is always made.
+func (s *silence) remaining(within time.Duration) time.Duration {
+	if s == nil || s.unresponsive.IsZero() {
+		return within
+	}
+	left := within - time.Since(s.unresponsive)
+	s.unresponsive = time.Time{} // Observer.Unhealthy has replaced that report.
+	return max(left, min(within, probeTimeout))
+}
