@@ -22,6 +22,10 @@ import (
 // keepRevisions is how many revisions that have been live stay on disk.
 const keepRevisions = 3
 
+// catchUpLimit is how long the first attempt to reach a newer decision may take before the host reports a problem. A host that
+// has booted then starts its base. It equals the limit of a rollout's phase stage.
+const catchUpLimit = 15 * time.Minute
+
 // decision starts and stops no process. It says in the intent which instance is the base, and which is to replace it.
 type decision struct {
 	loop      *eventloop.Loop
@@ -40,7 +44,8 @@ type decision struct {
 // convergence tracks the staging and start of a decision's instance. It ends at once if that instance already runs as a healthy candidate.
 type convergence struct {
 	decision wire.Decision
-	finalize bool // the instance was this host's candidate, so the watch applies
+	finalize bool      // the instance was this host's candidate, so the watch applies
+	overdue  time.Time // when the first attempt has taken too long
 	job      *job
 	staged   bool
 	trial    *trial
@@ -80,20 +85,37 @@ func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 // follow starts or drops the convergence for a new order. finalize says that the host has committed to live's instance.
 func (d *decision) follow(live wire.Decision, finalize bool) {
 	c := d.convergence
+	rejoins := live.LeftOut && live.ID == d.Decision && d.leaveWatch(live)
 	if c != nil && c.decision.ID == live.ID && c.decision.Number == live.Number {
+		c.decision.Watch = live.Watch
 		return
 	}
 	if c != nil {
 		c.job.Cancel()
 	}
 	d.convergence = nil
-	if live.Number > d.Number {
-		d.convergence = &convergence{decision: live, finalize: finalize}
+	if live.Number > d.Number || rejoins {
+		d.convergence = &convergence{decision: live, finalize: finalize && !rejoins, overdue: time.Now().Add(catchUpLimit)}
 		d.endWatch()
 		if d.Abandoned.is(live) {
 			d.convergence.failures, d.convergence.problem = 1, d.Abandoned.Problem
 		}
 	}
+}
+
+// leaveWatch ends the watch of the adopted decision, because the coordinator has left the host out of it. It reports whether the
+// host has switched back, and so must converge again.
+func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
+	d.endWatch()
+	d.WatchFailure = ""
+	if d.Rejected == "" || live.Instance == nil {
+		return false
+	}
+	// The revision works on the other hosts, so a failed attempt is repeated. See triesOnce.
+	if id := live.Instance.Revision.ID; d.Base == nil || d.Base.Revision.ID != id {
+		d.Recent = slices.DeleteFunc(d.Recent, func(recent string) bool { return recent == id })
+	}
+	return true
 }
 
 // followPlacement follows a change of the host's labels, which gives the base other processes, and one of the addresses that the
@@ -136,8 +158,10 @@ func (d *decision) wanted() *wire.Instance {
 	return d.convergence.decision.Instance
 }
 
-// converging reports whether the host is on its first attempt to reach a newer decision.
-func (d *decision) converging() bool { return d.convergence != nil && d.convergence.failures == 0 }
+// converging reports whether the host is on its first attempt to reach a newer decision, and that attempt is not overdue.
+func (d *decision) converging() bool {
+	return d.convergence != nil && d.convergence.failures == 0 && !d.loop.Due(d.convergence.overdue)
+}
 
 // idle reports whether the stored state says all about the decision. A convergence that waits after a failure counts as
 // idle, because the keeper's next binary may be what fixes it.
@@ -244,7 +268,8 @@ func (d *decision) judgeWatch() {
 	}
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
-	if status.WasSteady && !status.Healthy && (!w.trial.exitsOnly || status.Backend == nil) { // it served early, and died between its commit and the decision
+	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
+	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) { // it served early, and died between its commit and the decision
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
 	switch {
@@ -258,7 +283,7 @@ func (d *decision) judgeWatch() {
 		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
-	case !d.loop.Due(w.until), status.Silent: // only time tells a busy process from one that hangs
+	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "": // only time tells a busy process from one that hangs
 	case w.trial.awaitsRequests() && time.Since(w.until) < proxy.LongestPoll:
 		d.loop.WakeAt(time.Now().Add(time.Second))
 	default:
@@ -270,7 +295,12 @@ func (d *decision) judgeWatch() {
 func (d *decision) report(r *wire.Report) {
 	r.Decision, r.Number, r.Watching, r.Rejected, r.Log = d.Decision, d.Number, d.watch != nil, d.Rejected, d.RejectedLog
 	r.WatchFailure = d.WatchFailure
-	if d.convergence != nil {
-		r.Problem, r.GaveUp = cmp.Or(r.Problem, d.convergence.problem), d.Abandoned.is(d.convergence.decision)
+	c := d.convergence
+	if c == nil {
+		return
+	}
+	r.Problem, r.GaveUp, r.CatchingUp = cmp.Or(r.Problem, c.problem), d.Abandoned.is(c.decision), d.converging()
+	if want := c.decision.Instance; want != nil && !r.CatchingUp {
+		r.Problem = cmp.Or(r.Problem, fmt.Sprintf("%s is not downloaded and started after %s", want.Revision.Version, catchUpLimit))
 	}
 }

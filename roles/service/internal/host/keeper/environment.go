@@ -58,7 +58,7 @@ type environment struct {
 
 	authority
 	order     *wire.Order // nil until the first one since the keeper's start
-	bootUntil time.Time   // the base is not started before this; zero afterwards
+	bootUntil time.Time   // without orders, the base is not started before this; zero once it may start
 	first     firstStart
 	startup   startup
 	health    healthHistory
@@ -254,9 +254,7 @@ func (e *environment) pass() {
 	e.rollout.judgeBefore()
 	e.advanceData()
 	e.decision.converge(e.serving.plan(e.intent()))
-	if e.booting() && (e.heard && !e.decision.converging() || e.loop.Due(e.bootUntil)) {
-		e.bootUntil = time.Time{}
-	}
+	e.holdBase()
 	e.orderFirstStart()
 	in := e.intent()
 	e.followStartup(in)
@@ -267,6 +265,18 @@ func (e *environment) pass() {
 	if e.order != nil {
 		instance, stopped := e.commandInstance()
 		e.tasks.Sync(e.order.Commands, instance, stopped)
+	}
+}
+
+// holdBase decides whether a base that has not started since the boot must still wait. It waits for the first orders, and for as
+// long as the host is catching up with a newer decision, whose migration may have made the base unsafe to run.
+func (e *environment) holdBase() {
+	switch notStarted := e.booting() || e.decision.Base != nil && !e.first.allowed; {
+	case !notStarted:
+	case e.decision.converging():
+		e.bootUntil = cmp.Or(e.bootUntil, time.Now())
+	case e.heard || e.loop.Due(e.bootUntil):
+		e.bootUntil = time.Time{}
 	}
 }
 

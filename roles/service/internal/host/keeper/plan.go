@@ -27,7 +27,7 @@ type intent struct {
 	prior      *wire.Instance // to which the watch would switch back
 
 	closed  bool // no request may reach the instance that runs
-	booting bool // the base waits for the daemon's first orders, or for the environments that it uses
+	booting bool // the base waits for the daemon's first orders, for a newer decision, or for the environments that it uses
 }
 
 // plan is an intent together with what is running now.
