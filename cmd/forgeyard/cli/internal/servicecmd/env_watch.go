@@ -159,6 +159,11 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	if err != nil {
 		return false, "", err
 	}
+	for _, host := range r.Absent {
+		if !slices.Contains(w.rollout.Absent, host) {
+			w.Note("left out of the watch, as rollout.absent allows: %s is absent", host)
+		}
+	}
 	w.rollout = r
 	if watchHasFailed(r) {
 		return true, "", nil
@@ -170,13 +175,6 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	// The hosts' reports decide. The time covers a host that has caught up by itself and so watches nothing.
 	live := max(waited, time.Since(*r.FinishedAt))
 	pending, over := pendingHosts(r), live >= watch
-	// A host that changes its daemon is absent for a moment, and must still be heard.
-	if live >= watch+absentPatience && mayLeaveOutPending(r, e.Settings.Rollout.Absent) {
-		if w.passed {
-			w.Note("left out of the watch, as rollout.absent allows: %s", strings.Join(pending, ", "))
-		}
-		pending = nil
-	}
 	passedBefore := w.passed
 	w.passed = over && pending == nil
 	switch {
@@ -211,15 +209,6 @@ func pendingHosts(r model.Rollout) (pending []string) {
 		}
 	}
 	return pending
-}
-
-// mayLeaveOutPending reports whether the watch waits only for hosts that have become absent, and the environment allows so many.
-// At least one host must have passed.
-func mayLeaveOutPending(r model.Rollout, allowed int) bool {
-	present := r
-	present.Hosts = slices.DeleteFunc(slices.Clone(r.Hosts), func(h model.HostStatus) bool { return !h.Present })
-	lost := len(pendingHosts(r))
-	return lost > 0 && lost+len(r.Absent) <= allowed && pendingHosts(present) == nil
 }
 
 // judgeReplaced judges a rollout that another one has followed.

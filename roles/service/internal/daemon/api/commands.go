@@ -142,8 +142,11 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", err
 		}
 		if open := p.OpenStart(task); open != nil {
-			return "", model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State).
-				Hinted("see: forgeyard env tasks %s", p.Name)
+			refusal := model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State)
+			if open.State == model.CommandRunning && !p.Host(open.Host).Present {
+				return "", refusal.Hinted("its host is absent. If it is lost, its removal ends that start: forgeyard host remove %s", open.Host)
+			}
+			return "", refusal.Hinted("see: forgeyard env tasks %s", p.Name)
 		}
 		if task == model.BackupAcceptTask {
 			return "", cluster.RequireFeature(a.View().View, fsm.Feature7, "accepting a backup")

@@ -24,6 +24,8 @@ const (
 	judgeEvery = 10 * time.Second
 	// newsAfter is how long a failure or a recovery must last to be news. Hosts reconnect sooner after a failover.
 	newsAfter = time.Minute
+	// crashNewsAfter is shorter, because a host reports a process that crashes or hangs itself, and restarts it within newsAfter.
+	crashNewsAfter = 30 * time.Second
 	// alarmPrefix begins the subjects in forge.conditions that this file keeps.
 	alarmPrefix = "running/"
 )
@@ -104,6 +106,17 @@ func (a alarm) changes(byCause bool) (changes []string) {
 	return changes
 }
 
+// patience returns how long one of the alarm's changes must last to be news.
+func (a alarm) patience(change string) time.Duration {
+	isCrash := func(p judge.Problem) bool {
+		return p.Code == judge.CodeCrashing && (change == opens || change == causeOf(p))
+	}
+	if slices.ContainsFunc(a.problems, isCrash) {
+		return crashNewsAfter
+	}
+	return newsAfter
+}
+
 // trouble returns the condition's value once the message has been stored.
 func (a alarm) trouble(m message, byCause bool) string {
 	if len(a.problems) == 0 {
@@ -138,7 +151,7 @@ func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjec
 		for _, what := range one.changes(byCause) {
 			c := change{subject, what}
 			since[c] = cmp.Or(a.since[c], now)
-			if now.Sub(since[c]) >= newsAfter {
+			if now.Sub(since[c]) >= one.patience(what) {
 				subjects = append(subjects, subject)
 			}
 		}

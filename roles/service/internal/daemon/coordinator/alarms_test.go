@@ -128,3 +128,26 @@ func TestBackupProblemsWithoutAFailedTaskAreNews(t *testing.T) {
 	w.Now = w.Now.AddDate(0, 0, 2)
 	require.Contains(t, w.hears(20), "task.failed down=false the backup is overdue")
 }
+
+func TestUnhealthyCopyIsNewsBeforeItIsRestarted(t *testing.T) {
+	w := newWatched()
+	e := w.Environments[0]
+	e.Live.FinishedAt = new(w.Now) // The minute after a rollout matters only for the counts of requests.
+	e.Reports["web2"] = wire.Report{Decision: "r", Serving: "i", Problem: "it has answered nobody"}
+	require.Empty(t, w.hears(3))
+	require.Equal(t, "[service.failing down=false it is not healthy on web2: it has answered nobody]", w.hears(1))
+}
+
+func TestHostThatIsCatchingUpIsNoNews(t *testing.T) {
+	w := newWatched()
+	reports := w.Environments[0].Reports
+	w.Environments[0].Live.Number = 2
+	for _, r := range []wire.Report{{CatchingUp: true}, {CatchingUp: true, Number: 1, Serving: "old", Healthy: true}} {
+		reports["web2"] = r
+		w.Environments[0].Orders = map[string]record.Order{"web2": {StampedAt: w.Now}}
+		require.Empty(t, w.hears(60))
+		require.Empty(t, judge.Summarize(w.Snapshot, nil).Findings())
+	}
+	reports["web2"] = wire.Report{Problem: "2 is not downloaded and started after 15m0s"}
+	require.Contains(t, w.hears(7), "web2 serves nothing: 2 is not downloaded")
+}

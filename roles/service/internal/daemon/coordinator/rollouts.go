@@ -135,6 +135,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		if step.HomeChanged {
 			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, e.Name, e.Home)
 		}
+		if x := step.Narrowed; x != nil {
+			b.Queue(`UPDATE forge.rollouts SET progress = $2 WHERE id = $1`, x.ID, x.Progress)
+		}
 		for _, x := range step.Rollouts {
 			b.Queue(`UPDATE forge.rollouts SET state = $2, progress = $3, number = nullif($4::bigint, 0) WHERE id = $1`, x.ID, x.State, x.Progress, x.Number)
 		}

@@ -161,9 +161,10 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	if since.Sub(p.Now) > time.Minute { // the clock was wrong then
 		since = time.Time{}
 	}
-	j.Changing = j.Changing || p.Now.Sub(since) < time.Minute // the first minute that counts has not begun
 	switch requests, errors := latestRequests(counts, since, p.Now); {
 	case j.Changing:
+	case p.Now.Sub(since) < time.Minute: // the first minute that counts has not begun
+		j.Unsettled[TopicService] = true
 	case requests >= wire.MinRequests && errors*2 > requests:
 		j.add(serviceFailure(CodeRequests, "%d of its last %d requests got no answer, or one of 500 or above", errors, requests))
 		if j.State != model.Down {

@@ -23,7 +23,8 @@ func (p Place) judgeHosts(j *Judgement) {
 		}
 		absent := Problem{Code: CodeAbsent, About: h.Name, Detail: describeAbsent(h), Recent: p.justLeft(h)}
 		// A host can get its labels before it is installed. One of the first rollout can be lost before it has reported that it serves.
-		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name); ranHere {
+		leftOut := slices.Contains(p.Live.Progress.Absent, h.Name) && h.LastSeen != nil && h.LastSeen.After(p.Live.RequestedAt)
+		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name) || leftOut; ranHere {
 			absent.Topic = TopicHosts
 		}
 		j.add(absent)
@@ -64,6 +65,11 @@ func (p Place) hostProblem(h model.Host) Problem {
 		if !ordered && r.Serving != "" { // no rollout reaches it
 			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 		}
+	case r.Serving != p.Live.Instance && p.isCatchingUp(h.Name):
+		if p.settled() {
+			return Problem{Code: CodeNotSwitched, Recent: true, Detail: fmt.Sprintf("%s is downloading or starting %s", h.Name, p.Live.Revision.Version)}
+		}
+		return p.processProblem(h.Name, r)
 	case r.Serving != p.Live.Instance && (p.settled() || r.GaveUp && p.quiet()):
 		return serviceFailure(CodeNotSwitched, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
 			cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), r.Rejected, r.Problem, "it is converging"))
@@ -71,6 +77,13 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return p.processProblem(h.Name, r)
 	}
 	return Problem{}
+}
+
+// isCatchingUp reports whether a host that is new, or has returned, is on its way to the live revision without any failure.
+func (p Place) isCatchingUp(host string) bool {
+	r, order := p.Reports[host], p.Orders[host]
+	isNew := r.Number == 0 && r.Serving == "" && r.Problem == "" && (order.StampedAt.IsZero() || p.Now.Sub(order.StampedAt).Abs() <= patience)
+	return (r.CatchingUp || isNew) && p.Incapable([]string{host}, p.Live.Needs()) == ""
 }
 
 func (p Place) processProblem(host string, r wire.Report) Problem {
@@ -82,6 +95,8 @@ func (p Place) processProblem(host string, r wire.Report) Problem {
 		return serviceFailure(CodeCrashing, "%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
 	case r.Serving != "" && isUnhealthy(r):
 		return serviceFailure(CodeCrashing, "it is not healthy on %s: %s", host, r.Problem)
+	case strings.Contains(r.Warning, wire.Blocked):
+		return troubled(r.Warning[strings.Index(r.Warning, wire.Blocked):])
 	case strings.Contains(r.Warning, wire.SharedUser):
 		return troubled(r.Warning[strings.Index(r.Warning, wire.SharedUser):])
 	case strings.Contains(r.Warning, wire.FewUsers):

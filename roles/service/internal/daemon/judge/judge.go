@@ -42,7 +42,7 @@ type Problem struct {
 	Fix       string // "": the usual advice for the code
 	Topic     Topic  // "": it raises no alarm
 	Down      bool   // no host is known to serve the environment
-	Recent    bool   // it may be a host that is reconnecting, so doctor and the metrics do not show it yet
+	Recent    bool   // a host may only be reconnecting or catching up, so doctor and the metrics do not show it yet
 	Recovered bool   // it is over, and only a warning
 }
 

@@ -3,6 +3,7 @@
 package plan
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,13 @@ const leaseMargin = 25 * time.Second
 // not live.
 func runsBefore(r *record.Rollout) bool {
 	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
+}
+
+// ordersBefore reports whether the order of the rollout's i-th host includes `before`. That stops once the candidate starts,
+// because the first host may be left out from then on, and the next one must not repeat the command.
+func ordersBefore(r *record.Rollout, i int) bool {
+	notPassed := slices.Contains([]model.Phase{model.Stage, model.Prepare, model.Before}, r.Progress.Phase)
+	return i == 0 && runsBefore(r) && notPassed
 }
 
 // lease is how long `before` may run after its order was stored. A host that receives the order late can still start the
@@ -40,7 +48,9 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	mine := report.Rollout == r.ID
 	willNotStart := p.answered(host) || mine && report.Failure != ""
 	switch {
-	case !p.now().Before(until), mine && report.Step.Reaches(model.Ready), mine && strings.HasPrefix(report.Failure, wire.FailedInBefore):
+	case !p.now().Before(until), p.removed(host):
+		until = time.Time{}
+	case mine && report.Step.Reaches(model.Ready), mine && strings.HasPrefix(report.Failure, wire.FailedInBefore):
 		until = time.Time{}
 	case !willNotStart || report.Before != "":
 	case wire.Can(p.hosts[host], wire.CanLease) && p.leases():

@@ -182,7 +182,7 @@ func (p *Planner) WantsRollback() bool {
 // rejection returns the reason why a host of the live rollout has switched back during the watch, or "" if no host has.
 func (p *Planner) rejection() (reason string, log []string) {
 	for _, h := range p.snapshot.Hosts {
-		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && p.Member(h) {
+		if r := p.Reports[h.Name]; r.Rejected != "" && p.Live != nil && r.Decision == p.Live.ID && p.Member(h) && !p.isLeftOut(h.Name) {
 			return fmt.Sprintf("%s switched back from %s: %s", h.Name, p.Live.Revision.Version, r.Rejected), r.Log
 		}
 	}

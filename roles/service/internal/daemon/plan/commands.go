@@ -1,11 +1,12 @@
 // Commands that run once: which are due, which host is offered each, and how they end.
 //
 // The coordinator never starts one. A host claims it, and PostgreSQL grants one claim (gateway/claim.go). So a command
-// that still waits can safely be offered to another host, and one that runs ends only by its report or its lease.
+// that still waits can safely be offered to another host, and one that runs ends only by its report, its lease or the removal of its host.
 
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,8 @@ const (
 	taskPatience, execPatience = 10 * time.Minute, 30 * time.Second
 	// offerTime is how long a host may take to claim a task before the next one is asked.
 	offerTime = 10 * time.Second
+	// execOfferTime is how long a host may take to acknowledge the order with an exec. A person is waiting for it.
+	execOfferTime = 3 * time.Second
 	// dueAtOnce limits how many due times of one task a single step records.
 	dueAtOnce = 200
 	// maxCatchUp limits the record of missed starts: the due times before it are recorded as one.
@@ -125,6 +128,8 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		}
 	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present: // the new home must not wait for the lease
 		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
+	case running && p.removed(c.Host):
+		c.State, c.Reason = model.CommandLost, c.Host+" was removed from the fleet while it ran"
 	case running && p.leaseEnded(c):
 		c.State, c.Reason = model.CommandLost, c.Host+" has not reported its end, and its lease is over"
 	case running:
@@ -132,7 +137,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	case c.Task == "" && waited > execPatience:
 		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("%s did not start it within %s", c.Host, execPatience)
 	case c.Task == "":
-		return false
+		return p.reofferExec(c)
 	case !live:
 		c.State, c.Reason = model.CommandMissed, "the live revision no longer has the task"
 	case c.DueAt != nil && !p.Serves():
@@ -171,6 +176,22 @@ func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
 	}
 	if i < 0 {
 		i = int(c.Ordinal % int64(len(hosts)))
+	}
+	c.Host, c.OfferedAt = hosts[(i+1)%len(hosts)], new(p.now())
+	return true
+}
+
+// reofferExec moves a waiting exec from a host that does not respond to the next one, and reports whether it has done so. It
+// keeps a host that the caller has named, and one that was chosen for its volumes.
+func (p *commandPlanner) reofferExec(c *record.Command) bool {
+	if c.HostNamed || p.Served == nil || len(p.Served.Revision.Service.Volumes) > 0 {
+		return false
+	}
+	hosts := p.snapshot.Runners(p.Environment, "")
+	i := slices.Index(hosts, c.Host)
+	responds := p.answered(c.Host) || p.age(*cmp.Or(c.OfferedAt, &c.RequestedAt)) < execOfferTime
+	if len(hosts) == 0 || i >= 0 && (responds || len(hosts) == 1) {
+		return false
 	}
 	c.Host, c.OfferedAt = hosts[(i+1)%len(hosts)], new(p.now())
 	return true

@@ -1,5 +1,5 @@
-// Leaving a host out of a rollout that has begun. A machine that has lost its power counts as present for some seconds, so a
-// rollout may begin with it.
+// This file leaves absent hosts out of a rollout that has begun, and out of its watch. A host that is left out moves from the
+// rollout's Hosts to its Absent. The gate, the CLI and the record of failed watches read only that result.
 
 package plan
 
@@ -7,32 +7,52 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// silentAfter is twice the interval at which a daemon records that it still sees a host.
-const silentAfter = 6 * time.Second
+const (
+	// silentAfter is twice the interval at which a daemon records that it still sees a host.
+	silentAfter = 6 * time.Second
+	// watchPatience is how long after the watch time an absent host is still awaited. It may only be moving to another daemon.
+	watchPatience = 10 * time.Second
+	// healthPatience is how long after the watch time a host that has reported its end must also be healthy to pass.
+	healthPatience = 2 * time.Minute
+)
+
+// isSilent reports whether no daemon has seen a host recently. A machine without power counts as present for some seconds more.
+func (p *Planner) isSilent(host string) bool {
+	seen := p.hosts[host].LastSeen
+	return seen != nil && p.age(*seen) > silentAfter
+}
 
 // leaveOutSilent moves the hosts that have gone silent to the absent ones, if the policy allows so many, and reports whether it
-// has done so. It keeps a host that was told to run the candidate or its `before`, because that may be what has killed the host.
+// has done so. It keeps the host that is running `before`, because nobody knows how far that command has come.
 func (p *rolloutPlanner) leaveOutSilent(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	ordered := r.Progress.Applying
+	// A coordinator of an earlier release would order `before` again from the next host, if it took over afterwards.
+	required := r.Progress.Applying
 	if r.Progress.Phase == model.Before {
-		ordered = 1
+		required = 1
+	} else if p.term.Feature >= fsm.Feature9 {
+		required = 0
 	}
 	var staying, silent []string
+	lostApplying := 0
 	for i, host := range r.Progress.Hosts {
-		switch seen := p.hosts[host].LastSeen; {
-		case seen == nil || p.age(*seen) <= silentAfter:
+		switch {
+		case !p.isSilent(host):
 			staying = append(staying, host)
-		case i < ordered:
+		case i < required:
 			return false
 		default:
 			silent = append(silent, host)
+			if i < r.Progress.Applying {
+				lostApplying++
+			}
 		}
 	}
 	absent := slices.Concat(r.Progress.Absent, silent)
@@ -41,6 +61,55 @@ func (p *rolloutPlanner) leaveOutSilent(r *record.Rollout) bool {
 		return false
 	}
 	r.Progress.Hosts, r.Progress.Absent = staying, absent
-	p.store(r)
+	r.Progress.Applying -= lostApplying
+	if phase := r.Progress.Phase; lostApplying > 0 && (phase == model.Canary || phase == model.Soak) {
+		startCanaries(p.Planner, r) // The next host replaces the canary, and gets the whole soak.
+		p.enter(r, model.Canary)
+	} else {
+		p.store(r)
+	}
 	return true
+}
+
+// leaveOutOfWatch returns the live rollout without the absent hosts that its watch still waits for, or nil if nothing changes.
+// All other hosts must have passed, and the policy must allow so many to be absent.
+func (p *Planner) leaveOutOfWatch() *record.Rollout {
+	live := p.Live
+	if !p.Serves() || live.Wins() || live.FinishedAt == nil || len(live.Progress.Absent) >= live.Policy.Absent {
+		return nil
+	}
+	overdue := p.age(*live.FinishedAt) - live.Policy.WatchTime()
+	if overdue < watchPatience || p.age(p.term.Since) < reconnectTime {
+		return nil
+	}
+	var awaited []string
+	anyPassed := false
+	for _, host := range live.Progress.Hosts {
+		r := p.Reports[host]
+		finished := r.Decision == live.ID && !r.Watching
+		healthy := r.Serving == live.Instance && r.Healthy && !r.Switching
+		switch h := p.hosts[host]; {
+		case r.Decision == live.ID && (r.Rejected != "" || r.WatchFailure != ""):
+			return nil
+		case !p.Member(h): // It was removed, or has lost the labels.
+		case finished && (healthy || overdue > healthPatience):
+			anyPassed = true
+		case h.Present || !p.isSilent(host):
+			return nil
+		default:
+			awaited = append(awaited, host)
+		}
+	}
+	if awaited == nil || !anyPassed || len(live.Progress.Absent)+len(awaited) > live.Policy.Absent {
+		return nil
+	}
+	next := *live
+	next.Progress.Hosts = slices.DeleteFunc(slices.Clone(live.Progress.Hosts), func(host string) bool { return slices.Contains(awaited, host) })
+	next.Progress.Absent = slices.Concat(live.Progress.Absent, awaited)
+	return &next
+}
+
+// isLeftOut reports whether the live rollout has left a host out. Such a host catches up, and its watch does not count.
+func (p *Planner) isLeftOut(host string) bool {
+	return p.Live != nil && slices.Contains(p.Live.Progress.Absent, host)
 }

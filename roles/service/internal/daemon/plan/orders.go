@@ -72,12 +72,13 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if w.Runs {
 		w.Addresses = p.addressesInPlace(h.Name)
+		w.LeftOut = p.isLeftOut(h.Name) && p.term.Feature >= fsm.Feature9
 	}
 	if r := p.Running; r != nil {
 		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
 			member = true
 			if r.Progress.Phase != model.Revert {
-				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, orderedStep(r, i), i == 0 && runsBefore(r), r.Policy.Canary > 0
+				w.Rollout, w.Step, w.Before, w.Traffic = r.ID, orderedStep(r, i), ordersBefore(r, i), r.Policy.Canary > 0
 				if r.Progress.Phase == model.Fetch && r.Action == model.Move {
 					w.Snapshot = r.Progress.Snapshot
 				}

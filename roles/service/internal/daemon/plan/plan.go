@@ -56,12 +56,16 @@ type Step struct {
 	Rollouts    []record.Rollout    // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
-	Orders      []Order  // that need a new stamp
-	Done        []string // the hosts whose order is no longer needed
+	// Narrowed is the live rollout if hosts have been left out of its watch. Only its progress changes.
+	Narrowed *record.Rollout
+	Orders   []Order  // that need a new stamp
+	Done     []string // the hosts whose order is no longer needed
 }
 
 // Empty reports whether there is nothing to store.
-func (s Step) Empty() bool { return len(s.Rollouts)+len(s.Orders)+len(s.Done) == 0 && !s.HomeChanged }
+func (s Step) Empty() bool {
+	return len(s.Rollouts)+len(s.Orders)+len(s.Done) == 0 && !s.HomeChanged && s.Narrowed == nil
+}
 
 // MayContinue reports whether the next step may be due at once. Otherwise the hosts' reports will wake the coordinator.
 func (s Step) MayContinue() bool {
@@ -77,6 +81,10 @@ func (p *Planner) Step() Step {
 	if p.Running != nil {
 		next.Running = new(*p.Running)
 	}
+	narrowed := next.leaveOutOfWatch()
+	if narrowed != nil {
+		next.Live = narrowed
+	}
 	homes := homePlanner{next.Planner}
 	homes.update()
 	if !(admission{next}).begin() {
@@ -84,6 +92,7 @@ func (p *Planner) Step() Step {
 	}
 	homes.chooseFirst() // a first rollout and the choice of its host are stored together
 	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
+	step.Narrowed = narrowed
 	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
 	return step
 }
@@ -121,6 +130,13 @@ func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 func (p *Planner) lost(host string) bool {
 	h, known := p.hosts[host]
 	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.term.Since)) > record.TokenTTL
+}
+
+// removed reports whether an operator has removed a host, and so has declared that nothing runs there any more. A host that has
+// been labelled since under the same name has never connected.
+func (p *Planner) removed(host string) bool {
+	h := p.hosts[host]
+	return !h.Present && h.LastSeen == nil
 }
 
 // answered reports whether a host's report takes this coordinator's last order into account.

@@ -23,6 +23,7 @@ type Command struct {
 	model.Command
 	Ordinal   int64      `json:"ordinal"`
 	OfferedAt *time.Time `json:"offered_at"`
+	HostNamed bool       `json:"host_named"` // HostNamed reports that the caller of an exec has chosen the host.
 }
 
 // CommandRequest is the column request of forge.commands.
@@ -33,7 +34,7 @@ type CommandRequest struct {
 
 // CommandJSON makes a Command of a row c of forge.commands.
 const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
-	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run',
+	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run', 'host_named', c.request->>'host' <> '',
   'state', c.state, 'host', c.host, 'offered_at', c.offered_at, 'version', c.version, 'revision', c.revision, 'exit_code', c.exit_code, 'reason', c.reason,
   'requested_by', c.requested_by, 'requested_at', c.requested_at, 'started_at', c.started_at, 'lease_until', c.lease_until, 'finished_at', c.finished_at)`
 

@@ -50,6 +50,9 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	if live := rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}
 		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()
+		if w.LeftOut {
+			order.Live.LeftOut, order.Live.Watch = true, 0
+		}
 		if w.Addresses != "" {
 			order.Live.Instance.Revision.Addresses = splitAddresses(w.Addresses)
 		}

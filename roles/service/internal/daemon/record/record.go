@@ -67,7 +67,7 @@ type Progress struct {
 	Epoch      uint64             `json:"epoch,omitempty"`
 	Prior      string             `json:"prior,omitempty"`    // the rollout that was live at the claim
 	Hosts      []string           `json:"hosts,omitempty"`    // chosen at the claim, the canaries first; none is added
-	Absent     []string           `json:"absent,omitempty"`   // left out
+	Absent     []string           `json:"absent,omitempty"`   // left out of the rollout, or later of its watch
 	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
@@ -157,6 +157,9 @@ type Wanted struct {
 	// The following are set from feature version 7 on.
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
 	Addresses    string `json:"addresses,omitempty"` // pairs NAME=ADDRESS, which replace those of the live instance
+
+	// LeftOut is set from feature version 9 on. See wire.Decision.
+	LeftOut bool `json:"left_out,omitempty"`
 }
 
 // Order is a row of forge.host_orders.

@@ -1,0 +1,124 @@
+// This file tests hosts that freeze, die or return at a bad moment.
+
+package services
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestFrozenCopyIsReportedAndRestarted(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		version, frozen := w.try("run: [serve]\nhealth: {http: /up}\ndrain: 1s", model.Live).Version, w.Hosts[1]
+		w.serve(version, w.Hosts...)
+		<-time.After(10 * time.Second)
+		frozen.Freeze(production)
+		visited := make(chan struct{})
+		go func() { defer close(visited); frozen.Request(production) }()
+		<-time.After(15 * time.Second)
+		require.False(t, w.environment().Hosts[1].Healthy)
+		require.Contains(t, w.hears(release.ServiceFailing)[release.ServiceFailing].Cause, "web2: 1.0.1: it has answered neither 2 probes nor any visitor")
+		<-visited
+		w.serve(version, frozen)
+	})
+}
+
+func TestReturnedHostStartsTheOldVersionOnlyIfTheNewOneFails(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		away := w.Hosts[2]
+		deployWithout := func(service string) string {
+			away.Stop()
+			w.awaitPresent(2)
+			defer away.Reboot()
+			return w.ends(w.request(model.Deploy, model.RolloutRequest{Version: w.release(service), Absent: new(1)}), model.Live).Version
+		}
+		slow := deployWithout("run: [serve, take=12s, only-on=web3]\nhealth: {http: /up}\ndrain: 1s")
+		w.Await("web3 serves", func() bool {
+			require.Subset(t, []string{slow}, away.Running(production))
+			return w.environment().Hosts[2].Current
+		})
+		deployWithout("run: [serve, never-healthy, only-on=web3]" + probed)
+		w.serve(slow, away)
+	})
+}
+
+func TestHostThatIsLeftOutOfTheWatchCatchesUp(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.gate()
+		w.promotionEnds(w.pushToGate(good), release.Published)
+		settings := w.environment().Settings
+		settings.Rollout.Absent = 1
+		w.via.Call(http.MethodPost, "/v1/environments", settings, nil)
+		p, cut := w.pushToGate(good), w.Hosts[1]
+		w.Net.Isolate(cut.Address())
+		require.True(t, cut.KillProcess(production, p.Version))
+		w.Await("the host switches back", func() bool { version := answer(cut); return version != p.Version && version != "" })
+		w.promotionEnds(p, release.Published)
+		live := w.environment().Live
+		require.Equal(t, []string{"web2"}, live.Absent)
+
+		w.Heal()
+		w.serve(p.Version, w.Hosts...)
+		w.Await("the host has caught up", func() bool { h := w.environment().Hosts[1]; return h.Current && h.Rejected == "" })
+		require.Equal(t, live.ID, w.environment().Live.ID)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.watch_failures`))
+	})
+}
+
+func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		service := "before: [true]\ntasks: {invoices: [true, take=1h]}\nrun: [serve, take=2s]" + probed
+		r, canary := w.request(model.Deploy, model.RolloutRequest{Version: w.release(service), Absent: new(1)}), w.Hosts[0]
+		w.Await("the canary starts", func() bool { return slices.Contains(canary.Running(production), r.Version) })
+		canary.KillLink()
+		canary.KillKeeper()
+		require.Equal(t, []string{"web1"}, w.ends(r, model.Live).Absent)
+		require.Empty(t, slices.Concat(w.Hosts[1].Ran(), w.Hosts[2].Ran()), "the migration has run once")
+		canary.Reboot()
+		w.serve(r.Version, w.Hosts...)
+
+		t.Log("an exec moves from a host that has just died")
+		var task model.Command
+		w.via.Call(http.MethodPost, envPath+"/tasks/invoices/run", struct{}{}, &task)
+		w.Await("the task runs", func() bool {
+			w.via.Call(http.MethodGet, envPath+"/commands/"+task.ID, nil, &task)
+			return task.State == model.CommandRunning
+		})
+		lost := w.Hosts[task.Host[len(task.Host)-1]-'1']
+		lost.KillLink()
+		lost.KillKeeper()
+		var exec model.Command
+		execs := 0
+		for ; exec.Host != lost.Name; execs++ { // The daemon chooses at random.
+			require.Less(t, execs, 200)
+			w.via.Call(http.MethodPost, envPath+"/exec", model.ExecRequest{Run: []string{"true"}}, &exec)
+			w.Await("it succeeds", func() bool {
+				return w.count(`SELECT count(*) FROM forge.commands WHERE id = $1 AND state = 'succeeded'`, exec.ID) == 1
+			})
+		}
+		ran := slices.Concat(w.Hosts[0].Ran(), w.Hosts[1].Ran(), w.Hosts[2].Ran())
+		require.Len(t, ran, execs+2, "each exec, the migration and the task have run once")
+
+		t.Log("the host's removal ends its task")
+		w.awaitPresent(2)
+		require.Contains(t, w.refusal(envPath+"/tasks/invoices/run", struct{}{}), "forgeyard host remove "+lost.Name)
+		w.via.Call(http.MethodPost, "/v1/hosts/"+lost.Name+"/remove", struct{}{}, nil)
+		w.Await("the task starts again", func() bool {
+			return w.api().Post(t.Context(), envPath+"/tasks/invoices/run", struct{}{}, nil) == nil
+		})
+	})
+}
