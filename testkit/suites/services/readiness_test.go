@@ -101,3 +101,12 @@ func TestOutdatedCopyLeavesTheBalancer(t *testing.T) {
 		require.Equal(t, "200 200 200", w.readiness(), "a stopped environment takes no host out")
 	})
 }
+
+func TestFrozenCopyLeavesTheBalancer(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deployWithADomain()
+		w.Hosts[1].Freeze(production)
+		w.awaitReadiness("200 503 200", 15*time.Second)
+	})
+}
