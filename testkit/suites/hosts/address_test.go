@@ -18,12 +18,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// frameworkPaths are the files of Debian's Ruby and Python, with Rails's Active Record and Django.
-const frameworkPaths = `/usr/bin/ruby /usr/lib/ruby /usr/lib/*/ruby /usr/share/rubygems-integration /usr/lib/*/rubygems-integration \
-	/usr/bin/python3 /usr/lib/python3 /usr/lib/python3.* /usr/lib/*/libpq.so.5`
+// frameworkPaths are the files of Debian's Ruby and Python, with Rails's Active Record and Django. psycopg asks ldconfig for libpq.
+const frameworkPaths = `/usr/bin/ruby /usr/lib/ruby /usr/lib/*/ruby /usr/share/rubygems-integration \
+	/usr/bin/python3 /usr/lib/python3 /usr/lib/python3.* /usr/lib/*/libpq.so.5 /usr/sbin/ldconfig /etc/ld.so.cache`
 
 // frameworksService has one task for each framework. Both read DATABASE_URL as a new project does.
 const frameworksService = `image: frameworks.tar
+processes: {idle: {run: [sleep, infinity]}}
 secrets: [DATABASE_URL]
 tasks:
   rails:
@@ -53,7 +54,7 @@ tasks:
 
 // requireFrameworksStoreRows gives Rails and Django the application's URL, in a container of their own.
 func (m *threeMachines) requireFrameworksStoreRows() {
-	const finish = "find usr/lib/python3 -type d \\( -name locale -o -name static \\) -path '*/contrib/*' -prune -exec rm -r {} +"
+	const finish = "ln -s usr/sbin .; find usr/lib/python3 -type d \\( -name locale -o -name static \\) -path '*/contrib/*' -prune -exec rm -r {} +"
 	m.pack(debian(m.t, applicationPackages), neighbours.Pack(frameworkPaths, finish), "frameworks-tree.tar")
 	m.root(outside, `cd /srv/share; podman import -q -c 'ENV PATH=/bin' frameworks-tree.tar localhost/frameworks
 podman save -q -o frameworks.tar localhost/frameworks; chmod 644 frameworks.tar`)
