@@ -4,6 +4,8 @@ package doctor
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
@@ -41,18 +43,31 @@ func ReadDatabase(ctx context.Context, db *store.Store, now func() time.Time) (D
 	return f, coordination
 }
 
+// missingModules lists the modules whose schema is absent or too old. It asks for all of them at once, because doctor has one second for
+// all its questions, and PostgreSQL may be far away.
 func missingModules(ctx context.Context, db *store.Store) (missing []string, err error) {
-	for _, m := range migrations.Modules() {
-		var exists bool
-		var have int64
-		err := db.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", m.VersionTable()).Scan(&exists)
-		if err == nil && exists {
-			err = db.QueryRow(ctx, "SELECT coalesce(max(version_id), 0) FROM "+m.VersionTable()).Scan(&have)
+	modules := migrations.Modules()
+	var tables []string
+	for _, m := range modules {
+		tables = append(tables, m.VersionTable())
+	}
+	const existingSQL = `SELECT ARRAY(SELECT name FROM unnest($1::text[]) name WHERE to_regclass(name) IS NOT NULL)`
+	var existing []string
+	if err := db.QueryRow(ctx, existingSQL, tables).Scan(&existing); err != nil {
+		return nil, err
+	}
+	queries := slices.Repeat([]string{"0"}, len(tables))
+	for i, table := range tables {
+		if slices.Contains(existing, table) {
+			queries[i] = "(SELECT coalesce(max(version_id), 0) FROM " + table + ")"
 		}
-		if err != nil {
-			return nil, err
-		}
-		if have < m.Version() {
+	}
+	var versions []int64
+	if err := db.QueryRow(ctx, "SELECT ARRAY["+strings.Join(queries, ", ")+"]::bigint[]").Scan(&versions); err != nil {
+		return nil, err
+	}
+	for i, m := range modules {
+		if versions[i] < m.Version() {
 			missing = append(missing, m.Name)
 		}
 	}
