@@ -67,6 +67,7 @@ func TestPagesOpenWithAnOutage(t *testing.T) {
 		_, first, _ := strings.Cut(html.String(), `class="banner bad" role="alert" hidden`)
 		require.Regexp(t, `(?is)banner bad.*down.*web1 is absent.*DEGRADED.*<details>.*context deadline exceeded`, first, page)
 		require.NotContains(t, first, ">live<", page)
+		require.Equal(t, 1, strings.Count(first, "DEGRADED"), page)
 	}
 }
 
