@@ -173,6 +173,7 @@ var rows = []row{
 	{"  of that, the wait for a core", metric{"LeaseInBurst", "core-ms"}, " ms", goal{}},
 	{"  in an idle fleet", metric{"LeaseInBurst", "idle-ms"}, " ms", goal{}},
 	{"  ratio, beyond the wait for a core", metric{"LeaseInBurst", "x-idle"}, "x", goal{most: 2}},
+	{"measuring the CPU and memory of 30 services", metric{"Measure", "%-of-a-core"}, " %", goal{most: 1}},
 	{"unpack of 50,000 files", metric{"Unpack", "unpack-ms"}, " ms", goal{}},
 	{"  tar -x and sync", metric{"Unpack", "tar-ms"}, " ms", goal{}},
 	{"  ratio", metric{"Unpack", "x-tar"}, "x", goal{most: 2}},

@@ -28,6 +28,8 @@ type Host struct {
 	Capabilities []string `json:"capabilities,omitempty"`
 	// Disks is set while the host is connected, unless its keeper or its daemon is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
+	// Usage is set under the same conditions as Disks.
+	Usage *Usage `json:"usage,omitempty"`
 	// Notes explain how a change of the host's labels affects the data of environments. They appear only in the
 	// response to that change.
 	Notes []string `json:"notes,omitempty"`
@@ -178,6 +180,8 @@ type HostStatus struct {
 	ProcessRestarts string `json:"process_restarts,omitempty"`
 	// Disk is the fullest of the disks that the environment depends on.
 	Disk *Disk `json:"disk,omitempty"`
+	// Usage has the host's memory, and this environment's processes there.
+	Usage *Usage `json:"usage,omitempty"`
 }
 
 // Receipt is the immutable record of a rollout's outcome.

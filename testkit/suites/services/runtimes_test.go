@@ -90,6 +90,7 @@ func TestEachRuntime(t *testing.T) {
 			m.awaitServed("1")
 			m.awaitContainers(rt, 1)
 		}
+		m.checkUsage(rt)
 		log, err := os.ReadFile(h.Keeper.LogFile())
 		require.NoError(t, err)
 		require.NotContains(t, string(log), "cannot be removed")

@@ -69,6 +69,8 @@ type FromHost struct {
 	Disks []model.Disk `json:"disks,omitempty"`
 	// Readiness replaces the last one. A keeper sends it when its session begins, and after each change.
 	Readiness *Readiness `json:"readiness,omitempty"`
+	// Usage replaces the last one. A keeper sends it when its session begins, and then every 15 seconds.
+	Usage *model.Usage `json:"usage,omitempty"`
 }
 
 // Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.

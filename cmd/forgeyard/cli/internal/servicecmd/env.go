@@ -276,6 +276,11 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		p.Line("")
 		p.Table([]shell.Column{{Head: "HOST"}, {Head: "STATE"}, {Head: "SERVES"}, fourth, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1}}, rows)
 	}
+	var usage usageTable
+	for _, h := range hosts {
+		usage.add(h.Name, h.Usage)
+	}
+	usage.draw(p)
 }
 
 func (a *app) envStatusCommand() *cobra.Command {

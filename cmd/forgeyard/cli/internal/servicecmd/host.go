@@ -45,6 +45,11 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 			{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1},
 			{Head: "BUILD", Wide: true}, {Head: "NODE", Wide: true},
 		}, rows)
+		usage := usageTable{withEnvironment: true}
+		for _, h := range hosts {
+			usage.add(h.Name, h.Usage)
+		}
+		usage.draw(p)
 	}}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -128,7 +129,14 @@ func (a API) available() error {
 
 // read reads one environment, or all that can be decoded if name is "".
 func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
-	s, err := record.Read(func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }, name)
+	var usage []usageRow
+	s, err := record.Read(func(fill func(*pgx.Batch)) error {
+		return a.Store.Batch(ctx, func(b *pgx.Batch) {
+			fill(b)
+			query.Structs(b, &usage, usageSQL)
+		})
+	}, name)
+	addUsage(s.Hosts, usage)
 	s.Generation = uint64(a.View().Generation)
 	if cause := s.Unreadable[name]; err == nil && cause != nil {
 		err = model.ErrState.Because("%s: %v", name, cause).Hinted("store its settings again with forgeyard env set, or correct the row in PostgreSQL")

@@ -43,6 +43,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
 		}
 		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
+		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
 		}

@@ -116,6 +116,7 @@ func (Gauges) Describe(out chan<- *prometheus.Desc) {
 	out <- expiryMetric
 	out <- diskFreeMetric
 	out <- diskSizeMetric
+	describeUsage(out)
 }
 
 // Collect implements prometheus.Collector.
@@ -131,6 +132,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	collectExpiry(s, out)
 	collectDisks(s, out)
+	collectUsage(s, out)
 	present := 0
 	for code, cases := range problems.Counts() {
 		out <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(cases), code)

@@ -25,6 +25,7 @@ func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, erro
 		foreign := func(environment string) bool { return !who.MayOn(p, environment) }
 		for i, h := range s.Hosts { // the path of a volume names its environment
 			s.Hosts[i].Disks = slices.DeleteFunc(h.Disks, func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
+			s.Hosts[i].Usage = h.Usage.Only(func(environment string) bool { return !foreign(environment) })
 		}
 		s.Environments = slices.DeleteFunc(s.Environments, func(e *record.Environment) bool { return !who.MayOn(p, e.Name) })
 		s.Hosts = slices.DeleteFunc(s.Hosts, func(h model.Host) bool {

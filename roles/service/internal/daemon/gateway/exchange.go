@@ -113,6 +113,7 @@ type hostRow struct {
 	Expires time.Time    `json:"expires,omitzero"`
 
 	Readiness *wire.Readiness `json:"readiness,omitempty"`
+	Usage     *model.Usage    `json:"usage,omitempty"`
 }
 
 type reportRow struct {
@@ -125,13 +126,17 @@ type reportRow struct {
 // A new link takes the row over. An older one, which a paused daemon may still hold, changes nothing.
 const hostsSQL = `
 WITH given AS (SELECT * FROM jsonb_to_recordset($1)
-  AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz, readiness jsonb))
-INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link, certificate_expires, readiness, readiness_link)
+  AS g(name text, link text, build text, keeper_error text, new boolean, capabilities text[], disks jsonb, expires timestamptz, readiness jsonb,
+       usage jsonb))
+INSERT INTO forge.hosts AS h (name, link, node, build, keeper_error, last_seen, capabilities, disks, disks_link, certificate_expires, readiness, readiness_link,
+                              usage, usage_link)
 SELECT g.name, g.link, $2, g.build, g.keeper_error, coordination.clock(), g.capabilities, g.disks, g.link, g.expires,
-       g.readiness, CASE WHEN g.readiness IS NOT NULL THEN g.link END FROM given g ORDER BY g.name
+       g.readiness, CASE WHEN g.readiness IS NOT NULL THEN g.link END, g.usage, CASE WHEN g.usage IS NOT NULL THEN g.link END
+  FROM given g ORDER BY g.name
 ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, build = excluded.build, keeper_error = excluded.keeper_error,
    disks = excluded.disks, disks_link = excluded.disks_link, certificate_expires = excluded.certificate_expires,
    readiness = coalesce(excluded.readiness, h.readiness), readiness_link = excluded.readiness_link,
+   usage = coalesce(excluded.usage, h.usage), usage_link = coalesce(excluded.usage_link, h.usage_link),
    capabilities = CASE WHEN excluded.keeper_error = '' THEN excluded.capabilities ELSE h.capabilities END,
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
@@ -176,7 +181,8 @@ func (x *exchanger) take() batch {
 			readiness, newReadiness = l.readiness.take()
 		}
 		if changed || renew || newReadiness {
-			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness})
+			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage})
+			l.usage = nil // If this transaction fails, the next measurement follows soon.
 		}
 		if readiness != nil && readiness.NeedsPeers() {
 			b.needsPeers, b.newReadiness = true, b.newReadiness || newReadiness

@@ -86,6 +86,7 @@ type link struct {
 	introduced   bool // the keeper's present session has begun with its capabilities
 	capabilities []string
 	disks        []model.Disk
+	usage        *model.Usage           // nil once it has been taken to be stored
 	answered     bool                   // a keeper has answered on this link, so its capabilities are known
 	unsaved      map[string]wire.Report // by environment
 	reported     map[string]bool        // the environments that the host has reported
@@ -191,7 +192,8 @@ func (g *Gateway) serveLink(ctx context.Context, from transport.Peer, hello wire
 	}()
 	for {
 		frame, err := read[wire.FromHost](ctx, s)
-		if err == nil && (frame.Answer != nil || frame.Traffic != nil || frame.Disks != nil) && frame.Report == nil { // only reports must be stored at once
+		canWait := frame.Answer != nil || frame.Traffic != nil || frame.Disks != nil || frame.Usage != nil
+		if err == nil && canWait && frame.Report == nil { // only reports must be stored at once
 			err = g.receiveInMemory(l, frame)
 		} else if err == nil {
 			g.update(func() { err = l.receive(frame) })
@@ -226,6 +228,9 @@ func (l *link) receive(frame wire.FromHost) error {
 	}
 	if frame.Disks != nil || frame.Keeper != nil { // they are stored with the next renewal of the link
 		l.disks = storableDisks(frame.Disks)
+	}
+	if frame.Usage != nil {
+		l.usage = storableUsage(*frame.Usage)
 	}
 	if frame.KeeperError != nil {
 		l.keeperError, l.keeperNews = store.Text(*frame.KeeperError, maxText), true

@@ -62,6 +62,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	defer s.link.Finish(session)
 	work.Go(func() { s.link.Write(session, conn) })
 	work.Go(func() { s.sendDisks(ctx, session) })
+	work.Go(func() { s.sendUsage(ctx, session) })
 	work.Go(func() { s.sendTraffic(ctx, session) })
 	work.Go(func() { s.sendReadiness(ctx, session) })
 	work.Go(func() { s.sendNewCapabilities(ctx, session, capabilities) })

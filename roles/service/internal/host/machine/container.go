@@ -206,6 +206,13 @@ func runsHere(architecture string) bool {
 	return architecture == "" || architecture == runtime.GOARCH || architecture == map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
 }
 
+// newContainerName returns a name such as forgeyard-shop-production-web-k3x7qa2m. It has at most 63 characters, because a runtime
+// may use it in DNS.
+func newContainerName(c process.Command) string {
+	subject := strings.ReplaceAll(c.Folder.Environment(), "/", "-") + "-" + kindOf(c)
+	return fmt.Sprintf("forgeyard-%.44s-%.8s", subject, strings.ToLower(rand.Text()))
+}
+
 // contain turns a task into one that runs the command in a container. finish must be called with the task's result.
 func (m *Machine) contain(ctx context.Context, c process.Command, owner account, copying *imageCopy, task *supervisor.Task) (finish func(error), err error) {
 	image, err := m.describe(ctx, *c.Image)
@@ -220,10 +227,10 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if err != nil {
 		return nil, err
 	}
-	name := "forgeyard-" + strings.ToLower(rand.Text())
+	name := newContainerName(c)
 	dir := m.containers.folder(name)
 	spec := container.Spec{
-		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Folder.Environment()},
+		Name: name, Labels: map[string]string{ownerLabel: m.dir, "forgeyard.environment": c.Folder.Environment(), "forgeyard.process": kindOf(c)},
 		Image: image.ID, Loaded: true, NoHealthcheck: true,
 		Mounts: []container.Mount{
 			{Source: dir, Target: supervisor.ContainedDir, ReadOnly: true, Shared: true},

@@ -95,6 +95,7 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 		return notSupervised(err)
 	}
 	id.PID = cmd.Process.Pid
+	defer m.measure(c, id.PID, id.Container, false)()
 	id.Port, _ = strconv.Atoi(c.Env["PORT"]) // the keeper has written it
 	s := &supervised{identity: id, orders: orders, reports: reports, output: output, insidePort: cmp.Or(c.ImagePort, c.Publish)}
 	s.secrets = secretsOf(c)
@@ -108,6 +109,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	m.running.set(c.Key, s)
 	c.Started()
 	defer m.watchNetwork(c, s.Container)()
+	defer m.measure(c, s.PID, s.Container, true)()
 	if s.Container == "" {
 		return m.follow(ctx, c, s, s.process())
 	}

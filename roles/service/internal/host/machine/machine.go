@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/usage"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -45,6 +46,7 @@ type Machine struct {
 	containers containers
 	front      *front.Front
 	running    running
+	meter      usage.Meter
 	healthy    []string // as the last binary has left it
 }
 

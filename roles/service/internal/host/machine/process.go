@@ -146,6 +146,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	}
 	defer orders.Close()
 	defer reports.Close()
+	defer m.measure(c, cmd.Process.Pid, containerName(task), false)()
 	send := func(o supervisor.Order) { _ = json.NewEncoder(orders).Encode(o) } // if the supervisor has died, Wait says how
 	send(supervisor.Order{Begin: &task})
 

@@ -1,0 +1,40 @@
+// This file tells the meter which processes belong to which command, and names the kind of a command.
+
+package machine
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/usage"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// kindOf returns the name of a command's process or task without the number of its copy, or else the command's purpose.
+func kindOf(c process.Command) string {
+	name, _, _ := strings.Cut(c.Name, ".")
+	return cmp.Or(name, string(c.Purpose))
+}
+
+// measure includes a command in Usage until the returned function is called. name is its container, or "".
+func (m *Machine) measure(c process.Command, supervisorID int, name string, adopted bool) (forget func()) {
+	if c.Purpose == process.Check { // A check would end before it is measured.
+		return func() {}
+	}
+	measured := usage.Command{Environment: c.Folder.Environment(), Kind: kindOf(c), Root: func() int { return supervisorID }, Supervised: name == ""}
+	if name != "" { // A container's processes are not descendants of the runtime's client.
+		measured.Root = func() int {
+			r, err := m.containers.runtime()
+			if err != nil {
+				return 0
+			}
+			return r.PID(context.Background(), name)
+		}
+	}
+	return m.meter.Track(measured, adopted)
+}
+
+// Usage implements keeper.Meter.
+func (m *Machine) Usage() (model.Usage, error) { return m.meter.Measure() }

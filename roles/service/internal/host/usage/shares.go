@@ -1,0 +1,45 @@
+// This file divides shared pages among their users, so that the workers of a forking server do not each count them.
+
+package usage
+
+// sharesEvery is the number of measurements after which a process's share is read again. The kernel walks the process's page
+// tables for that, which is by far the most costly part of a measurement.
+const sharesEvery = 8
+
+type processKey struct {
+	id      int
+	started uint64
+}
+
+// share is the last reading of one process.
+type share struct {
+	resident int64
+	others   int64 // the part of resident that is charged to other processes
+	age      int   // in measurements
+}
+
+// outdated reports whether the process must be read again. A process that has shrunk may have dropped the shared pages.
+func (s share) outdated(resident int64) bool {
+	return s.age >= sharesEvery || resident < s.resident*9/10 || resident > s.resident*5/4
+}
+
+// shares remembers the readings from one measurement to the next.
+type shares struct{ last, current map[processKey]share }
+
+// begin starts a measurement, and forgets the processes that the last one has not seen.
+func (s *shares) begin() { s.last, s.current = s.current, map[processKey]share{} }
+
+// memory returns a process's proportional set size, or its resident size if the keeper may not read that.
+func (s *shares) memory(p process) int64 {
+	key := processKey{p.PID, p.started}
+	known, found := s.last[key]
+	if !found || known.outdated(p.resident) {
+		known = share{resident: p.resident}
+		if rollup, err := p.ProcSMapsRollup(); err == nil {
+			known.others = int64(rollup.Rss - rollup.Pss)
+		}
+	}
+	known.age++
+	s.current[key] = known
+	return max(0, p.resident-known.others)
+}
