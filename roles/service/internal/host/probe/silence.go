@@ -6,10 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // unresponsiveAfter is the number of probes in a row that must time out, without an answer to any visitor meanwhile.
 const unresponsiveAfter = 2
+
+// pingPatience is how long a process that is only pinged may be unresponsive before its probes count as failures. Its service has
+// asked for no health check, and its only thread may be working on an export or a batch, even after the visitor has left.
+const pingPatience = 10 * time.Minute
 
 // silence follows the timeouts of one process's probes. Its methods do nothing on a nil value.
 type silence struct {
@@ -39,19 +45,25 @@ func (s *silence) observe(err error) (excused bool) {
 		s.reset()
 		return false
 	}
-	timedOut := errors.Is(err, errNoAnswer)
+	timedOut, noRoute := errors.Is(err, errNoAnswer), errors.Is(err, ErrNoRoute)
+	tcp := s.target.Protocol == model.ProtocolTCP
 	if s.target.visitorAnswers() != s.answers {
 		s.respond()
-	} else if timedOut || errors.Is(err, ErrNoRoute) {
+	} else if timedOut || noRoute {
 		if s.unanswered++; s.unanswered == unresponsiveAfter {
 			s.unresponsive = time.Now()
 			s.observer.Unresponsive(fmt.Errorf("it has answered neither %d probes nor any visitor: %w", s.unanswered, err))
 		}
 	}
-	busy := timedOut && s.target.Busy != nil && s.target.Busy()
+	// On an overloaded machine, a runtime that forwards the port with a process of its own can be too slow for the check of the route.
+	busy := (timedOut || noRoute && !tcp) && s.target.Busy != nil && s.target.Busy()
 	if busy && s.busySince.IsZero() {
 		s.busySince = time.Now()
 		s.observer.Silent(true)
+	}
+	onlyPinged := s.target.Health.HTTP == "" && !s.target.InContainer && !tcp
+	if onlyPinged && timedOut && !s.unresponsive.IsZero() && time.Since(s.unresponsive) < pingPatience {
+		return true
 	}
 	return busy && time.Since(s.busySince) < time.Duration(s.target.Health.Within)
 }

@@ -86,7 +86,10 @@ func TestProcessThatAnswersNothingIsReportedAfterTwoProbes(t *testing.T) {
 	}{
 		"frozen under traffic": {stalling{recovers: forever}, Target{Health: model.Health{HTTP: "/up"}}, true, false, "unresponsive 21, failed 89, restart 94"},
 		"frozen while idle":    {stalling{recovers: forever}, Target{Health: model.Health{HTTP: "/up"}}, false, false, "unresponsive 21, failed 27, restart 81"},
-		"no health path":       {stalling{recovers: forever}, Target{}, true, false, "unresponsive 21, failed 89, restart 94"},
+		"no health path":       {stalling{recovers: forever}, Target{}, true, false, "unresponsive 21, failed 635, restart 640"},
+		"a long export":        {stalling{recovers: 5 * time.Minute}, Target{}, true, false, "unresponsive 21, responds 303"},
+		"a long batch":         {stalling{recovers: 5 * time.Minute}, Target{}, false, false, "unresponsive 21, responds 303"},
+		"a slow forwarder":     {stalling{recovers: time.Minute, noRoute: true}, Target{InContainer: true}, true, true, ""},
 		"one long request":     {stalling{recovers: 40 * time.Second}, Target{Health: model.Health{HTTP: "/up"}}, true, false, "unresponsive 21, responds 44"},
 		"one missed probe":     {stalling{recovers: 12 * time.Second}, Target{Health: model.Health{HTTP: "/up"}}, true, false, ""},
 		"busy with visitors":   {stalling{recovers: time.Minute}, Target{Health: model.Health{HTTP: "/up"}}, true, true, ""},
@@ -104,7 +107,7 @@ func TestProcessThatAnswersNothingIsReportedAfterTwoProbes(t *testing.T) {
 			if c.visitors {
 				target.Answers = func() int64 { return int64(time.Since(s.began) / time.Second) }
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 			defer cancel()
 			require.Error(t, Port(s, target, s).Monitor(ctx, target.Health, s))
 			if ctx.Err() == nil {
