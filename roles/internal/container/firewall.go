@@ -71,17 +71,13 @@ func (r *Runtime) ReloadNetwork(ctx context.Context, name string) error {
 	return err
 }
 
-// WouldStop lists the running containers without a label that a restart of Docker's engine would stop.
-func (r *Runtime) WouldStop(ctx context.Context, label, value string) ([]string, error) {
+// WouldStop lists the running containers that a restart of Docker's engine would stop, apart from the given ones.
+func (r *Runtime) WouldStop(ctx context.Context, except []string) ([]string, error) {
 	if live, err := r.ask(ctx, "info", "--format", "{{.LiveRestoreEnabled}}"); err != nil || live == "true" {
 		return nil, err
 	}
 	running, err := r.ask(ctx, "ps", "--format", "{{.Names}}")
-	if err != nil {
-		return nil, err
-	}
-	labelled, err := r.Names(ctx, label, value)
-	return slices.DeleteFunc(strings.Fields(running), func(name string) bool { return slices.Contains(labelled, name) }), err
+	return slices.DeleteFunc(strings.Fields(running), func(name string) bool { return slices.Contains(except, name) }), err
 }
 
 // RestartEngine asks systemd to restart Docker's engine, and does not wait for that.
@@ -93,11 +89,15 @@ func (r *Runtime) RestartEngine(ctx context.Context) error {
 }
 
 // Arrivals counts the TCP connections that have arrived in the network of a process, including those that a full queue has
-// dropped. It returns false if the process has exited.
+// dropped, and those that a server such as Apache accepts only once they send data. It returns false if the process has exited.
 func Arrivals(pid int) (count uint64, ok bool) {
 	snmp, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "snmp"))
 	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // It exists if the first does.
-	return counter(string(snmp), "PassiveOpens") + counter(string(netstat), "ListenDrops"), err == nil
+	return arrivals(string(snmp), string(netstat)), err == nil
+}
+
+func arrivals(snmp, netstat string) uint64 {
+	return counter(snmp, "PassiveOpens") + counter(netstat, "ListenDrops") + counter(netstat, "TCPDeferAcceptDrop")
 }
 
 // counter reads one of the kernel's tables in which each line of names is followed by a line of values.

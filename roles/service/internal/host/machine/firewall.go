@@ -160,7 +160,7 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 		return
 	}
 	f.restoredAt = time.Now()
-	done, err := restoreRules(ctx, r, slices.Sorted(maps.Keys(watched)), m.dir)
+	done, err := restoreRules(ctx, r, slices.Sorted(maps.Keys(watched)))
 	m.log.Warn("the container runtime's firewall rules are gone", "result", done, "err", err)
 	if err == nil || !r.Docker() {
 		f.seen, f.missing = nil, false
@@ -178,8 +178,9 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	}
 }
 
-// restoreRules makes the runtime write its rules again, and says how. Docker does that only when it starts.
-func restoreRules(ctx context.Context, r *container.Runtime, names []string, owner string) (done string, err error) {
+// restoreRules makes the runtime write its rules again, and says how. Docker does that only when it starts. Its restart
+// may stop only the named containers, which the keeper starts again. Nothing would repeat a migration, a task or a backup.
+func restoreRules(ctx context.Context, r *container.Runtime, names []string) (done string, err error) {
 	if !r.Docker() {
 		for _, name := range names {
 			if failed := r.ReloadNetwork(ctx, name); failed != nil && r.PID(ctx, name) != 0 {
@@ -188,7 +189,7 @@ func restoreRules(ctx context.Context, r *container.Runtime, names []string, own
 		}
 		return "Podman has written them again", err
 	}
-	others, err := r.WouldStop(ctx, ownerLabel, owner)
+	others, err := r.WouldStop(ctx, names)
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,30 @@
+// This file tests what counts as an arrived connection, and which containers a restart of Docker would stop.
+
+package container
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestDeferredConnectionHasArrived(t *testing.T) {
+	const snmp = "Tcp: ActiveOpens PassiveOpens\nTcp: 100 1\n"
+	require.EqualValues(t, 7, arrivals(snmp, "TcpExt: ListenDrops TCPTimeouts TCPDeferAcceptDrop\nTcpExt: 2 100 4\n"))
+}
+
+func TestRestartOfDockerWouldStopAMigration(t *testing.T) {
+	for liveRestore, want := range map[bool][]string{false: {"migration"}, true: nil} {
+		script := filepath.Join(t.TempDir(), "docker")
+		const answers = "case $* in --version) echo 'Docker version 27.1.1' ;; *LiveRestore*) echo %t ;; info*) echo {} ;; ps*) echo web migration ;; esac"
+		require.NoError(t, os.WriteFile(script, fmt.Appendf(nil, answers, liveRestore), 0o600))
+		docker, err := Open(t.Context(), []string{"sh", script}, nil)
+		require.NoError(t, err)
+		stopped, err := docker.WouldStop(t.Context(), []string{"web"})
+		require.NoError(t, err)
+		require.Equal(t, want, stopped)
+	}
+}
