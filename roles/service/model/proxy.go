@@ -24,6 +24,8 @@ type Proxy struct {
 	// not have.
 	SinglePage bool  `json:"single_page,omitempty"`
 	RequestLog *bool `json:"request_log,omitempty"` // defaults to true
+	// Compress makes the proxy compress text with gzip or zstd for the clients that accept it.
+	Compress bool `json:"compress,omitempty"`
 }
 
 // LogsRequests returns RequestLog or its default.

@@ -140,7 +140,7 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // health: /up
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "request_log", "init", "home", "stop":
+	case "keep_alive", "single_page", "request_log", "compress", "init", "home", "stop":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {

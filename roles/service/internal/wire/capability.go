@@ -49,7 +49,8 @@ const (
 
 	CanVerifyBackups Capability = "verified-backups" // it obeys Repository.Origin and Repository.Doubts
 
-	CanOwnCopy Capability = "own-copy" // it resolves an OwnCopyAddress
+	CanOwnCopy  Capability = "own-copy" // it resolves an OwnCopyAddress
+	CanCompress Capability = "compression"
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -67,7 +68,7 @@ var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanD
 var feature7 = []Capability{CanVerifyBackups}
 
 // feature9 lists what the keepers of feature version 9 can do besides.
-var feature9 = []Capability{CanOwnCopy}
+var feature9 = []Capability{CanOwnCopy, CanCompress}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
@@ -115,6 +116,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanProtocols, s.Protocol != "")
 	need(CanImageStatic, slices.ContainsFunc(s.Mounts(), func(m model.Mount) bool { return m.InImage != "" }))
 	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
+	need(CanCompress, s.Proxy.Compress)
 	need(CanArgs, s.HasArgs())
 	need(CanContainerSettings, s.HasContainerSettings())
 	need(CanBackups, !s.Backup.IsZero())

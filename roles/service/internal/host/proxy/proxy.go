@@ -76,6 +76,19 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 	if w.route.Version != "" && w.route.Settings.LogsRequests() {
 		defer r.record(w, req, identify(req)) // also when the answer breaks off, which net/http does with a panic
 	}
+	if !w.route.Settings.Compress {
+		r.forward(w, req)
+		return
+	}
+	c := newCompressor(raw, req)
+	defer c.release()
+	w.ResponseWriter = c
+	r.forward(w, req)
+	c.finish()
+}
+
+// forward answers from a static file or from the process, and waits for a process that is being replaced.
+func (r *Router) forward(w *answer, req *http.Request) {
 	var limit <-chan time.Time
 	for repeated := false; ; {
 		now := r.route.Load()

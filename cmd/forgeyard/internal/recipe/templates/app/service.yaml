@@ -14,6 +14,9 @@ port: {{.Port}}
 # A new version gets visitors once this path answers with 2xx or 3xx. Without a path, it only has to accept connections.
 {{if .Health}}health: {http: {{printf "%q" .Health}}}{{else}}# health: {http: /up}{{end}}
 
+# Text is compressed with gzip or zstd, unless the application has compressed it.
+proxy: {compress: true}
+
 # The variables whose values are stored secrets. Set each before you ship: forgeyard secret set NAME --env {{.Environment}}
 {{if .Database}}secrets: [DATABASE_URL]{{else}}# secrets: [API_KEY]{{end}}
 
