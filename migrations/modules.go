@@ -59,6 +59,7 @@ var moduleFolders = []string{
 	"shipments",
 	"unattended",
 	"snapshots",
+	"maintenance",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -30,6 +30,16 @@ func (c *Client) DeleteEnvironment(ctx context.Context, name string) (service.En
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/delete", noFields{})
 }
 
+// BeginEnvironmentMaintenance makes the environment's hosts answer visitors with a maintenance page.
+func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error) {
+	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on", in)
+}
+
+// EndEnvironmentMaintenance lets visitors reach the environment's application again.
+func (c *Client) EndEnvironmentMaintenance(ctx context.Context, name string) (service.Environment, error) {
+	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/off", noFields{})
+}
+
 // PlanRollout says what a deployment would do now.
 func (c *Client) PlanRollout(ctx context.Context, environment string, in service.RolloutRequest) (service.Plan, error) {
 	q := query("version", in.Version)

@@ -11,7 +11,7 @@ import (
 )
 
 // GateSQL is the *Gate of a row p of forge.promotions.
-const GateSQL = `forge.gate_facts(p.project, p.channel, p.action, p.version)`
+const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
 
 // silenceLimit is how long after a rollout its absent hosts may hold a gate before people are notified.
 const silenceLimit = 10 * time.Minute
@@ -25,6 +25,8 @@ type Gate struct {
 	Facts             *Facts `json:"facts"`               // nil: the environment has been deleted
 	Promoted          bool   `json:"promoted"`            // the version has been promoted to the environment's channel, or is about to be
 	ChannelRolledBack bool   `json:"channel_rolled_back"` // the environment's channel has rolled the version back
+
+	Maintenance []Period `json:"maintenance"` // the environment's latest, the oldest first
 }
 
 // State is what a gate does with a promotion.
@@ -63,6 +65,10 @@ func (g *Gate) Decide() Verdict {
 	switch o := f.Outcome(); {
 	case g.ChannelRolledBack: // the environment may still serve the version, if it cannot go where its channel went
 		return Verdict{State: Shut, Why: fmt.Sprintf("the channel %s has rolled %s back", f.Follows, version)}
+	case o.Watched && g.hiddenByMaintenance() && f.Next != nil:
+		return say(Waiting, ", where maintenance kept visitors from %s; to try it again: %s", version, deploy)
+	case o.Watched && g.hiddenByMaintenance():
+		return say(Waiting, ", where %s must stay healthy through a watch after the maintenance", version)
 	case o.Watched:
 		return Verdict{State: Open}
 	case o.Fate == service.FateRolledBack:

@@ -15,6 +15,8 @@ const (
 	RolloutRolledBack   News = "rollout.rolled_back"
 	EnvironmentMended   News = "environment.mended"
 	EnvironmentRestored News = "environment.restored" // its volumes were replaced by a backup
+	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
+	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
 	GateHeld            News = "gate.held"   // by an absent host that has not reported the end of its watch
 	TaskFailed          News = "task.failed" // also lost and missed

@@ -258,13 +258,22 @@ func (h *Host) CheckReadiness() (status int) {
 	return status
 }
 
-func (h *Host) get(port, target string) (status int, version string) {
-	handler := h.booted().handler(port)
+// Send is Request for a request of the caller's own. It returns nil if the port is closed.
+func (h *Host) Send(environment string, req *http.Request) *httptest.ResponseRecorder {
+	handler := h.booted().handler(environment)
 	if handler == nil {
-		return 0, ""
+		return nil
 	}
 	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, target, nil))
+	handler.ServeHTTP(w, req)
+	return w
+}
+
+func (h *Host) get(port, target string) (status int, version string) {
+	w := h.Send(port, httptest.NewRequest(http.MethodGet, target, nil))
+	if w == nil {
+		return 0, ""
+	}
 	return w.Code, w.Header().Get(versionHeader)
 }
 

@@ -251,6 +251,12 @@ type Environment struct {
 	Data *Data `json:"data,omitempty"`
 	// Health is absent if the environment is not meant to run anything, or if the daemon is from an earlier release.
 	Health *EnvironmentHealth `json:"health,omitempty"`
+	// Maintenance is present while visitors get the maintenance page.
+	Maintenance *Maintenance `json:"maintenance,omitempty"`
+	// AwaitingRules lists the hosts that have not confirmed the last change of the access rule or of maintenance.
+	AwaitingRules []string `json:"awaiting_rules,omitempty"`
+	// PasswordMissing is true if the access rule names a secret that is not stored, so that no password is accepted.
+	PasswordMissing bool `json:"password_missing,omitempty"`
 }
 
 // EnvironmentList is the response of GET /v1/environments.

@@ -18,7 +18,7 @@ import (
 )
 
 // Settings says where and how a project's service runs. A change takes effect with the next rollout, except that a
-// change of the domains, the home or the backup takes effect immediately.
+// change of the domains, the access rule, the home or the backup takes effect immediately.
 type Settings struct {
 	Name       string            `json:"name"`             // in the form PROJECT/NAME
 	Hosts      []string          `json:"hosts"`            // the labels that a host must have
@@ -35,6 +35,7 @@ type Settings struct {
 	Uses       map[string]string `json:"uses,omitempty"` // other environments, by the name under which the service reaches each
 	Home       *bool             `json:"home,omitempty"` // if false, every host runs the service on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
+	Access     *Access           `json:"access,omitempty"` // if absent, everybody may visit
 }
 
 // DefaultServiceFile is the default name of the release's file that describes its service.
@@ -179,6 +180,9 @@ func (s Settings) Validate() error {
 		return err
 	}
 	if err := s.checkUses(); err != nil {
+		return err
+	}
+	if err := s.checkAccess(); err != nil {
 		return err
 	}
 	return s.checkBackup()

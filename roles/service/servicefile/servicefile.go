@@ -30,7 +30,7 @@ func ReadService(path string, r io.Reader, check func(model.Service) error) (mod
 // ReadEnvironment reads and checks an environment's settings; path is "-" for standard input.
 func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
 	kind := yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}
-	return readDocument(path, r, kind, checkLimitsHaveProcesses, model.Settings.Validate)
+	return readDocument(path, r, kind, checkAsWritten, model.Settings.Validate)
 }
 
 // readDocument lets prepare see the document as it is written, and check see it decoded.
@@ -64,6 +64,16 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 		}
 	}
 	return out, err
+}
+
+// checkAsWritten finds the mistakes in an environment's file that decoding would hide.
+func checkAsWritten(environment *ron.Value) error {
+	for _, f := range environment.Fields {
+		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // an empty field would otherwise leave the site open
+			return f.Value.Errorf("access: write it like access: {password_secret: SITE_PASSWORD, addresses: [203.0.113.7]}")
+		}
+	}
+	return checkLimitsHaveProcesses(environment)
 }
 
 // checkLimitsHaveProcesses explains the mistake of writing an environment's limits as those of a service.
@@ -124,7 +134,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
 		}
 		return nil
-	case "hosts", "secrets", "writable", "domains":
+	case "hosts", "secrets", "writable", "domains", "addresses":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}

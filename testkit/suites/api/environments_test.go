@@ -61,6 +61,8 @@ func askEnvironments(w *world) {
 	conclude(request(model.Rollback, ""))
 	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)
 	w.ok(c.Environments(ctx))
+	w.ok(c.BeginEnvironmentMaintenance(ctx, name, model.MaintenanceRequest{Page: "<p>Back soon", Allow: []string{"203.0.113.7"}, Reason: "a move"}))
+	w.ok(c.EndEnvironmentMaintenance(ctx, name))
 	conclude(request(model.Stop, ""))
 	w.ok(c.Rollouts(ctx, name, client.Page{Limit: 4}))
 

@@ -204,8 +204,12 @@ func TestDomainsOnThreeHosts(t *testing.T) {
 	home := t.TempDir()
 	require.NoError(t, os.MkdirAll(home+"/.pki/nssdb", 0o700))
 	m.output(nil, "certutil", "-d", "sql:"+home+"/.pki/nssdb", "-A", "-t", "C,,", "-n", "pebble", "-i", root)
-	require.Contains(t, m.output([]string{"HOME=" + home}, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--disable-background-networking",
-		fmt.Sprintf("--host-resolver-rules=MAP *.test %s, MAP * ~NOTFOUND", first.Address), "--dump-dom", m.url("blog.test", "/")), "<body>blog 2</body>")
+	browse := func(url string) string {
+		return m.output([]string{"HOME=" + home}, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--disable-background-networking",
+			fmt.Sprintf("--host-resolver-rules=MAP *.test %s, MAP * ~NOTFOUND", first.Address), "--dump-dom", url)
+	}
+	require.Contains(t, browse(m.url("blog.test", "/")), "<body>blog 2</body>")
+	m.visitPrivateSite(browse)
 
 	t.Log("a renewal and a hand-over of every keeper, under requests and a WebSocket")
 	m.with(func() { m.renewNow = true })
@@ -236,7 +240,7 @@ func TestDomainsOnThreeHosts(t *testing.T) {
 	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait") // stops the adopted processes
 	m.await("the old proxy ends", func() bool { return len(proxies(first)) == 1 })
 	stop()
-	m.with(func() { require.Equal(t, 4, m.issued) })
+	m.with(func() { require.Equal(t, 5, m.issued) })
 	m.await("the metrics count requests", func() bool {
 		all := ""
 		for _, n := range m.Nodes() {
@@ -252,6 +256,9 @@ func TestDomainsOnThreeHosts(t *testing.T) {
 		got, _ := get(&http.Client{Transport: m.transport(first, true)}, m.url("shop.test", "/"))
 		return got == "1.0.2"
 	})
+	_, err = get(&http.Client{Transport: m.transport(first, true)}, m.url("draft.test", "/"))
+	require.ErrorContains(t, err, "401", "the access rule has outlasted the hand-over and the reboot")
+	m.replaceKeeperByOlder(first)
 }
 
 func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {

@@ -31,6 +31,8 @@ func (v *visit) environments() any {
 // environmentState is an environment in one word. An outage comes first, then a rollout in flight, then one that has failed, then trouble on a host.
 func environmentState(e model.Environment) string {
 	switch {
+	case e.Maintenance != nil:
+		return "maintenance"
 	case e.Outage() != nil:
 		return string(e.HealthState())
 	case e.Latest != nil && !e.Latest.State.Final(), e.Live != nil && !e.Live.State.Final():

@@ -39,6 +39,8 @@ func headline(n model.Notification) string {
 		model.RolloutRolledBack:   fmt.Sprintf("🔴 %s was rolled back in the environment %s", version, subject),
 		model.EnvironmentMended:   fmt.Sprintf("🟢 The environment %s is fixed: %s is live", subject, version),
 		model.EnvironmentRestored: "🟡 The data of the environment " + subject + " was restored from a backup",
+		model.MaintenanceBegan:    "🟡 The environment " + subject + " is in maintenance",
+		model.MaintenanceEnded:    "🟢 The maintenance of the environment " + subject + " has ended",
 		model.ApprovalWanted:      fmt.Sprintf("🟡 %s waits for approval to the channel %s", version, subject),
 		model.GateHeld:            fmt.Sprintf("🟡 %s cannot pass the gate of the channel %s while a host is absent", version, subject),
 		model.TaskFailed:          "🔴 The task " + subject + " has failed or was missed",

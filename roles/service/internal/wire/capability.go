@@ -51,6 +51,7 @@ const (
 
 	CanOwnCopy  Capability = "own-copy" // it resolves an OwnCopyAddress
 	CanCompress Capability = "compression"
+	CanRules    Capability = "access-rules" // it obeys Order.Rules
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -68,7 +69,7 @@ var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanD
 var feature7 = []Capability{CanVerifyBackups}
 
 // feature9 lists what the keepers of feature version 9 can do besides.
-var feature9 = []Capability{CanOwnCopy, CanCompress}
+var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {

@@ -107,6 +107,8 @@ type Order struct {
 	Lease string `json:"lease,omitempty"`
 	// Domains is the digest of the environment's Domains, which the host fetches; "": it has none.
 	Domains string `json:"domains,omitempty"`
+	// Rules is the digest of the environment's Rules, which the host fetches; "": it has none. See RequireRules.
+	Rules string `json:"rules,omitempty"`
 	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
 	// until the order no longer names it.
 	Commands []string `json:"commands,omitempty"`
@@ -210,6 +212,7 @@ type Report struct {
 
 	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
+	Rules         string `json:"rules,omitempty"`          // the digest of those that it enforces
 	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 

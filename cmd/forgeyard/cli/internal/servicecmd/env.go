@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,7 +28,7 @@ func (a *app) envCommand(read VariablesReader) *cobra.Command {
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
-		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand())
+		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
@@ -52,6 +53,7 @@ const environmentExample = `  name: shop/production
   hosts: [env=production, role=web]  # a host must carry all these labels
   domains: [shop.example.org]        # for an HTTP service, with HTTPS
   listen: ":8080"                    # or a port of its own, or both
+  access: {password_secret: SITE_PW} # only visitors with that password
   env: {LOG_LEVEL: info}
   follow: shop/stable                # deploy what this channel publishes
   rollout: {canary: 1, soak: 2m}     # the default is all at once
@@ -65,7 +67,7 @@ func (a *app) envSetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
 		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
-			"A running service gets them with its next deployment, and its domains and its backup at once.",
+			"A running service gets them with its next deployment, and its domains, access rule and backup at once.",
 		RunE: func(c *cobra.Command, given []string) error {
 			settings, err := a.readSettings(given[0])
 			if err != nil {
@@ -177,6 +179,8 @@ func hostsServing(e model.Environment) (n int) {
 
 func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 	switch {
+	case e.Maintenance != nil:
+		return p.Warn("maintenance")
 	case e.Outage() != nil:
 		return p.Bad(string(e.HealthState()))
 	case e.Latest != nil && !e.Latest.State.Final():
@@ -201,6 +205,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if outage != nil {
 			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
 		}
+		facts = slices.Concat(maintenanceFacts(e), facts, accessFacts(e))
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),

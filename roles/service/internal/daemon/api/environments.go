@@ -45,7 +45,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })
 		if member && h.Present {
-			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
+			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), s.Problem)
 		}
 		if in != nil && r.Rollout == in.ID {
 			s.Step, s.Failure = r.Step, r.Failure
@@ -62,6 +62,13 @@ func (p place) document() model.Environment {
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
+	doc.Maintenance = p.Maintenance
+	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
+	for _, h := range p.Hosts {
+		if p.AwaitsRules(h.Name) {
+			doc.AwaitingRules = append(doc.AwaitingRules, h.Name)
+		}
+	}
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
@@ -161,6 +168,11 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.checkDomains(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
+	if settings.Access != nil {
+		if err := a.checkEnforceable(r.Context(), settings, "an access rule"); err != nil {
+			return 0, model.Environment{}, err
+		}
+	}
 	if err := a.checkDataSettings(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
@@ -175,7 +187,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 
 // A request that commits just after this is refused by the coordinator.
 const deleteSQL = `
-UPDATE forge.environments e SET deleted = true WHERE name = $1 AND NOT EXISTS (
+UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL WHERE name = $1 AND NOT EXISTS (
   SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`
 
 func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {

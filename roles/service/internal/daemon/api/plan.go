@@ -124,7 +124,7 @@ func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (
 
 // misfits lists the reasons why a revision could not run on the hosts.
 func (a API) misfits(ctx context.Context, p place, revision model.Revision, hosts []string) (problems []string, err error) {
-	needs := wire.Needs(revision)
+	needs := p.NeedsWith(wire.Needs(revision))
 	if early := record.RequireFeature(a.View(), needs); early != nil {
 		problems = append(problems, early.Error())
 	} else if old := p.Incapable(hosts, needs); old != "" {

@@ -359,6 +359,9 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 // understands reports whether the link's keeper has every capability that an order needs. The claim has not checked a host
 // that was absent during the rollout, or that got its labels later.
 func (l *link) understands(o *wire.Order) bool {
+	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
+		return true // the order makes such a keeper stop the service, which it would otherwise go on serving unprotected
+	}
 	var needs []wire.Capability
 	if o.Live.Instance != nil {
 		needs = wire.Needs(o.Live.Instance.Revision)

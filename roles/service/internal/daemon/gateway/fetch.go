@@ -69,6 +69,9 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if rollout, ok := f.RepositoryOf(); ok {
 		return g.openRepository(ctx, host, f.Environment, rollout)
 	}
+	if f.AsksForRules() {
+		return g.openRules(ctx, host, f.Environment)
+	}
 	if f.AsksForDomains() {
 		return g.openDomains(ctx, host, f.Environment)
 	}

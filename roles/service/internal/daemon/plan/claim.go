@@ -62,13 +62,13 @@ func (p admission) start(r *record.Rollout) bool {
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
-		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, r.Needs()), unknownAddress)
+		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, p.NeedsWith(r.Needs())), unknownAddress)
 		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
 	}
 	present, away := p.snapshot.Place(p.Environment, r.Selector)
 	return cmp.Or(
 		p.Doubt(p.term.Generation), p.snapshot.HomeObstacle(p.Environment, r.Selector), record.Obstacle(r.Selector, present, away, r.Policy.Absent),
-		p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
+		p.snapshot.Incapable(present, p.NeedsWith(r.Needs())), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
 		p.snapshot.Unreachable(r.Revision.Uses, present),
 	), len(away) > 0
 }

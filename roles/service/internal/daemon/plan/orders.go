@@ -27,11 +27,11 @@ type Order struct {
 
 // orders returns the orders that need a new stamp, and the hosts whose order is no longer needed.
 func (p orderPlanner) orders() (stamp []Order, done []string) {
-	domains := record.DigestOf(p.Domains)
+	domains, rules := record.DigestOf(p.Domains), p.RulesDigest()
 	for _, h := range p.snapshot.Hosts {
 		wanted, member := p.wanted(h)
 		if member {
-			wanted.Domains = domains
+			wanted.Domains, wanted.Rules = domains, rules
 		}
 		old, ordered := p.Orders[h.Name]
 		report := p.Reports[h.Name]

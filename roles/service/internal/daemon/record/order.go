@@ -46,6 +46,9 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
+	if w.Rules != "" {
+		order.RequireRules(w.Rules)
+	}
 	host := model.Host{Labels: strings.Fields(w.Labels)}
 	if live := rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}

@@ -160,6 +160,8 @@ type Wanted struct {
 
 	// LeftOut is set from feature version 9 on. See wire.Decision.
 	LeftOut bool `json:"left_out,omitempty"`
+	// Rules is the digest of the access rule and the maintenance. They need feature version 9.
+	Rules string `json:"rules,omitempty"`
 }
 
 // Order is a row of forge.host_orders.
@@ -189,6 +191,8 @@ type Environment struct {
 	Home               home.Choice
 	HomeRequest        HomeRequest
 	LastBackup         LastBackup
+	Maintenance        *model.Maintenance
+	PasswordVersion    int64 // see PasswordVersionSQL
 
 	Live      *Rollout               `db:"-"`
 	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
@@ -280,7 +284,8 @@ SELECT name, labels, forge.host_present(h),
 const environmentsSQL = `
 SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
-       e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}')
+       e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
+       e.maintenance, ` + PasswordVersionSQL + `
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (

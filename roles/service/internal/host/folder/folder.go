@@ -55,6 +55,9 @@ func (f Folder) Output() string { return f.path("output.log") }
 // Requests is the log of the proxy's requests.
 func (f Folder) Requests() string { return f.path("requests.log") }
 
+// Rules holds the access rule and the maintenance.
+func (f Folder) Rules() string { return f.path("rules.json") }
+
 // Domains holds the names, with their certificates and keys.
 func (f Folder) Domains() string { return f.path("domains.json") }
 

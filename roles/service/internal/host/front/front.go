@@ -157,7 +157,11 @@ func (f *Front) publish() error {
 		}
 	}
 	for _, p := range f.former { // their open connections follow every switch too
-		p.ask(order{Seq: o.Seq, Table: o.Table, Host: o.Host, Retire: true}, nil)
+		table := o.Table
+		if p.ignoresRules {
+			table = table.WithoutGuarded()
+		}
+		p.ask(order{Seq: o.Seq, Table: table, Host: o.Host, Retire: true}, nil)
 	}
 	return nil
 }
@@ -210,6 +214,8 @@ type Proxy struct {
 	PID    int `json:"pid"`
 	Orders int `json:"orders"`
 	Events int `json:"events"`
+	// KnowsRules is false for a proxy from before access rules and maintenance existed.
+	KnowsRules bool `json:"knows_rules,omitempty"`
 }
 
 // Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to will, and passes their numbers to leave.
@@ -222,7 +228,7 @@ func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 		e.Listeners[p.address] = will.AddFD(p.fd)
 	}
 	for _, p := range f.processes() {
-		e.Proxies = append(e.Proxies, Proxy{PID: p.Pid, Orders: will.Add(p.orders), Events: will.Add(p.events)})
+		e.Proxies = append(e.Proxies, Proxy{PID: p.Pid, Orders: will.Add(p.orders), Events: will.Add(p.events), KnowsRules: !p.ignoresRules})
 	}
 	return leave(e)
 }
@@ -239,6 +245,7 @@ func (f *Front) Inherit(e Estate) error {
 		}
 		found, _ := os.FindProcess(old.PID) // it never fails on Linux
 		p := newProcess(found, os.NewFile(uintptr(old.Orders), "orders"), events)
+		p.ignoresRules = !old.KnowsRules
 		f.former = append(f.former, p)
 		f.tasks.Go(func() { f.watch(p) })
 	}

@@ -24,6 +24,8 @@ type process struct {
 	answers chan event
 	gone    chan struct{}
 	has     map[int64]bool // the ports whose listeners it was sent
+
+	ignoresRules bool // see Proxy.KnowsRules
 }
 
 func start(s settings) (*process, error) {

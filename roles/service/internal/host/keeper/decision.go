@@ -250,6 +250,21 @@ func (d *decision) setBase(i *wire.Instance) {
 	}
 }
 
+// followMaintenance repeats a watch that visitors could not reach, once the maintenance is over. If the first watch has ended
+// by then, the second one only reports a failure, because the prior instance may not fit the data any more.
+func (d *decision) followMaintenance(inMaintenance bool) {
+	switch {
+	case d.Base == nil, d.convergence != nil, d.Rejected != "", d.WatchFailure != "":
+		d.Rewatch = watchPolicy{}
+	case inMaintenance && d.watch != nil:
+		d.Rewatch = d.Watch
+	case !inMaintenance && d.Rewatch.Length > 0:
+		d.watch = cmp.Or(d.watch, &watch{})
+		d.watch.until = time.Now().Add(d.Rewatch.Length)
+		d.Watch, d.Rewatch = d.Rewatch, watchPolicy{}
+	}
+}
+
 // judgeWatch switches back, if it can, when the base has failed during its watch, and ends the watch when its time is over.
 func (d *decision) judgeWatch() {
 	w := d.watch

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/rules"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
@@ -49,6 +50,7 @@ type environment struct {
 	revisions *revisions.Store
 	secrets   *secrets.Store
 	domains   *domains.Set
+	rules     *rules.Set
 	tasks     *tasks.Set
 	rollout   *rollout
 	decision  *decision
@@ -82,6 +84,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
+	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Router: router}
 	e.data = data.New(data.Config{
 		Folder: dir, Loop: loop, Machine: h.Machine, Daemon: h.link, Runner: runner, Files: secrets.Files(h.Secrets), Output: out, Logger: log, Save: e.save,
 	})
@@ -167,12 +170,16 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		e.resend = true
 		return
 	}
+	o.Leave = o.Leaves()
 	e.rollout.checkToken() // a keeper that was paused may see the order before its timer
 	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
 		e.decision.reset()
 	}
 	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
-	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds}
+	if o.Rules == "" && (holds || o.Leave) { // neither a database that has lost the environment nor the host's departure opens the site
+		o.Rules = e.Rules
+	}
+	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds, Rules: o.Rules}
 	e.order, e.heard = &o, true
 	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
@@ -205,13 +212,14 @@ func (e *environment) join(cluster string) {
 		e.decision.reset()
 		e.tasks.Restore(nil)
 		e.data.LeaveFleet()
-		e.authority, e.order, e.heard = authority{Leaving: true}, &wire.Order{Environment: e.name, Leave: true}, true
+		e.authority, e.order, e.heard = authority{Leaving: true, Rules: e.Rules}, &wire.Order{Environment: e.name, Leave: true}, true
 	}
 	e.Cluster = cluster
 	e.reconcile()
 }
 
 func (e *environment) reconcile() {
+	e.rules.Sync(e.Rules, e.order != nil && !e.order.Leave) // before any request can be routed to a process
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()
@@ -241,6 +249,7 @@ func (e *environment) reconcile() {
 	e.serving.report(&r, e.intent())
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
+	r.Rules, r.Problem = e.rules.Enforced(), cmp.Or(r.Problem, e.rules.Problem())
 	r.NewerCertificates = e.domains.Newer()
 	e.publishDependencies()
 	e.readiness.SetCopy(e.name, e.copyState())
@@ -249,6 +258,7 @@ func (e *environment) reconcile() {
 }
 
 func (e *environment) pass() {
+	e.decision.followMaintenance(e.rules.InMaintenance())
 	e.decision.judgeWatch()
 	e.rollout.advance(e.decision.adopted, e.data.Permit())
 	e.rollout.judgeBefore()
@@ -344,7 +354,8 @@ func (e *environment) erase() bool {
 	e.output.Remove()
 	e.requests.Remove()
 	var err error
-	for _, path := range []string{e.folder.Revisions(), e.folder.Staging(), e.folder.Secrets(), e.folder.Domains(), e.folder.Restic(), e.folder.State()} {
+	f := e.folder
+	for _, path := range []string{f.Revisions(), f.Staging(), f.Secrets(), f.Domains(), f.Rules(), f.Restic(), f.State()} {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	if err != nil {

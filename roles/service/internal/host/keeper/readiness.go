@@ -123,7 +123,7 @@ func (e *environment) isHealthy(i *wire.Instance) bool {
 // answersVisitors reports whether requests reach a healthy process, or static files. The health of workers does not matter.
 func (e *environment) answersVisitors() bool {
 	u := e.serving.unit
-	return u != nil && answers(&u.Instance) && u.Status().Healthy && !e.intent().closed
+	return u != nil && answers(&u.Instance) && u.Status().Healthy && !e.intent().closed && !e.rules.Blocked()
 }
 
 func (e *environment) serviceState() domains.Service {

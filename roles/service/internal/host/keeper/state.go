@@ -36,6 +36,7 @@ type authority struct {
 	Cluster string     `json:"cluster,omitempty"` // that Stamp comes from
 	Holds   bool       `json:"holds,omitempty"`   // the database has lost the decision that the host has adopted
 	Leaving bool       `json:"leaving,omitempty"`
+	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
 }
 
 // adopted is the last decision that the host has made its own.
@@ -49,6 +50,8 @@ type adopted struct {
 	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
 	// Watch is set while Base is watched. A keeper that starts meanwhile watches it again, so the gate is not passed unseen.
 	Watch watchPolicy `json:"watch,omitzero"`
+	// Rewatch is set if the watch of Base fell into a maintenance. The watch is repeated when visitors return.
+	Rewatch watchPolicy `json:"rewatch,omitzero"`
 	// WatchFailure says why Base has failed a watch in which the host had nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// Abandoned is a newer decision that the host no longer tries to adopt.
@@ -92,7 +95,7 @@ func (f *stateFile) load() (s state, found bool, err error) {
 		return state{}, false, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &s)
+		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // see save
 	}
 	if err != nil {
 		return state{}, false, err
@@ -101,9 +104,13 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save syncs the state if it has changed.
+// save syncs the state if it has changed. A state with rules is wrapped in an array, which an older keeper cannot read. That
+// keeper then waits for an order, and does not start the service unprotected.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
+	if s.Rules != "" {
+		text = fmt.Appendf(nil, "[%s]", text)
+	}
 	if err != nil || bytes.Equal(text, f.saved) {
 		return err
 	}

@@ -79,13 +79,14 @@ func (*upload) Close() error { return nil }
 // answer passes a response on as it is.
 type answer struct {
 	http.ResponseWriter
-	upload *upload // nil without a body
-	http1  bool
-	own    bool // the proxy answers itself, from a file
-	router *Router
-	began  time.Time
-	route  *route // by which it is served
-	err    error  // of the last forwarding, if that has written nothing
+	upload  *upload // nil without a body
+	http1   bool
+	own     bool // the proxy answers itself, from a file
+	private bool // rules have admitted the request
+	router  *Router
+	began   time.Time
+	route   *route // by which it is served
+	err     error  // of the last forwarding, if that has written nothing
 
 	counted bool
 	status  int
@@ -146,6 +147,9 @@ func (a *answer) WriteHeader(status int) {
 			if _, sent := h[guessed]; !sent && !a.own {
 				h[guessed] = nil // the server adds neither then
 			}
+		}
+		if a.private {
+			keepFromSharedCaches(h)
 		}
 		// The rest of the upload may never be read, and must not be taken for the next request.
 		if a.http1 && a.upload != nil && !a.upload.ended.Load() {

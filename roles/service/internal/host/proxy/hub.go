@@ -113,6 +113,7 @@ type Entry struct {
 	Route
 	Backend string        `json:"backend,omitempty"` // its address
 	Domains []wire.Domain `json:"domains,omitempty"`
+	Rules   wire.Rules    `json:"rules,omitzero"`
 }
 
 // Table returns the present routes.
@@ -122,7 +123,7 @@ func (h *Hub) Table() Table {
 	t := Table{}
 	for name, r := range h.routers {
 		now := r.route.Load()
-		e := Entry{Route: now.Route, Domains: h.domains[name]}
+		e := Entry{Route: now.Route, Domains: h.domains[name], Rules: r.rules()}
 		if now.backend != nil {
 			e.Backend = now.backend.address
 		}
@@ -145,7 +146,11 @@ func (h *Hub) Apply(t Table, files Files) {
 			next = NewBackend(e.Backend, r.transportFor(e.Route))
 		}
 		r.files.Store(&files)
+		if e.Rules != (wire.Rules{}) {
+			r.SetRules(e.Rules) // before the route that they protect
+		}
 		r.Set(next, e.Route)
+		r.SetRules(e.Rules)
 		h.setDomains(name, e.Domains)
 		if old != nil && old != next {
 			h.draining[old] = true

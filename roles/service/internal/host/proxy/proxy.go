@@ -22,6 +22,7 @@ type Router struct {
 	hub     *Hub                   // nil for a router by itself
 	route   atomic.Pointer[route]
 	files   atomic.Pointer[Files] // nil in the keeper's own hub
+	guard   atomic.Pointer[guard] // nil: the environment has no rules
 	meter   meter
 	journal journal
 
@@ -75,6 +76,9 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 	w, req := beginExchange(raw, req, r)
 	if w.route.Version != "" && w.route.Settings.LogsRequests() {
 		defer r.record(w, req, identify(req)) // also when the answer breaks off, which net/http does with a panic
+	}
+	if r.guard.Load() != nil && !r.admit(w, req) {
+		return
 	}
 	if !w.route.Settings.Compress {
 		r.forward(w, req)

@@ -41,6 +41,9 @@ func (l sortingListener) Accept() (net.Conn, error) {
 // serveTCP closes the connection without a byte if no process takes it within holdLimit.
 func (r *Router) serveTCP(client net.Conn) {
 	defer client.Close()
+	if !r.admitsConnection(client.RemoteAddr().String()) {
+		return
+	}
 	for limit := time.After(holdLimit); ; {
 		now := r.route.Load()
 		if b := now.backend; b != nil {

@@ -15,6 +15,7 @@ import (
 // The limits of the answers, in bytes of JSON.
 const (
 	maxSecrets        = 32 << 20
+	maxRules          = 1 << 20
 	maxDomains        = 8 << 20
 	maxClaimedCommand = 4 << 20
 )
@@ -41,6 +42,11 @@ func (l *Link) Secrets(ctx context.Context, environment, instance string) (map[s
 // Domains returns an environment's names, with their certificates.
 func (l *Link) Domains(ctx context.Context, environment string) (wire.Domains, error) {
 	return request[wire.Domains](ctx, l, wire.FetchDomains(environment), maxDomains)
+}
+
+// Rules returns an environment's access rule and maintenance.
+func (l *Link) Rules(ctx context.Context, environment string) (wire.Rules, error) {
+	return request[wire.Rules](ctx, l, wire.FetchRules(environment), maxRules)
 }
 
 // Claim asks for permission to start a command, and returns what the command is.

@@ -1,0 +1,135 @@
+// This file implements forgeyard env maintenance, and shows maintenance and the access rule in an environment's status.
+
+package servicecmd
+
+import (
+	"context"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// rulesPatience is how long a command waits for the connected hosts to confirm a change of maintenance.
+const rulesPatience = 30 * time.Second
+
+func (a *app) envMaintenanceCommand() *cobra.Command {
+	c := shell.Group(&cobra.Command{
+		Use: "maintenance", Short: "Show visitors a maintenance page",
+		Long: "During maintenance all hosts answer visitors with 503 and a page. The processes keep running, and deployments, tasks and env exec work as usual.",
+	})
+	c.AddCommand(a.maintenanceOnCommand(), &cobra.Command{
+		Use: "off ENV", Short: "Let visitors reach the application again", Args: shell.Args(1, 1, "ENV"),
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			e, err := shell.Call1(c.Context(), a.App, (*client.Client).EndEnvironmentMaintenance, name)
+			if err != nil {
+				return err
+			}
+			return a.printOnceEnforced(c.Context(), e)
+		}),
+	})
+	return c
+}
+
+func (a *app) maintenanceOnCommand() *cobra.Command {
+	var in model.MaintenanceRequest
+	var page string
+	c := &cobra.Command{
+		Use: "on ENV", Short: "Answer visitors with 503 and a maintenance page", Args: shell.Args(1, 1, "ENV"),
+		Long:    "Begin maintenance, and wait until every connected host has confirmed it. Repeating the command replaces the page and the addresses.",
+		Example: "  forgeyard env maintenance on shop/production --page maintenance.html --allow 203.0.113.7",
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
+			if in.Page, err = readPage(page); err != nil {
+				return shell.Usagef("nothing was changed; name an HTML file, or leave --page out", "--page: %s", err.Error())
+			}
+			if err := in.Validate(); err != nil {
+				return shell.Usagef("nothing was changed", "--%s", strings.Replace(err.Error(), "retry_after", "retry-after", 1))
+			}
+			e, err := shell.Call2(c.Context(), a.App, (*client.Client).BeginEnvironmentMaintenance, name, in)
+			if err != nil {
+				return err
+			}
+			return a.printOnceEnforced(c.Context(), e)
+		}),
+	}
+	c.Flags().StringVar(&page, "page", "", "the HTML `file` that visitors get, with its styles and images inline")
+	c.Flags().StringSliceVar(&in.Allow, "allow", nil, "an IP `address` or CIDR range that still reaches the application; may be repeated")
+	c.Flags().DurationVar((*time.Duration)(&in.RetryAfter), "retry-after", model.DefaultRetryAfter, "when clients should try again")
+	c.Flags().StringVar(&in.Reason, "reason", "", "a `text` for the team; visitors do not see it")
+	return c
+}
+
+// readPage reads one byte more than a page may have, so that validation refuses a larger one.
+func readPage(file string) (string, error) {
+	if file == "" {
+		return "", nil
+	}
+	f, err := os.Open(userinput.Path(file))
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, model.MaxMaintenancePage+1))
+	if err != nil || len(text) > model.MaxMaintenancePage {
+		return string(text), err
+	}
+	return string(userinput.Text(text)), nil
+}
+
+// printOnceEnforced waits for the connected hosts, so that a script can rely on the change when the command has succeeded.
+func (a *app) printOnceEnforced(ctx context.Context, e model.Environment) (err error) {
+	awaited := func(h model.HostStatus) bool { return h.Present && slices.Contains(e.AwaitingRules, h.Name) }
+	for began := time.Now(); slices.ContainsFunc(e.Hosts, awaited); {
+		if time.Since(began) > rulesPatience {
+			return &shell.Refusal{
+				Message: "the change is stored, but it has not been confirmed by " + strings.Join(e.AwaitingRules, ", "),
+				Hint:    "see: forgeyard env status " + e.Name,
+			}
+		}
+		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
+		}
+		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, e.Name); err != nil {
+			return err
+		}
+	}
+	return a.Print(environmentResult(e))
+}
+
+// maintenanceFacts come first in an environment's status.
+func maintenanceFacts(e model.Environment) [][2]string {
+	m := e.Maintenance
+	if m == nil {
+		return nil
+	}
+	return [][2]string{
+		{"maintenance", strings.TrimSuffix("begun "+deliverycmd.Since(m.Since)+" by "+m.By+": "+m.Reason, ": ")},
+		{"allowed", strings.Join(m.Allow, ", ")},
+		{"to end it", "forgeyard env maintenance off " + e.Name},
+	}
+}
+
+func accessFacts(e model.Environment) (facts [][2]string) {
+	if rule := e.Settings.Access; rule != nil {
+		facts = append(facts, [2]string{"access", rule.String()})
+		if e.PasswordMissing {
+			facts = append(facts, [2]string{
+				"password", "none is accepted until you store it: forgeyard secret set " + rule.PasswordSecret + " --env " + e.Name,
+			})
+		}
+	}
+	if len(e.AwaitingRules) > 0 {
+		facts = append(facts, [2]string{"pending", "the last change of access or maintenance has not reached " + strings.Join(e.AwaitingRules, ", ")})
+	}
+	return facts
+}

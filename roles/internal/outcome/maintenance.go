@@ -1,0 +1,41 @@
+// This file keeps a gate shut for a version whose watch fell into a maintenance, when no visitor could reach it.
+
+package outcome
+
+import "time"
+
+// maintenanceSQL is the []Period of the environment that the gate of a row p of forge.promotions names, the oldest first.
+const maintenanceSQL = `(
+  SELECT coalesce(ge.past_maintenance, '[]') || CASE WHEN ge.maintenance IS NULL THEN '[]' ELSE jsonb_build_array(ge.maintenance) END
+    FROM forge.channels gc JOIN forge.environments ge ON ge.name = gc.after WHERE (gc.project, gc.name) = (p.project, p.channel))`
+
+// Period is one maintenance of an environment.
+type Period struct {
+	Since time.Time `json:"since"`
+	Until time.Time `json:"until"` // zero while it lasts
+}
+
+// hiddenByMaintenance reports whether the version was live during a maintenance, and has not been open to visitors for the
+// length of its watch without a break.
+func (g *Gate) hiddenByMaintenance() (hidden bool) {
+	f := g.Facts
+	if f.Rollout == nil {
+		return false
+	}
+	watch, openSince, end := f.Rollout.Policy.WatchTime(), f.Rollout.FinishedAt, f.Now
+	if f.Next != nil {
+		end = f.Next.FinishedAt
+	}
+	for _, p := range g.Maintenance {
+		switch {
+		case !p.Until.IsZero() && !p.Until.After(openSince), f.Next != nil && !p.Since.Before(end):
+		case watch == 0, p.Since.Sub(openSince) >= watch:
+			return false
+		case p.Until.IsZero():
+			return true
+		default:
+			hidden, openSince = true, p.Until
+		}
+	}
+	return hidden && end.Sub(openSince) < watch
+}

@@ -1,0 +1,122 @@
+// This file begins and ends an environment's maintenance, and checks that its hosts can enforce rules.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (a API) maintenanceRoutes(environment string) []access.Route {
+	doc := access.JSONOf[model.Environment]()
+	return []access.Route{
+		{
+			Method: http.MethodPost, Pattern: environment + "/maintenance/on", Permission: access.EnvDeploy, Activity: access.Write,
+			Audit: "env.maintenance.on", Handler: access.JSON(a.beginMaintenance),
+			Doc: &access.Doc{Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc},
+		},
+		{
+			Method: http.MethodPost, Pattern: environment + "/maintenance/off", Permission: access.EnvDeploy, Activity: access.Write,
+			Audit: "env.maintenance.off", Handler: access.JSON(a.endMaintenance),
+			Doc: &access.Doc{Summary: "End an environment's maintenance", Response: doc},
+		},
+	}
+}
+
+// checkEnforceable refuses a rule that would make a host with an older keeper stop the service.
+func (a API) checkEnforceable(ctx context.Context, settings model.Settings, what string) error {
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature9, what); err != nil {
+		return err
+	}
+	s, err := a.read(ctx, settings.Name)
+	if err != nil {
+		return err
+	}
+	var hosts []string
+	for _, h := range s.Hosts {
+		serves := len(s.Environments) > 0 && s.Environments[0].Reports[h.Name].Serving != ""
+		if h.LastSeen != nil && (serves || h.Carries(settings.Hosts)) {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	if old := s.Incapable(hosts, []wire.Capability{wire.CanRules}); old != "" {
+		return model.ErrState.Because("%s cannot be enforced, so nothing was changed: %s", what, old)
+	}
+	return nil
+}
+
+// announceSQL stores a Notification of roles/release/model for each row of "changed". $2 is its kind, and $3 its cause.
+const announceSQL = `
+INSERT INTO forge.notifications (id, message)
+SELECT gen_random_uuid(), jsonb_build_object('kind', $2::text, 'project', split_part(name, '/', 1), 'subject', name, 'cause', $3::text,
+                                             'link', '/console/environments/' || name) FROM changed`
+
+// beginMaintenanceSQL keeps the beginning of a maintenance that is in progress, and does not announce it again.
+const beginMaintenanceSQL = `
+WITH old AS (SELECT name, maintenance FROM forge.environments WHERE name = $1 AND NOT deleted FOR NO KEY UPDATE),
+changed AS (
+  UPDATE forge.environments e SET maintenance_page = nullif($5::text, ''),
+         maintenance = $4::jsonb || jsonb_build_object('since', coalesce(old.maintenance->'since', to_jsonb(coordination.clock())))
+    FROM old WHERE e.name = old.name RETURNING e.name, old.maintenance IS NULL AS began)` + announceSQL + ` WHERE began`
+
+const endMaintenanceSQL = `
+WITH changed AS (
+  UPDATE forge.environments SET maintenance = NULL, maintenance_page = NULL, past_maintenance = jsonb_path_query_array(
+           coalesce(past_maintenance, '[]') || jsonb_build_object('since', maintenance->'since', 'until', coordination.clock()), '$[last - 19 to last]')
+   WHERE name = $1 AND maintenance IS NOT NULL RETURNING name)` + announceSQL
+
+func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	var in model.MaintenanceRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := in.Validate(); err != nil {
+		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
+	}
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.Environment{}, err
+	}
+	access.Describe(r.Context(), "environment/"+p.Name, in.Reason)
+	if !p.Settings.Public() {
+		return 0, model.Environment{}, model.ErrState.Because("%s has neither domains nor listen, so it has no visitors", p.Name).
+			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
+	}
+	if err := a.checkEnforceable(r.Context(), p.Settings, "maintenance of an environment"); err != nil {
+		return 0, model.Environment{}, err
+	}
+	m := model.Maintenance{By: caller(r), Reason: in.Reason, Allow: in.Allow, RetryAfter: cmp.Or(in.RetryAfter, model.Duration(model.DefaultRetryAfter))}
+	if in.Page != "" {
+		m.PageDigest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(in.Page)))
+	}
+	cause := strings.TrimSuffix("begun by "+m.By+": "+m.Reason, ": ")
+	if _, err := a.Store.Exec(r.Context(), beginMaintenanceSQL, p.Name, "maintenance.began", cause, m, in.Page); err != nil {
+		return 0, model.Environment{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	return a.environment(r.Context(), p.Name)
+}
+
+func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.Environment{}, err
+	}
+	access.Describe(r.Context(), "environment/"+p.Name, "")
+	if _, err := a.Store.Exec(r.Context(), endMaintenanceSQL, p.Name, "maintenance.ended", "ended by "+caller(r)); err != nil {
+		return 0, model.Environment{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	return a.environment(r.Context(), p.Name)
+}

@@ -1,0 +1,68 @@
+// This file gives a host the access rule and the maintenance of an environment. A host gets only a hash of the password.
+
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const rulesSQL = `
+SELECT e.settings->'access', ` + record.PasswordVersionSQL + `, e.maintenance, coalesce(e.maintenance_page, '')
+  FROM forge.environments e JOIN forge.host_orders o ON o.environment = e.name WHERE (o.host, e.name) = ($1, $2) AND o.wanted ? 'rules'`
+
+func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.ReadCloser, error) {
+	if model.CheckName(environment) != nil {
+		return nil, errNotAssigned
+	}
+	var access *model.Access
+	var maintenance *model.Maintenance
+	var version int64
+	var page string
+	switch err := g.Store.QueryRow(ctx, rulesSQL, host, environment).Scan(&access, &version, &maintenance, &page); {
+	case errors.Is(err, pgx.ErrNoRows):
+		return nil, errNotAssigned
+	case err != nil:
+		return nil, err
+	}
+	rules := wire.Rules{Digest: record.DigestOfRules(access, version, maintenance)}
+	if maintenance != nil {
+		rules.Maintenance = &wire.Maintenance{Addresses: maintenance.Allow, RetryAfter: time.Duration(maintenance.RetryAfter), Page: page}
+	}
+	if access != nil {
+		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User}
+	}
+	if access != nil && access.PasswordSecret != "" {
+		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret) // it is read after the digest, so it is never older
+		if err != nil {
+			return nil, err
+		}
+		rules.Access.Password = &verifier
+	}
+	text, err := json.Marshal(rules)
+	return io.NopCloser(bytes.NewReader(text)), err
+}
+
+// verifierOf returns a verifier that matches no password if the secret is not stored.
+func (g *Gateway) verifierOf(ctx context.Context, environment, secret string) (wire.Verifier, error) {
+	if g.Vault == nil {
+		return wire.Verifier{}, vault.ErrNoKey
+	}
+	values, err := g.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: environment}, []string{secret})
+	if err != nil {
+		return wire.Verifier{}, err
+	}
+	return wire.NewVerifier(strings.TrimRight(values[secret], "\r\n")) // a browser cannot send the line end of a file
+}

@@ -1,0 +1,150 @@
+// This file tests what access rules and maintenance let through, and how their answers are counted.
+
+package proxy
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	office   = "203.0.113.7"
+	stranger = "198.51.100.1"
+	balancer = "10.0.0.2"
+	password = "sésame: open"
+)
+
+func basic(user, password string) string {
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password))
+}
+
+func passwordOrOffice(t *testing.T) *wire.Access {
+	verifier, err := wire.NewVerifier(password)
+	require.NoError(t, err)
+	return &wire.Access{Addresses: []string{office, "2001:db8::/32"}, User: "team", Password: &verifier}
+}
+
+// guarded serves shop/production with rules. Its process answers with the Authorization header that it got.
+func guarded(t *testing.T, rules wire.Rules) (*Hub, *Router) {
+	process := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		w.Header().Set("Cache-Control", "public, max-age=60, s-maxage=600")
+		fmt.Fprintf(w, "process %q", req.Header["Authorization"])
+	}))
+	t.Cleanup(process.Close)
+	return shopBehind(t, process.Listener.Addr().String(), func(e *Entry) { e.Rules = rules })
+}
+
+// visitFrom sends a GET from a peer. Headers are pairs of name and value.
+func visitFrom(h http.Handler, peer, url string, headers ...string) *httptest.ResponseRecorder {
+	w, req := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, url, nil)
+	req.RemoteAddr = peer + ":1234"
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Add(headers[i], headers[i+1])
+	}
+	h.ServeHTTP(w, req)
+	return w
+}
+
+func TestRulesCoverEveryWayIntoASite(t *testing.T) {
+	for status, rules := range map[int]wire.Rules{
+		http.StatusUnauthorized:       {Access: passwordOrOffice(t)},
+		http.StatusForbidden:          {Access: &wire.Access{Addresses: []string{office}}},
+		http.StatusServiceUnavailable: {Maintenance: &wire.Maintenance{Addresses: []string{office}}},
+	} {
+		h, r := guarded(t, rules)
+		ways := map[string]PortName{"https://shop.test": HTTPSPort, "https://www.shop.test": HTTPSPort, "http://192.0.2.1:8080": "shop/production"}
+		for site, port := range ways {
+			for _, path := range []string{"/", "/assets/new.js", "/docs", "/orders", "/.well-known/acme-challenge/../../orders", model.ReadyPath + "/../x"} {
+				for _, peer := range []string{stranger, balancer} {
+					for _, headers := range [][]string{
+						nil, {"Upgrade", "websocket", "Connection", "Upgrade"}, {"X-Forwarded-For", office}, {"X-Real-Ip", office}, {"Forwarded", "for=" + office},
+					} {
+						w := visitFrom(h.Handler(port), peer, site+path, headers...)
+						if w.Code != http.StatusNotFound || port != HTTPSPort || path != "/.well-known/acme-challenge/../../orders" {
+							require.Equal(t, status, w.Code, "%s%s from %s with %q", site, path, peer, headers)
+						}
+						require.NotRegexp(t, "process|shop/2", w.Body.String())
+					}
+				}
+			}
+		}
+		require.Empty(t, h.TakeUsage(), "refusals are neither requests nor errors")
+		requests, notes := recorded(t, r)
+		require.Equal(t, status, requests[0].Status)
+		require.Empty(t, notes)
+
+		require.Equal(t, "ready\n", visitFrom(h.Handler(HTTPPort), stranger, "http://shop.test"+model.ReadyPath).Body.String())
+		require.Equal(t, "token.print", visitFrom(h.Handler(HTTPPort), stranger, "http://shop.test"+challengePath+"token").Body.String())
+		require.Equal(t, "blog/1/index.html", visitFrom(h.Handler(HTTPPort), stranger, "http://blog.shop.test/").Body.String())
+		require.Equal(t, "private, max-age=60", visitFrom(r, office, "/orders").Header().Get("Cache-Control"))
+		require.True(t, r.admitsConnection(office+":1"))
+		require.False(t, r.admitsConnection(stranger+":1"))
+		require.Equal(t, Entry{Domains: h.Table()["shop/production"].Domains}, h.Table().WithoutGuarded()["shop/production"])
+	}
+}
+
+func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
+	h, r := guarded(t, wire.Rules{Access: passwordOrOffice(t)})
+	for range 2 { // before and after the right password has been seen
+		for _, wrong := range []string{basic("team", password+"\x00"), basic("team", ""), "Basic !", "Bearer " + password, basic("other", password)} {
+			w := visitFrom(r, stranger, "/orders", "Authorization", wrong)
+			require.Equal(t, http.StatusUnauthorized, w.Code, wrong)
+			require.Contains(t, w.Header().Get("WWW-Authenticate"), "Basic realm=")
+		}
+		for _, peer := range []string{stranger, office} {
+			require.Equal(t, "process []", visitFrom(r, peer, "/orders", "Authorization", basic("team", password)).Body.String())
+		}
+	}
+	require.Equal(t, `process ["Bearer own"]`, visitFrom(r, "[2001:db8::1]", "/orders", "Authorization", "Bearer own").Body.String())
+	requests, notes := recorded(t, r)
+	kept, err := json.Marshal(h.Table())
+	require.NoError(t, err)
+	require.NotRegexp(t, "sésame|"+basic("team", password)[6:20], fmt.Sprint(requests, notes, string(kept)))
+
+	r.SetRules(wire.Rules{Access: &wire.Access{Password: &wire.Verifier{}}})
+	for _, given := range []string{"", password} {
+		require.Equal(t, http.StatusUnauthorized, visitFrom(r, stranger, "/", "Authorization", basic("team", given)).Code, "the secret is not stored")
+	}
+}
+
+func TestRulesBelieveOnlyNamedBalancers(t *testing.T) {
+	h, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office, "10.0.0.0/8"}}})
+	require.Equal(t, http.StatusForbidden, visitFrom(r, balancer, "/", "X-Forwarded-For", stranger).Code, "the balancer's address is not the visitor's")
+	require.NoError(t, h.ApplyHostState(HostState{Balancers: model.Balancers{TrustedProxies: []string{balancer}}}))
+	for forwarded, want := range map[string]int{
+		office: 200, stranger + ", " + office: 200, office + ":4711": 200, "::ffff:" + office: 200, office + ", " + stranger: 403, "unknown": 403,
+	} {
+		require.Equal(t, want, visitFrom(r, balancer, "/", "X-Forwarded-For", forwarded).Code, forwarded)
+	}
+	require.Equal(t, http.StatusForbidden, visitFrom(r, stranger, "/", "X-Forwarded-For", office).Code)
+}
+
+func TestMaintenancePageIsBehindTheAccessRule(t *testing.T) {
+	maintenance := &wire.Maintenance{Addresses: []string{stranger}, RetryAfter: 2 * time.Minute, Page: "<p>Back soon"}
+	_, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office}}, Maintenance: maintenance})
+	require.Equal(t, http.StatusForbidden, visitFrom(r, stranger, "/").Code)
+	w := visitFrom(r, office, "/")
+	require.Equal(t, []string{"503", "120", "no-store", "<p>Back soon"},
+		[]string{fmt.Sprint(w.Code), w.Header().Get("Retry-After"), w.Header().Get("Cache-Control"), w.Body.String()})
+}
+
+func TestRequestsWaitForRulesThatAreBeingFetched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := twoSites(t).Router("shop/production")
+		r.SetRules(wire.Rules{Unknown: true})
+		require.Equal(t, http.StatusServiceUnavailable, visitFrom(r, office, "/").Code)
+		time.AfterFunc(time.Second, func() { r.SetRules(wire.Rules{Access: &wire.Access{Addresses: []string{office}}}) })
+		require.Equal(t, http.StatusOK, visitFrom(r, office, "/").Code)
+	})
+}

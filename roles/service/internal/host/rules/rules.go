@@ -1,0 +1,113 @@
+// Package rules keeps an environment's access rule and maintenance on a host. They are on disk, because a host must boot
+// without the fleet. While the host lacks the rules that its last order names, the proxy admits nobody.
+package rules
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// Daemon supplies rules.
+type Daemon interface {
+	Rules(ctx context.Context, environment string) (wire.Rules, error)
+}
+
+// stored is the content of rules.json, which is a stored format.
+type stored struct {
+	// For is the digest that the order named. The rules have another one if they have changed again before they were fetched.
+	For   string     `json:"for"`
+	Rules wire.Rules `json:"rules"`
+}
+
+// Set is the rules of one environment. Only the environment's loop calls its methods.
+type Set struct {
+	Environment string
+	Folder      folder.Folder
+	Loop        *eventloop.Loop
+	Daemon      Daemon
+	Router      *proxy.Router
+
+	loaded   bool
+	wanted   string
+	have     stored
+	fetching bool
+	failures int
+	retryAt  time.Time
+	problem  string
+}
+
+// Sync makes the proxy enforce the rules with a digest, which is "" if there are none. It fetches them only if mayFetch is set.
+func (s *Set) Sync(digest string, mayFetch bool) {
+	if !s.loaded {
+		s.loaded = true
+		if text, err := os.ReadFile(s.Folder.Rules()); err != nil || json.Unmarshal(text, &s.have) != nil {
+			s.have = stored{} // they are fetched again
+		}
+	}
+	if digest != s.wanted {
+		s.wanted, s.failures, s.retryAt, s.problem = digest, 0, time.Time{}, ""
+	}
+	switch {
+	case digest == "" && s.have.For != "":
+		s.have = stored{}
+		_ = os.Remove(s.Folder.Rules()) // the file counts only while the state names its digest
+	case digest == "", s.Enforced() == digest && s.problem == "":
+	case mayFetch && !s.fetching && s.Loop.Due(s.retryAt):
+		s.startFetch()
+	}
+	s.Router.SetRules(s.current())
+}
+
+func (s *Set) current() wire.Rules {
+	if s.have.For != s.wanted {
+		return wire.Rules{Unknown: true}
+	}
+	return s.have.Rules
+}
+
+// Enforced returns the digest of the rules that the proxy has.
+func (s *Set) Enforced() string { return s.current().Digest }
+
+// InMaintenance reports whether visitors get the maintenance page.
+func (s *Set) InMaintenance() bool { return s.current().Maintenance != nil }
+
+// Blocked reports whether the host admits nobody, because it has failed to fetch the rules.
+func (s *Set) Blocked() bool { return s.current().Unknown && s.problem != "" }
+
+// Problem says why the rules could not be fetched or stored.
+func (s *Set) Problem() string { return s.problem }
+
+// startFetch starts no job of the loop, because the request waits for as long as the link is away.
+func (s *Set) startFetch() {
+	s.fetching = true
+	asked := s.wanted
+	s.Loop.Go(func() {
+		fetched, err := s.Daemon.Rules(s.Loop.Context(), s.Environment)
+		s.Loop.Post(func() {
+			if s.fetching = false; asked != s.wanted {
+				return
+			}
+			s.problem, s.retryAt = "", time.Now().Add(backoff.Delay(s.failures, 100*time.Millisecond, 30*time.Second))
+			s.failures++
+			if err != nil {
+				s.problem = "its access rule or maintenance cannot be fetched: " + err.Error()
+				return
+			}
+			s.have = stored{For: asked, Rules: fetched}
+			text, _ := json.Marshal(s.have) // it was decoded from JSON
+			if err := errors.Join(s.Folder.Create(), atomicfile.Write(s.Folder.Rules(), text, 0o600)); err != nil {
+				s.problem = "the host cannot store its access rule or maintenance: " + err.Error()
+			}
+		})
+	})
+}

@@ -1,0 +1,75 @@
+// This file carries an environment's access rule and its maintenance to a host.
+
+package wire
+
+import (
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"time"
+)
+
+// rulesDigest is the digest of a Fetch that asks for an environment's Rules.
+const rulesDigest = "rules:"
+
+// FetchRules asks for the rules of an environment that this host has an order for.
+func FetchRules(environment string) Fetch {
+	return Fetch{Environment: environment, Digest: rulesDigest}
+}
+
+// AsksForRules reports whether the answer is a Rules in JSON.
+func (f Fetch) AsksForRules() bool { return f.Digest == rulesDigest }
+
+// Rules says which requests reach an environment. The zero value admits all.
+type Rules struct {
+	Digest      string       `json:"digest,omitempty"`
+	Access      *Access      `json:"access,omitempty"`
+	Maintenance *Maintenance `json:"maintenance,omitempty"`
+	// Unknown is set only by a host. It lacks the rules that its order names, and so admits nobody.
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// Access admits the visitors who have the password or one of the addresses.
+type Access struct {
+	Addresses []string  `json:"addresses,omitempty"`
+	User      string    `json:"user,omitempty"`     // "": any
+	Password  *Verifier `json:"password,omitempty"` // nil: none is asked for
+}
+
+// Maintenance answers 503 to all visitors but those with one of the addresses.
+type Maintenance struct {
+	Addresses  []string      `json:"addresses,omitempty"`
+	RetryAfter time.Duration `json:"retry_after"`
+	Page       string        `json:"page,omitempty"`
+}
+
+// Verifier is a salted PBKDF2-SHA256 hash of a password. The zero value matches no password.
+type Verifier struct {
+	Salt       string `json:"salt,omitempty"`
+	Iterations int    `json:"iterations,omitempty"`
+	Hash       []byte `json:"hash,omitempty"`
+}
+
+// NewVerifier returns a verifier of the password, or the zero value if that is empty.
+func NewVerifier(password string) (v Verifier, err error) {
+	if password == "" {
+		return v, nil
+	}
+	v = Verifier{Salt: rand.Text(), Iterations: 100_000}
+	v.Hash, err = pbkdf2.Key(sha256.New, password, []byte(v.Salt), v.Iterations, sha256.Size)
+	return v, err
+}
+
+// Matches reports whether the password is the right one. It is slow on purpose.
+func (v Verifier) Matches(password string) bool {
+	hash, err := pbkdf2.Key(sha256.New, password, []byte(v.Salt), v.Iterations, sha256.Size)
+	return err == nil && subtle.ConstantTimeCompare(hash, v.Hash) == 1
+}
+
+// RequireRules makes the order name the environment's rules. It also sets Leave, which only the keepers that know rules
+// disregard. An older keeper therefore stops the service, and does not serve it unprotected.
+func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
+
+// Leaves reports whether a keeper that knows rules is to leave the environment.
+func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

@@ -1,0 +1,116 @@
+// This file defines who may visit an environment: its access rule, and its maintenance.
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// Access restricts who may visit an environment. If it has both a password and addresses, either is enough.
+type Access struct {
+	// PasswordSecret names the stored secret of the environment that holds the password for HTTP basic authentication.
+	PasswordSecret string `json:"password_secret,omitempty"`
+	// User is the name that visitors must give with the password. By default any name is accepted.
+	User string `json:"user,omitempty"`
+	// Addresses lists the IP addresses and CIDR ranges of the visitors who need no password.
+	Addresses []string `json:"addresses,omitempty"`
+}
+
+// String describes the rule in a few words.
+func (a Access) String() string {
+	var ways []string
+	if a.PasswordSecret != "" {
+		ways = append(ways, "with the password in "+a.PasswordSecret)
+	}
+	if len(a.Addresses) > 0 {
+		ways = append(ways, "from "+strings.Join(a.Addresses, ", "))
+	}
+	return "only " + strings.Join(ways, ", or ")
+}
+
+func (s Settings) checkAccess() error {
+	a := s.Access
+	switch {
+	case a == nil:
+		return nil
+	case a.PasswordSecret == "" && len(a.Addresses) == 0:
+		return errors.New("access: it would admit nobody; add password_secret, addresses or both")
+	case !s.Public():
+		return errors.New("access: the proxy enforces it, so the environment needs domains or listen")
+	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // it may be the password itself, so it is not quoted
+		return errors.New("access.password_secret: give the name of a stored secret, like SITE_PASSWORD, and not the password")
+	case a.User != "" && a.PasswordSecret == "":
+		return errors.New("access.user: it needs a password; add password_secret")
+	case len(a.User) > 128 || strings.Contains(a.User, ":") || strings.ContainsFunc(a.User, unicode.IsControl):
+		return errors.New("access.user: it may have up to 128 bytes, and no colon or control character")
+	}
+	if _, err := ParseRanges(a.Addresses); err != nil {
+		return fmt.Errorf("access.addresses: %w", err)
+	}
+	return nil
+}
+
+// ParseRanges reads a list of up to 256 IP addresses and CIDR ranges.
+func ParseRanges(entries []string) (ranges []netip.Prefix, err error) {
+	const most = 256
+	if len(entries) > most {
+		return nil, fmt.Errorf("the list has more than %d entries; combine them into CIDR ranges", most)
+	}
+	for _, entry := range entries {
+		prefix, err := parseRange(entry)
+		if err != nil {
+			return nil, err
+		}
+		ranges = append(ranges, prefix)
+	}
+	return ranges, nil
+}
+
+const (
+	// MaxMaintenancePage is the size limit of a maintenance page, in bytes.
+	MaxMaintenancePage = 128 << 10
+	// DefaultRetryAfter is the default of MaintenanceRequest.RetryAfter.
+	DefaultRetryAfter = 5 * time.Minute
+)
+
+// MaintenanceRequest begins an environment's maintenance, or replaces the settings of the one in progress.
+type MaintenanceRequest struct {
+	Page       string   `json:"page,omitempty"`        // the HTML that visitors get; defaults to a short notice
+	Allow      []string `json:"allow,omitempty"`       // the IP addresses and CIDR ranges that still reach the application
+	RetryAfter Duration `json:"retry_after,omitempty"` // the value of the header Retry-After; defaults to five minutes
+	Reason     string   `json:"reason,omitempty"`      // for the team; visitors do not see it
+}
+
+// Validate returns an error if the request is invalid. The error begins with the field's name.
+func (r MaintenanceRequest) Validate() error {
+	switch {
+	case len(r.Page) > MaxMaintenancePage:
+		return fmt.Errorf("page: it has more than %d KiB; load large images from another site", MaxMaintenancePage>>10)
+	case !utf8.ValidString(r.Page) || strings.ContainsRune(r.Page, 0):
+		return errors.New("page: it is not text in UTF-8; give an HTML file in that encoding")
+	case len(r.Reason) > 400 || strings.ContainsFunc(r.Reason, unicode.IsControl):
+		return errors.New("reason: write one line of up to 400 bytes")
+	}
+	if _, err := ParseRanges(r.Allow); err != nil {
+		return fmt.Errorf("allow: %w", err)
+	}
+	return within("retry_after", r.RetryAfter, 24*time.Hour)
+}
+
+// Maintenance describes the maintenance that an environment is in.
+type Maintenance struct {
+	Since      time.Time `json:"since"`
+	By         string    `json:"by"`
+	Reason     string    `json:"reason,omitempty"`
+	Allow      []string  `json:"allow,omitempty"` // the addresses that still reach the application
+	RetryAfter Duration  `json:"retry_after"`
+	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the team's page; absent with the default page
+}

@@ -1,0 +1,129 @@
+// This file tests access rules and maintenance on a fleet: rollouts, reboots, older keepers and the gate of a channel.
+
+package services
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/secret"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// answers waits until the hosts answer a visitor with a status. The visitor gives the password unless that is empty.
+func (w *world) answers(status int, password string, hosts ...*hosttest.Host) {
+	w.t.Helper()
+	for _, h := range hosts {
+		w.Await(h.Name+" answers "+http.StatusText(status), func() bool {
+			req := httptest.NewRequest(http.MethodGet, "/", nil)
+			if password != "" {
+				req.SetBasicAuth("anybody", password)
+			}
+			got := h.Send(production, req)
+			return got != nil && got.Code == status
+		})
+	}
+}
+
+func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
+		w.deploy()
+		w.set(func(s *model.Settings) { s.Access = &model.Access{PasswordSecret: "PASSWORD"} })
+		w.answers(http.StatusUnauthorized, "", w.Hosts...)
+		require.True(t, w.environment().PasswordMissing)
+		w.store("first password")
+		w.answers(http.StatusOK, "first password", w.Hosts...)
+		w.store("second password")
+		w.answers(http.StatusUnauthorized, "first password", w.Hosts...)
+		require.False(t, w.environment().Changed)
+
+		t.Log("refusals do not fail a watch, and a rollback keeps the rule")
+		w.try(good, model.Live)
+		require.Equal(t, 75, load(w.Hosts...))
+		<-time.After(10 * time.Second)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.watch_failures`))
+		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
+		w.runOnly("1.0.1")
+		require.Equal(t, 75, load(w.Hosts...))
+
+		t.Log("a host that boots without the daemons keeps both rules, and serves nobody if it has lost them")
+		w.via.Call(http.MethodPost, envPath+"/maintenance/on", model.MaintenanceRequest{}, nil)
+		w.Await("all hosts confirm", func() bool { return w.environment().AwaitingRules == nil })
+		h := w.Hosts[0]
+		dir := filepath.Join(h.Dir(), "environments", production)
+		kept, err := os.ReadFile(filepath.Join(dir, "rules.json"))
+		require.NoError(t, err)
+		require.NotContains(t, string(kept), "second password")
+		w.Net.Isolate(h.Address())
+		h.Reboot()
+		w.answers(http.StatusUnauthorized, "", h)
+		w.answers(http.StatusServiceUnavailable, "second password", h)
+		w.via.Call(http.MethodPost, envPath+"/maintenance/off", struct{}{}, nil)
+		require.Contains(t, w.environment().AwaitingRules, h.Name)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.json"), kept[:20], 0o600))
+		h.Reboot()
+		<-time.After(10 * time.Second)
+		require.Equal(t, []string{"1.0.1"}, h.Running(production))
+		w.answers(http.StatusServiceUnavailable, "", h)
+		w.Heal()
+		w.answers(http.StatusOK, "second password", w.Hosts...)
+
+		t.Log("no rule is accepted while a keeper could not enforce it")
+		w.set(func(*model.Settings) {})
+		w.serve("1.0.1", w.Hosts...)
+		h.HideCapability("access-rules")
+		h.Reboot()
+		w.Await("the keeper counts as old", func() bool {
+			return w.count(`SELECT count(*) FROM forge.hosts h WHERE forge.host_present(h) AND 'access-rules' <> ALL (capabilities)`) == 1
+		})
+		settings := w.environment().Settings
+		settings.Access = &model.Access{Addresses: []string{"203.0.113.7"}}
+		require.Contains(t, w.refusal("/v1/environments", settings), "the keeper of web1 is too old")
+		require.Contains(t, w.refusal(envPath+"/maintenance/on", model.MaintenanceRequest{}), "the keeper of web1 is too old")
+	})
+}
+
+func TestWatchDuringMaintenanceDoesNotOpenTheGate(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.gate()
+		pushInMaintenance := func(service string) (p release.Promotion) {
+			for _, page := range []string{"", "<p>Back soon"} {
+				w.via.Call(http.MethodPost, envPath+"/maintenance/on", model.MaintenanceRequest{Page: page, Reason: "a migration"}, nil)
+			}
+			version := w.push(service)
+			w.via.Call(http.MethodPost, "/v1/channels/shop/gated/promote", release.PromoteRequest{Version: version}, &p)
+			w.Await("the version is live", func() bool { live := w.environment().Live; return live != nil && live.Version == version })
+			require.Equal(t, 75, load(w.Hosts...))
+			<-time.After(gatedWatch + 10*time.Second)
+			require.Equal(t, "<p>Back soon", w.Hosts[0].Send(production, httptest.NewRequest(http.MethodGet, "/", nil)).Body.String())
+			require.Contains(t, w.promotion(p.ID).Waiting, "through a watch after the maintenance")
+			e := w.environment()
+			require.Equal(t, model.Healthy, e.HealthState())
+			require.Nil(t, e.LastHour)
+			w.via.Call(http.MethodPost, envPath+"/maintenance/off", struct{}{}, nil)
+			return p
+		}
+		p := pushInMaintenance(good)
+		<-time.After(gatedWatch / 2)
+		require.Equal(t, release.Pending, w.promotion(p.ID).State)
+		w.promotionEnds(p, release.Published)
+
+		p = pushInMaintenance("run: [serve, answer-500]" + probed)
+		w.answers(http.StatusInternalServerError, "", w.Hosts...)
+		load(w.Hosts...)
+		require.Contains(t, w.promotionEnds(p, release.Failed).Reason, "fail during its watch")
+
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' = 'maintenance.began' AND message->>'cause' LIKE '%a migration'`))
+		require.Equal(t, 2, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' = 'maintenance.ended'`))
+		require.Equal(t, 2, w.count(`SELECT count(DISTINCT action) FROM coordination.audit WHERE action LIKE 'env.maintenance.%'`))
+	})
+}

@@ -1,0 +1,91 @@
+//go:build e2e
+
+// This file visits a compressed, private site in Chromium, takes it through a maintenance, and gives it to an older keeper.
+
+package services
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+// visitPrivateSite is a part of TestDomainsOnThreeHosts. browse returns the document that Chromium shows for a URL.
+func (m named) visitPrivateSite(browse func(url string) string) {
+	const blog, password = "blog/production", "open-sesame"
+	t, dir := m.t, filepath.Join(m.t.TempDir(), "site")
+	page := "<!-- " + strings.Repeat("filler ", 2000) + `--><body onload="
+		const page = performance.getEntriesByType('navigation')[0];
+		document.body.textContent = 'the draft came ' + (page.encodedBodySize < page.decodedBodySize / 10 ? 'compressed' : 'plain')">`
+	require.NoError(t, os.MkdirAll(dir, 0o755))
+	for name, text := range map[string]string{"service.yaml": "static: .\nproxy: {compress: true}\nhealth: {steady: 0s}", "index.html": page} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+	m.run("secret", "set", "SITE_PASSWORD", "--env", blog, "--from-file", m.write("password", password+"\n"))
+	m.run("env", "set", m.write("private.yaml", fmt.Sprintf(
+		"name: %s\nhosts: %s\nrollout: {watch: 0s}\ndomains: [blog.test, draft.test]\naccess: {password_secret: SITE_PASSWORD}\n", blog, rollouts.Label)))
+	status := m.run("env", "maintenance", "on", blog, "--page", m.write("soon.html", "<h1>Back at noon</h1>"), "--reason", "a new design")
+	require.Regexp(t, `^\W*maintenance +blog/production\n *maintenance +begun .*a new design`, status)
+	m.run("release", "create", "blog", "3", "--file", dir)
+	m.run("env", "deploy", blog, "3", "--wait")
+	m.awaitReady("draft.test")
+	for _, h := range m.Hosts() {
+		c := &http.Client{Transport: m.transport(h, true)}
+		_, err := get(c, m.url("draft.test", "/"))
+		require.ErrorContains(t, err, "401")
+		_, err = get(c, m.url("draft.test", model.ReadyPath))
+		require.NoError(t, err)
+	}
+	signedIn := m.url("team:"+password+"@draft.test", "/") // Chromium sends these only when it is asked for them
+	require.Contains(t, browse(signedIn), "<h1>Back at noon</h1>")
+	require.Contains(t, m.run("env", "maintenance", "off", blog), "only with the password in SITE_PASSWORD")
+	require.Contains(t, browse(signedIn), "the draft came compressed")
+	requests := m.run("env", "logs", blog, "--requests")
+	require.Contains(t, requests, "401")
+	require.NotContains(t, requests, password)
+}
+
+// replaceKeeperByOlder follows visitPrivateSite. The host's link is down at first, and the keeper is the last one without access rules.
+func (m named) replaceKeeperByOlder(h *fleet.Host) {
+	const withoutRules = "f2cda4c4"
+	t, binary := m.t, released.BinaryOf(m.t, withoutRules)
+	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.Keeper.PID()))
+	require.NoError(t, err)
+	require.NoError(t, h.Keeper.Kill())
+	args := strings.Split(strings.TrimSuffix(string(command), "\x00"), "\x00")[1:]
+	old, err := fleet.StartProcess("older keeper", binary, args, nil, filepath.Dir(h.Dir()), filepath.Join(t.TempDir(), "keeper.log"))
+	require.NoError(t, err)
+	defer func() { _ = old.Kill() }() // it has ended, unless the test has failed
+	transport := m.transport(h, false)
+	transport.DisableKeepAlives = true
+	visit := func(name string) error { _, err := get(&http.Client{Transport: transport}, m.url(name, "/")); return err }
+	awaitUnserved := func(what string, done func() bool) {
+		m.await(what, func() bool {
+			finished := done()
+			require.Error(t, visit("draft.test"), "the older keeper has served the private site")
+			return finished
+		})
+	}
+	awaitUnserved("it serves the open site", func() bool { return visit("shop.test") == nil })
+	require.NoError(t, h.Link.Start())
+	awaitUnserved("it leaves the private site", func() bool {
+		return m.holds(`SELECT report ? 'left' FROM forge.host_reports WHERE (host, environment) = ($1, 'blog/production')`, h.Name)
+	})
+	require.Contains(t, m.run("env", "status", "blog/production", "-o", "json"), "it lacks access-rules")
+	require.NoError(t, old.Stop(context.Background()))
+	require.NoError(t, h.Keeper.Start())
+	m.await("the upgraded keeper serves it again", func() bool {
+		page, _ := get(&http.Client{Transport: transport}, m.url("team:open-sesame@draft.test", "/"))
+		return strings.Contains(page, "the draft came")
+	})
+}
