@@ -64,6 +64,15 @@ func service(faults []string) error {
 	})
 	http.HandleFunc("/pid", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, os.Getpid()) })
 	http.HandleFunc("/port", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, os.Getenv("PORT")) })
+	var page []byte // about 100 kB of HTML
+	for i := range 1000 {
+		page = fmt.Appendf(page, `<tr><td><a href="/orders/%d">Order %x</a></td><td class="price">%d.%02d</td><td>shipped</td></tr>`, i, i*i*7919, i*37%500, i%100)
+	}
+	http.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		w.Header().Set("Content-Length", fmt.Sprint(len(page)))
+		_, _ = w.Write(page)
+	})
 	http.HandleFunc("/headers", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, r.Host, r.URL.RawQuery, r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Proto"), r.Header.Get("X-Forwarded-Host"))
 	})
