@@ -67,6 +67,14 @@ func TestRunningService(t *testing.T) {
 	b.act("cancel-task", "Cancel the task report")
 	b.await("#commands", "cancelled by")
 
+	t.Log("maintenance comes first on the page")
+	t.Log(m.cli(m.api, "env", "maintenance", "on", "shop/staging", "--reason", markup, "--allow", "203.0.113.7"))
+	b.open(page)
+	b.await(".banner.outage", "shop/staging is in maintenance")
+	b.noMarkup()
+	b.picture("running-maintenance")
+	m.cli(m.api, "env", "maintenance", "off", "shop/staging")
+
 	t.Log("a deployment that crashes says why on its own page")
 	release("2", fmt.Sprintf("%s service & until [ -e %s ]; do sleep 0.1; done; echo out of coupons; exit 7", exe, crash), "")
 	m.cli(m.api, "env", "deploy", "shop/staging", "2", "--wait")
