@@ -1,4 +1,4 @@
-// This file runs work outside the actor tree, while still showing its failures in the tree.
+// This file runs work that no actor supervises, and reports its failures in the output of System.Tree.
 
 package actors
 
@@ -17,7 +17,7 @@ import (
 // such work as background/NAME while it is failing, and permanently after a panic. A Background is safe for concurrent
 // use.
 type Background struct {
-	sys *System // never started; it only provides the entries' clock, logger and registry
+	sys *System // never started; it only provides the clock, logger and registry that an Entry needs
 }
 
 // NewBackground returns a Background for use in [Config]. If logger is nil, nothing is logged. If now is nil, time.Now
@@ -27,7 +27,8 @@ func NewBackground(logger *slog.Logger, now func() time.Time) *Background {
 	return &Background{sys: &System{cfg: cfg, log: cfg.Logger}}
 }
 
-// Entry adds a row for a piece of work, and returns its entry. Each name must be unique.
+// Entry adds a status row for the named work to the output of [System.Tree], and returns the handle for updating it.
+// Each name must be unique.
 func (b *Background) Entry(name string) Entry {
 	rec := &record{path: "background/" + name, parent: pathCoordination, kind: KindService}
 	b.sys.registry.add(rec, b.sys.cfg.Now())
@@ -35,7 +36,8 @@ func (b *Background) Entry(name string) Entry {
 }
 
 // Run calls work on the calling goroutine, and calls it again after each panic until ctx is done. The pause after a
-// panic doubles from 250 ms to 30 s. The context that work receives carries a new entry, for use with [Report].
+// panic doubles from 250 ms to 30 s. The context that work receives carries a new [Entry], so work can record its
+// failures with [Report].
 func (b *Background) Run(ctx context.Context, name string, work func(context.Context) error) error {
 	entry := b.Entry(name)
 	ctx = context.WithValue(ctx, entryKey{}, entry)
@@ -53,7 +55,8 @@ func (b *Background) Run(ctx context.Context, name string, work func(context.Con
 	}
 }
 
-// failedRows returns the rows that are failing or have been restarted, together with their parents.
+// failedRows returns the status records of the background work that is failing or has been restarted, and the records
+// of its parents.
 func (b *Background) failedRows() []*record {
 	rows, shown := b.sys.registry.all(), map[string]bool{}
 	for _, r := range rows {

@@ -7,7 +7,8 @@ import (
 	"fmt"
 )
 
-// wakeUp is sent to an actor that has a crash pending, so that it has a message to crash on.
+// wakeUp is an empty message that System.Crash sends to an actor. The actor panics only when it receives a message, and
+// an idle one might receive no other.
 type wakeUp struct{}
 
 // stall blocks an actor's handler until release is closed.
@@ -77,7 +78,7 @@ func (s *System) chaosTarget(path string) (*record, error) {
 // handleChaos handles a wakeUp or stall message, and reports whether msg was one of those.
 func (s *System) handleChaos(msg any) bool {
 	switch m := msg.(type) {
-	case *wakeUp: // The crash has already happened at an earlier message.
+	case *wakeUp: // Reaching this case means that the actor already crashed on an earlier message.
 		return true
 	case *stall:
 		<-m.release

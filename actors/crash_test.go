@@ -59,7 +59,7 @@ func TestRoleIsReleasedWhenItsRestartBudgetIsExhausted(t *testing.T) {
 }
 
 // A panic in any step of becoming active uses up an epoch, but never stops the node.
-func TestPanicWhileBecomingActive(t *testing.T) {
+func TestPanicDuringRoleStartupRestartsTheRoleUnderANewEpoch(t *testing.T) {
 	for _, step := range []string{"raise", "reconcile"} {
 		t.Run(step, func(t *testing.T) {
 			var once atomic.Bool
@@ -212,7 +212,7 @@ func TestFailingRoleSupervisorPausesOnlyItsRole(t *testing.T) {
 }
 
 // Every kind of actor is crashed at random messages. The node must recover, and epochs must rise strictly.
-func TestChaosKillActors(t *testing.T) {
+func TestChaosRolesRecoverFromRandomActorCrashes(t *testing.T) {
 	rounds := 10
 	if s := os.Getenv("FORGEYARD_CHAOS_ROUNDS"); s != "" {
 		n, err := strconv.Atoi(s)

@@ -15,8 +15,8 @@ import (
 func newProtoSystem(log *slog.Logger) *actor.ActorSystem {
 	return actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return slog.New(warnings{log.Handler()}) }),
-		// countDeadLetters logs dead letters instead of the engine. The engine's throttle starts a goroutine for each
-		// interval, so keep the interval short.
+		// Turn off the engine's own logging of undeliverable messages, because countDeadLetters logs them. The engine's
+		// throttle starts a goroutine for each interval, so keep the interval short.
 		actor.WithDeadLetterThrottleCount(0),
 		actor.WithDeadLetterThrottleInterval(time.Millisecond),
 	)

@@ -1,5 +1,4 @@
-// This file lets the code of a loop or service report to its row in the actor tree, and add rows for its own
-// goroutines.
+// This file lets a loop or service record its status, and that of its own goroutines, in the output of System.Tree.
 
 package actors
 
@@ -16,8 +15,8 @@ import (
 // Label is the key of the pprof label whose value is the path of a goroutine's actor, loop or worker.
 const Label = "actor"
 
-// Entry is a handle to one row of the actor tree, for use by the code that the row represents. The zero Entry belongs
-// to no tree. Its methods record nothing, but they still convert panics into errors.
+// Entry is the handle with which a loop, service or worker updates its own row in the status listing that [System.Tree]
+// returns. The zero Entry belongs to no tree. Its methods record nothing, but they still convert panics into errors.
 type Entry struct {
 	sys *System
 	rec *record
@@ -31,7 +30,8 @@ func EntryOf(ctx context.Context) Entry {
 	return e
 }
 
-// enter labels the calling goroutine with the entry's path, and returns a context that carries the entry.
+// enter sets the calling goroutine's pprof label to the path of the loop, service or worker, and returns a context from
+// which EntryOf returns e.
 func (e Entry) enter(ctx context.Context) context.Context {
 	ctx = pprof.WithLabels(context.WithValue(ctx, entryKey{}, e), pprof.Labels(Label, e.rec.path))
 	pprof.SetGoroutineLabels(ctx)
@@ -53,13 +53,13 @@ func (e Entry) Succeeded() {
 	}
 }
 
-// Report records the result of one attempt in the row that ctx belongs to. It is meant for code that retries by itself,
-// and logs only the first of several consecutive failures. An error is ignored if ctx is done. The count of consecutive
-// failures is reset a minute after the last one.
+// Report records the result of one attempt in the status of the loop, service or worker that ctx belongs to. It is
+// meant for code that retries by itself, and logs only the first of several consecutive failures. An error is ignored
+// if ctx is done. The count of consecutive failures is reset a minute after the last one.
 func Report(ctx context.Context, err error) { ReportEvery(ctx, 0, err) }
 
-// ReportEvery is like Report, for work that is attempted once per period. The count of failures is kept for two more
-// periods.
+// ReportEvery is like Report, for work that is attempted once per period. The count of consecutive failures is kept for
+// two periods longer, so that it does not expire between attempts.
 func ReportEvery(ctx context.Context, period time.Duration, err error) {
 	switch e := EntryOf(ctx); {
 	case e.rec == nil || ctx.Err() != nil:
@@ -91,8 +91,8 @@ func (e Entry) Protect(f func() error) error {
 	return err
 }
 
-// Handle serves one request from a peer on the calling goroutine, and sets the entry's pprof label for its duration.
-// The request does not get its own row. A panic is logged and returned as an error.
+// Handle serves one request from a peer on the calling goroutine, and labels the goroutine with e's path for pprof
+// meanwhile. [System.Tree] does not list the request. A panic is logged and returned as an error.
 func (e Entry) Handle(ctx context.Context, request func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return request(ctx) })
@@ -102,7 +102,8 @@ func (e Entry) Handle(ctx context.Context, request func(context.Context) error) 
 	return e.Protect(func() error { return request(inner) })
 }
 
-// Worker adds a row below the entry. The row stays until Remove, so a worker that has failed remains visible.
+// Worker adds a child of e to the status listing of [System.Tree], and returns its handle. The child is listed until
+// Remove is called, so a worker that has failed remains visible.
 func (e Entry) Worker(key string) Entry {
 	if e.rec == nil {
 		return Entry{}
@@ -112,15 +113,15 @@ func (e Entry) Worker(key string) Entry {
 	return Entry{e.sys, rec}
 }
 
-// Remove deletes a worker's row from the tree.
+// Remove deletes a worker from the status listing of [System.Tree].
 func (e Entry) Remove() {
 	if e.rec != nil {
 		e.sys.registry.remove(e.rec)
 	}
 }
 
-// Run calls work once on the calling goroutine, and records the outcome in this worker's row. A panic is returned as an
-// error. It is also recorded in the parent's row, which outlives the worker's.
+// Run calls work once on the calling goroutine, and records the outcome in this worker's status. A panic is returned as
+// an error. It is also recorded in the parent's status, so that it stays visible after the worker is removed.
 func (e Entry) Run(ctx context.Context, work func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return work(ctx) })
@@ -148,9 +149,9 @@ func (e Entry) Run(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// Together runs each part as a worker below the entry of ctx. When one part returns or panics, the contexts of the
-// others are cancelled. Together waits for all parts and returns the result of the first one that finished, so the
-// caller's supervisor restarts them as a unit.
+// Together runs the parts concurrently, and lists each as a worker of the loop or service that ctx belongs to. When one
+// part returns or panics, the contexts of the others are cancelled. Together waits for all parts and returns the result
+// of the first one that finished, so the caller's supervisor restarts them as a unit.
 func Together(ctx context.Context, parts ...Service) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestServiceThatAlwaysPanicsStaysInTheTree(t *testing.T) {
+func TestServiceThatAlwaysPanicsIsReportedAsFailing(t *testing.T) {
 	var broken atomic.Bool
 	broken.Store(true)
 	bubble(t, func(c *Config) {
@@ -42,7 +42,7 @@ func TestServiceThatAlwaysPanicsStaysInTheTree(t *testing.T) {
 	})
 }
 
-func TestPanicOfARequestLeavesItsServiceRunning(t *testing.T) {
+func TestPanicInARequestHandlerDoesNotRestartItsService(t *testing.T) {
 	entries := make(chan Entry, 1)
 	bubble(t, func(c *Config) {
 		c.Services = []Service{{Name: "probe", Run: func(ctx context.Context) error {

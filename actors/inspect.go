@@ -33,8 +33,8 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rows returns the registry's records, plus the services that are waiting for a restart and the background work that
-// has failed. It omits workers whose parent has stopped.
+// rows returns the status records that Tree lists: those of everything that is running, plus the services that are
+// waiting for a restart and the background work that has failed. It omits workers whose parent has stopped.
 func (s *System) rows() []*record {
 	records := s.registry.all()
 	if _, running := s.registry.get(pathCoordination); running && s.cfg.Background != nil {
@@ -70,11 +70,11 @@ func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 	if len(failures) == 0 {
 		return ""
 	}
-	return fsm.Clip(slices.Min(failures), 2*maxFailure) // A loop sorts before a worker.
+	return fsm.Clip(slices.Min(failures), 2*maxFailure) // The smallest string is chosen, so a failing loop is reported in preference to a failing worker.
 }
 
-// kindRank sorts the root and the coordination supervisor first, since their names are not part of their
-// children's paths.
+// kindRank returns a sort key that puts the root and the "coordination" supervisor first. Sorting by path would not,
+// because their children's paths do not begin with their names.
 func kindRank(k Kind) int {
 	switch k {
 	case KindRoot:
@@ -113,7 +113,8 @@ func (r *record) info(now time.Time) ActorInfo {
 	return info
 }
 
-// depthOf returns a row's distance from the root, for the depth query parameter.
+// depthOf returns how many levels an actor, loop or worker is below the root supervisor. The query parameter "depth"
+// filters by it.
 func depthOf(i ActorInfo) int {
 	switch i.Kind {
 	case KindRoot:
@@ -139,8 +140,8 @@ var (
 	actorPathParameter = access.Query[string]("path", "Only this actor and those below it.")
 )
 
-// Routes returns the route GET /v1/cluster/actors. The query depth=N omits rows that are more than N levels below the
-// root, and path=P selects only P and the rows below it.
+// Routes returns the route GET /v1/cluster/actors. The query depth=N omits actors, loops and workers that are more than
+// N levels below the root, and path=P selects only P and its descendants.
 func Routes(s *System) []access.Route {
 	return []access.Route{{
 		Doc: &access.Doc{

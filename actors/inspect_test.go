@@ -65,7 +65,7 @@ func pathsOf(f Forest) (list []string) {
 	return list
 }
 
-func TestActorsEndpointFilters(t *testing.T) {
+func TestActorsEndpointFiltersByDepthAndPath(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -89,7 +89,7 @@ func TestActorsEndpointFilters(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestActorsEndpointWithStuckActors(t *testing.T) {
+func TestActorsEndpointRespondsWhileActorsAreStuck(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		h.active(role)
@@ -115,7 +115,7 @@ func TestActorsEndpointWithStuckActors(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestActorMetrics(t *testing.T) {
+func TestActorMetricsCountRestartsPerRole(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		first := h.active(role)
@@ -136,14 +136,14 @@ func TestActorMetrics(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestRoutesNeedClusterRead(t *testing.T) {
+func TestActorsEndpointRequiresTheClusterReadPermission(t *testing.T) {
 	routes := Routes(&System{})
 	require.Len(t, routes, 1)
 	require.Equal(t, access.ClusterRead, routes[0].Permission)
 	require.Equal(t, "/v1/cluster/actors", routes[0].Pattern)
 }
 
-func TestLastFailureIsBounded(t *testing.T) {
+func TestLongFailureMessageIsTruncatedToValidUTF8(t *testing.T) {
 	r := &record{}
 	r.failed(strings.Repeat("ü", 1000)+"\xff", true)
 	info := r.info(time.Now())

@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	// errStopped is the cause with which a guard is revoked if its instance is stopped while the view still assigns the
-	// role here.
+	// errStopped is the reason given for revoking a role's guard when the role's actor stops although this process
+	// still owns the role.
 	errStopped = errors.New("the role actor was stopped")
 	errNotOurs = errors.New("this epoch of the role is not ours")
 )
@@ -63,8 +63,8 @@ type roleInstance struct {
 
 	mu      sync.Mutex
 	guard   cluster.RoleGuard // zero until it is acquired
-	leaving bool              // the actor is stopping, so a guard that is acquired now must be revoked
-	grace   *time.Timer       // stops the actor stopGrace after it was poisoned
+	leaving bool              // set once the actor is stopping; a guard that is acquired after that must be revoked
+	grace   *time.Timer       // forces the actor to stop if it is still running stopGrace after being asked to
 }
 
 func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
@@ -81,7 +81,8 @@ func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
 func (t *roleInstance) role() fsm.Role { return t.state.spec.Role }
 func (t *roleInstance) path() string   { return instancePath(t.role(), t.epoch) }
 
-// begin acquires the guard, raises the fence, reconciles and starts the loops, in this order.
+// begin makes the role active. It acquires the guard, records its epoch in the database so that earlier owners can no
+// longer write, reconciles, and starts the loops, in this order.
 func (t *roleInstance) begin() {
 	err := tasks.Protect(t.becomeActive)
 	var p *tasks.Panic
@@ -155,9 +156,10 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	t.guard = g
 	leaving := t.leaving
 	t.mu.Unlock()
-	context.AfterFunc(g.Context(), func() { // This runs in its own goroutine, so it cannot block the service.
+	context.AfterFunc(g.Context(), func() { // This runs in its own goroutine, so it cannot block the cluster.Service that revokes the guard.
 		t.cancel(context.Cause(g.Context()))
-		// The watcher may have missed this epoch, because the next view can arrive before it checks.
+		// Ask the supervisor to stop this instance. The watcher normally does, but it may never have seen this epoch if
+		// the next view arrived before it checked.
 		t.sys.send(rolePath(t.role()), &poison{t.epoch})
 	})
 	if leaving {
@@ -166,7 +168,7 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	return g, nil
 }
 
-// advance reports an event, and waits until the service has moved the guard to the given state.
+// advance reports a lifecycle event to cluster.Service, and waits until the guard has reached the given state.
 func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to cluster.GuardState) error {
 	t.sys.report(t.role(), t.epoch, ev, "", "")
 	for g.State() < to {
@@ -174,7 +176,7 @@ func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to clu
 			return err
 		}
 	}
-	return context.Cause(g.Context()) // GuardRevoked also ends the wait, and t.ctx is cancelled only a moment later.
+	return context.Cause(g.Context()) // Use the guard's context: after a revocation, t.ctx is cancelled only a moment later.
 }
 
 // attempt retries a step with backoff, for at most Config.BringUp, unless its error is permanent. It returns nil only
@@ -201,8 +203,8 @@ func (t *roleInstance) attempt(what string, step func() error) error {
 	}
 }
 
-// isPermanent reports whether a retry cannot help. For example, a fence that refuses to be raised to this epoch means
-// that Raft state was lost or that a second fleet exists, and both need an operator.
+// isPermanent reports whether a retry cannot help. For example, if the database refuses to accept this epoch as the
+// current one, it means that Raft state was lost or that a second fleet exists, and both need an operator.
 func isPermanent(err error) bool {
 	var e *cluster.Error
 	if !errors.As(err, &e) {
@@ -227,7 +229,7 @@ func (t *roleInstance) pause(d time.Duration) error {
 	}
 }
 
-// giveUp asks the service to release the role from this node.
+// giveUp tells cluster.Service that this instance has failed, so that the role is released and can be assigned again.
 func (t *roleInstance) giveUp(code, reason string) {
 	if r, ok := t.sys.registry.get(rolePath(t.role())); ok {
 		r.failed(reason, false)
@@ -236,7 +238,7 @@ func (t *roleInstance) giveUp(code, reason string) {
 	t.sys.report(t.role(), t.epoch, cluster.TreeFailed, code, fsm.Clip(reason, fsm.MaxReason))
 }
 
-// abandon revokes the guard, after which the service requests a new epoch. If the guard has not been acquired yet,
+// abandon revokes the guard, after which cluster.Service requests a new epoch. If the guard has not been acquired yet,
 // stopping the instance has the same effect.
 func (t *roleInstance) abandon(cause error) {
 	t.currentGuard().Lost(cause)

@@ -19,7 +19,7 @@ import (
 
 const role = fsm.SchedulerLeader
 
-func TestTreeShape(t *testing.T) {
+func TestEveryActorHasTheExpectedSupervisor(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)
@@ -39,7 +39,7 @@ func TestTreeShape(t *testing.T) {
 	}, &probe{role: role}, &probe{role: fsm.ReleaseCoordinator})
 }
 
-func TestInstanceStartsOnlyOnTheOwner(t *testing.T) {
+func TestRoleRunsOnlyOnTheNodeThatOwnsIt(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 2)
 		h.settle(5 * time.Second)
@@ -63,7 +63,7 @@ func TestReconcileRunsBeforeTheLoops(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestStopOrderIsTheSameForEveryCause(t *testing.T) {
+func TestRoleShutdownStepsRunInTheSameOrderForEveryCause(t *testing.T) {
 	var failing atomic.Bool
 	causes := map[string]struct {
 		strike  func(*host)
@@ -140,7 +140,7 @@ func TestGuardIsRevokedWhileTheActorIsBlocked(t *testing.T) {
 }
 
 // A loop that ignores its context delays the next epoch, but its guard is revoked all the same.
-func TestLoopIgnoresContext(t *testing.T) {
+func TestLoopThatIgnoresCancellationDelaysTheNextRoleInstance(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(context.Context, cluster.RoleGuard) error { <-p.release; return nil }
 	bubble(t, nil, func(t *testing.T, h *host) {
@@ -161,7 +161,7 @@ func TestLoopIgnoresContext(t *testing.T) {
 	}, p)
 }
 
-func TestStartupRetriesATransientError(t *testing.T) {
+func TestRoleStartupRetriesATransientError(t *testing.T) {
 	var left atomic.Int32
 	left.Store(2)
 	blip := func(context.Context, cluster.RoleGuard) error {
@@ -213,7 +213,7 @@ func TestRoleIsReleasedWhenItCannotBecomeActive(t *testing.T) {
 }
 
 // A failed loop is restarted in the same epoch, after its previous run has returned and a backoff has elapsed.
-func TestLoopRestartsInsideItsEpoch(t *testing.T) {
+func TestFailedLoopIsRestartedWithoutANewEpoch(t *testing.T) {
 	var runs atomic.Int32
 	p := &probe{role: role, loop: func(ctx context.Context, _ cluster.RoleGuard) error {
 		switch runs.Add(1) {
@@ -251,7 +251,7 @@ func TestLoopRestartsInsideItsEpoch(t *testing.T) {
 	}, p)
 }
 
-func TestRoleIsReleasedWhenALoopExhaustsItsBudget(t *testing.T) {
+func TestRoleIsReleasedWhenALoopRestartsTooOften(t *testing.T) {
 	p := &probe{role: role, loop: func(context.Context, cluster.RoleGuard) error { return errTest }}
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -335,7 +335,7 @@ func TestStopErrorListsWhatIsStillRunning(t *testing.T) {
 }
 
 // Loops start and stop only as the role is granted and revoked, and never run without an active guard.
-func TestLoopsFollowLeadership(t *testing.T) {
+func TestLoopsStartAndStopAsTheRoleIsGrantedAndRevoked(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		for range 3 {
 			h.backend.assign(role, 1)
@@ -363,7 +363,7 @@ func TestLoopDoesNotStartWithARevokedGuard(t *testing.T) {
 	}, p)
 }
 
-func TestStartRefusesBadSpecs(t *testing.T) {
+func TestStartRejectsInvalidRoleSpecs(t *testing.T) {
 	good := (&probe{role: role}).spec()
 	for name, specs := range map[string][]RoleSpec{
 		"no role":       {{Raise: good.Raise, Reconcile: good.Reconcile}},
@@ -382,7 +382,7 @@ func TestStartRefusesBadSpecs(t *testing.T) {
 }
 
 // A role that is granted to this node again while it stops gets no instance, and Stop does not wait for one.
-func TestGrantDuringShutdownStartsNoInstance(t *testing.T) {
+func TestRoleGrantedDuringShutdownIsNotStarted(t *testing.T) {
 	p := &probe{role: role}
 	p.loop = func(ctx context.Context, _ cluster.RoleGuard) error { <-p.release; return ctx.Err() }
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {

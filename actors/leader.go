@@ -1,5 +1,5 @@
-// This file contains the leader supervisor and the coordination leader's actor, which runs only while this node leads a
-// term.
+// This file contains the actor that assigns roles while this node is the Raft leader, and the supervisor that starts
+// and stops it.
 
 package actors
 
@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// leaderState holds this process's current leadership, of which there is at most one. Like roleState,
-// it outlives its supervisor.
+// leaderState holds this process's current leadership, of which there is at most one. It is kept outside the leader
+// supervisor, so that it survives that actor's restarts.
 type leaderState struct {
 	mu         sync.Mutex
 	leadership *leadership // set until its actor has stopped and its goroutine has returned
@@ -43,7 +43,7 @@ func (s *leaderState) set(l *leadership) {
 //	it leads another term, or does not lead          stop the actor, and spawn the next one only after it has stopped
 //
 // A leader actor that crashes is spawned again in the same term. When the restart budget is exhausted, this node
-// transfers leadership to another voter, if there is one, and waits for one budget window.
+// transfers leadership to another voter, if there is one, and starts no leader actor for Config.Budget.Window.
 type leaderSupervisor struct {
 	sys     *System
 	rec     *record

@@ -37,7 +37,7 @@ func planWith(f planFunc) func(*Config) {
 	return func(c *Config) { c.NewPlanner = func() Planner { return f } }
 }
 
-func TestLeaderCommitsItsEpochBeforeItPlans(t *testing.T) {
+func TestLeaderCommitsItsEpochBeforeAssigningRoles(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.settle(time.Second)
 		require.Empty(t, h.backend.proposed(), "nobody leads here")
@@ -60,7 +60,7 @@ func TestLeaderCommitsItsEpochBeforeItPlans(t *testing.T) {
 
 // A node that is elected before its new incarnation is committed must not propose. Each rejection would be a log entry,
 // and would wake it for the next attempt.
-func TestLeaderWaitsUntilItsIncarnationIsCommitted(t *testing.T) {
+func TestLeaderProposesNothingUntilItsProcessIsRegistered(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, ok := h.backend.view().Member(member(1).Node)
 		require.True(t, ok)
@@ -80,7 +80,7 @@ func TestLeaderWaitsUntilItsIncarnationIsCommitted(t *testing.T) {
 }
 
 // A leader whose incarnation is never committed must transfer leadership.
-func TestLeaderWithAnUncommittedIncarnationStepsDown(t *testing.T) {
+func TestLeaderStepsDownIfItsProcessIsNeverRegistered(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, _ := h.backend.view().Member(member(1).Node)
 		h.backend.commit(fsm.UpdateMember{
@@ -111,7 +111,7 @@ func TestLeaderThatIsNotAMemberStepsDown(t *testing.T) {
 }
 
 // A leader whose epoch is rejected for any reason must transfer leadership.
-func TestLeaderWhoseEpochIsRefusedStepsDown(t *testing.T) {
+func TestLeaderStepsDownIfItsEpochProposalIsRejected(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
@@ -137,7 +137,7 @@ func TestSoleMemberDoesNotStepDown(t *testing.T) {
 }
 
 // A rejection wakes the leader too, so it must back off before it proposes again.
-func TestLeaderBacksOffAfterARejection(t *testing.T) {
+func TestLeaderBacksOffAfterARejectedProposal(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-004"})
 		h.backend.lead()
@@ -175,7 +175,7 @@ func TestLeaderWhoseProposalsKeepFailingIsReported(t *testing.T) {
 }
 
 // An attempt with an unknown outcome is retried with the same request id, so one leadership takes only one epoch.
-func TestLeaderRetriesItsEpochWithTheSameRequestID(t *testing.T) {
+func TestLeaderReusesTheRequestIDWhenRetryingItsEpochProposal(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-004", OutcomeUnknown: true})
 		before := h.backend.view().Epoch

@@ -20,9 +20,9 @@ const (
 	proposalBackoffMax = time.Second
 )
 
-// establishTimeout is how long an elected leader may take to commit its epoch. It allows for two attempts that time
-// out. A leader that cannot commit its epoch in this time, such as an outdated build or a non-member, must transfer
-// leadership.
+// establishTimeout is how long an elected leader may take to commit the epoch that marks the start of its leadership.
+// It allows for two attempts that time out. A leader that cannot commit its epoch in this time, such as an outdated
+// build or a non-member, must transfer leadership.
 const establishTimeout = 2*cluster.DefaultRequestTimeout + time.Second
 
 // leaderLoop plans and proposes role assignments for as long as this node leads the term.
@@ -56,9 +56,9 @@ func (l *leadership) leaderLoop() error {
 	return nil
 }
 
-// establishLeadership proposes this leadership's epoch until the view shows it. After an unknown
-// outcome it retries with the same request id, so the command applies once. A changed view needs a new
-// proposal.
+// establishLeadership proposes this leadership's epoch until the view shows it. After an unknown outcome it retries
+// with the same request id, so the command applies once. If the view has changed in the meantime, it builds a new
+// proposal instead.
 func (l *leadership) establishLeadership() bool {
 	var p fsm.Proposal
 	began := l.sys.cfg.Now()
@@ -104,8 +104,8 @@ func (l *leadership) transferLeadership(view cluster.View, waited time.Duration)
 	l.sys.log.Error("coordination leadership does not begin, and no other member could take it", "term", l.term, "reason", reason)
 }
 
-// announced reports whether the view lists this incarnation. Until then its epoch would be refused,
-// and each refusal costs a log entry.
+// announced reports whether the committed view lists this process as its node's current incarnation. Until it does, the
+// proposal of a leadership epoch would be rejected, and each rejection adds an entry to the Raft log.
 func (l *leadership) announced(view cluster.View) bool {
 	m, member := view.Member(l.sys.self.Node)
 	return member && m.Incarnation == l.sys.self.Incarnation
@@ -130,15 +130,16 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	} else if l.ctx.Err() == nil {
 		Entry{l.sys, l.rec}.Failed(err)
 		l.sys.log.Warn("proposal of the coordination leader failed", "term", l.term, "command", typeName(p.Command), "error", err)
-		// Back off, because a rejected command is a log entry too. It changes the view, which would wake this loop
-		// immediately.
+		// Back off before proposing again. A rejected command is still appended to the Raft log, which changes the view
+		// and would wake this loop immediately.
 		_ = l.retry.Sleep(l.ctx) // The caller checks whether the leadership was cancelled.
 	}
 	return commit, err == nil
 }
 
-// wait blocks until the next wake-up or until pace has elapsed, and then until the view has reached index. A plan that
-// was based on an older view would repeat the same proposals. It returns false if the leadership is cancelled.
+// wait blocks until the next wake-up or until pace has elapsed, and then until the view has reached index. A view
+// before that log index lacks the commands that were just committed, so planning from it would propose them again. It
+// returns false if the leadership is cancelled.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

@@ -31,7 +31,7 @@ func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 		began := t.sys.cfg.Now()
 		err := t.runOnce(rec, g, loop)
 		if g.CheckActive() != nil {
-			return // A revocation is not a failure of the loop, and the trace already shows it.
+			return // The guard was revoked. That is not a failure of the loop, and it has already been traced.
 		}
 		var stuck *stuckError
 		if errors.As(err, &stuck) {
@@ -65,8 +65,7 @@ type Retained interface{ Close() }
 // Retain returns the value that an earlier run of the loop retained in this epoch. If there is none, it calls create
 // and retains the result. A loop can retain one value, which is closed when the loop stops permanently.
 //
-// Call release when the run returns. If the entry does not belong to a loop, nothing is retained, and release closes
-// the value.
+// Call release when the run returns. If e is not a loop's Entry, nothing is retained, and release closes the value.
 func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
 	if e.rec == nil || e.rec.kind != KindLoop {
 		value = create()

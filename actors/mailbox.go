@@ -59,7 +59,8 @@ func (m *mailbox) PostUserMessage(msg any) {
 	m.Mailbox.PostUserMessage(msg)
 }
 
-// posted records that a message was queued. It is followed by calls of taken and handled.
+// posted records that a message was added to the actor's mailbox. For each such message, taken and then handled are
+// called later.
 func (r *record) posted(now time.Time) {
 	r.queued.Add(1)
 	r.mu.Lock()
@@ -84,8 +85,8 @@ func (r *record) handled() {
 	}
 }
 
-// fromMailbox reports whether the engine took msg from the user queue; its
-// lifecycle messages are invoked directly.
+// fromMailbox reports whether msg came through the actor's queue of user messages. The engine's lifecycle messages,
+// such as Started, bypass that queue.
 func fromMailbox(msg any) bool {
 	switch msg.(type) {
 	case *actor.Stopping, *actor.Stopped, *actor.Restarting, actor.SystemMessage:

@@ -21,8 +21,8 @@ func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
 		actor.WithMailbox(func() actor.Mailbox {
 			return newMailbox(s, rec)
 		}),
-		// Register the actor here, where its name is known to be unique. The engine calls the producer even for a
-		// duplicate name.
+		// Register the actor in OnInit, which runs only if its name is unique. The producer is the wrong place, because
+		// the engine calls it even for a duplicate name.
 		actor.WithOnInit(func(actor.Context) { s.registry.add(rec, s.cfg.Now()) }),
 		actor.WithReceiverMiddleware(func(next actor.ReceiverFunc) actor.ReceiverFunc {
 			return func(c actor.ReceiverContext, env *actor.MessageEnvelope) { s.receive(rec, next, c, env) }
@@ -73,7 +73,7 @@ func (s *System) receive(rec *record, next actor.ReceiverFunc, c actor.ReceiverC
 	next(c, env)
 }
 
-// trackLifecycle updates the record before the actor handles a lifecycle message.
+// trackLifecycle updates the actor's status record before the actor handles a lifecycle message, such as Stopping.
 func (s *System) trackLifecycle(rec *record, msg any) {
 	switch msg.(type) {
 	case *actor.Started:
@@ -110,7 +110,8 @@ func (s *System) panicked(rec *record, msg, reason any) {
 	}
 }
 
-// discard drops a message that was sent to a stopping actor. If the message is work, its caller receives an error.
+// discard drops a message that was sent to a stopping actor. If the message carries a function from System.Do, the
+// caller of Do receives an error.
 func (s *System) discard(rec *record, msg any) {
 	switch m := msg.(type) {
 	case *work:

@@ -16,8 +16,8 @@ import (
 type Planner interface {
 	// Plan returns the commands to propose now, in order.
 	Plan(view cluster.View, reports []cluster.NodeReport, now time.Time) []fsm.Command
-	// Settled reports whether planning can wait for the next view or for Config.Reload. That is the case if no timeout
-	// or backoff that expires in the meantime would change the plan.
+	// Settled reports whether the leader can stop planning until the next view arrives or Config.Reload elapses. It can
+	// if no timeout or backoff that expires in the meantime would change the plan.
 	Settled(view cluster.View, reports []cluster.NodeReport) bool
 }
 
@@ -60,7 +60,7 @@ func (p *Placement) Settled(view cluster.View, reports []cluster.NodeReport) boo
 	return placement.Settled(placement.Input{View: view.View, Self: p.self, Reports: reports})
 }
 
-// Delays returns the backoffs that currently keep a role away from a node, for status reports.
+// Delays returns, for status reports, the backoffs during which a role will not be assigned to a particular node.
 func (p *Placement) Delays() []placement.Delay {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,7 +31,7 @@ func TestPlacementResetsItsBackoffForANewLeadership(t *testing.T) {
 	require.Empty(t, p.Delays())
 }
 
-func TestStartNeedsAPlanner(t *testing.T) {
+func TestStartFailsWithoutAPlanner(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		_, err := Start(Config{Trees: h.service, Backend: h.backend})
 		require.ErrorContains(t, err, "NewPlanner")

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestWatcherRequestsOnlyCommittedEpochs(t *testing.T) {
+func TestWatcherStartsAndStopsRoleInstancesOnlyWhenTheEpochChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		told request
 		want fsm.Epoch
@@ -38,7 +38,7 @@ func TestWatcherRequestsOnlyCommittedEpochs(t *testing.T) {
 }
 
 // Duplicated, coalesced and outdated views cause the same messages as the newest view alone would.
-func TestWatcherIdempotent(t *testing.T) {
+func TestWatcherIgnoresDuplicateAndOutdatedViews(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w request
 		spawned := map[fsm.Epoch]int{}
@@ -105,7 +105,7 @@ func TestSupervisorRunsOneInstanceAtATime(t *testing.T) {
 	})
 }
 
-func TestBudget(t *testing.T) {
+func TestRestartLimitCountsOnlyFailuresWithinTheTimeWindow(t *testing.T) {
 	f := failures{budget: Budget{Restarts: 3, Window: 10 * time.Second}}
 	at := time.Now()
 	for i := range 3 {
@@ -116,7 +116,7 @@ func TestBudget(t *testing.T) {
 	require.LessOrEqual(t, len(f.times), 4, "old failures are dropped")
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesUpToItsMaximumWithJitter(t *testing.T) {
 	b := Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	for n, middle := range []time.Duration{100, 200, 400, 800, 1000, 1000} {
 		for range 100 {

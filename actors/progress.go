@@ -4,7 +4,8 @@ package actors
 
 import "time"
 
-// progress records when a busy entry last made progress, and how long it may go without any. The zero value is an idle entry.
+// progress records when a busy loop or worker last made progress, and how long it may go without any. The zero value
+// means that it is idle.
 type progress struct {
 	since time.Time
 	limit time.Duration
@@ -18,7 +19,8 @@ func (p progress) stalledFor(now time.Time) time.Duration {
 	return 0
 }
 
-// Busy marks the start of a piece of work. The row counts as stalled unless Progressed or Idle is called within limit.
+// Busy marks the start of a piece of work. The loop or worker is reported as stalled unless Progressed or Idle is
+// called within limit.
 func (e Entry) Busy(limit time.Duration) {
 	if e.rec != nil {
 		e.rec.mu.Lock()

@@ -20,7 +20,7 @@ func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
 	return context.WithValue(context.Background(), entryKey{}, e), e
 }
 
-func TestRepeatedFailuresMarkARowAsFailing(t *testing.T) {
+func TestRepeatedFailuresMarkAServiceOrWorkerAsFailing(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   Kind
 		period time.Duration
@@ -47,7 +47,7 @@ func TestRepeatedFailuresMarkARowAsFailing(t *testing.T) {
 	}
 }
 
-func TestProgressPostponesAStall(t *testing.T) {
+func TestLoopThatReportsProgressIsNotMarkedAsStalled(t *testing.T) {
 	now := time.Unix(0, 0)
 	_, e := entryAt(KindLoop, &now)
 	e.Busy(time.Minute)

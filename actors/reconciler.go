@@ -48,7 +48,7 @@ func newReconciler(s *System, rec *record) *reconcilerActor {
 
 // swept tells the actor that a sweep has finished.
 type swept struct {
-	from   *reconcilerActor // distinguishes the actor from its predecessor before a restart
+	from   *reconcilerActor // the actor that started the sweep, so that a result from before a restart can be ignored
 	report reconcile.Report
 	err    error
 }

@@ -56,7 +56,7 @@ func (s *sweeper) sweeps() int {
 
 func sweepWith(s *sweeper) func(*Config) { return func(c *Config) { c.Reconciler = s } }
 
-func TestReconcilerSweepsOnlyWhileLeading(t *testing.T) {
+func TestReconcilerRunsItsChecksOnlyOnTheLeader(t *testing.T) {
 	s := &sweeper{}
 	bubble(t, sweepWith(s), func(t *testing.T, h *host) {
 		h.settle(time.Minute)
@@ -85,7 +85,7 @@ func TestReconcilerSweepsOnlyWhileLeading(t *testing.T) {
 	})
 }
 
-func TestReconcilerSweepsSoonAfterAFindingOrFailure(t *testing.T) {
+func TestReconcilerRepeatsItsChecksSoonAfterAProblemOrAnError(t *testing.T) {
 	for name, answer := range map[string]func(context.Context) (reconcile.Report, error){
 		"a finding": func(context.Context) (reconcile.Report, error) {
 			return reconcile.Report{Findings: []reconcile.Finding{{Check: reconcile.Exclusive}}}, nil
@@ -128,7 +128,7 @@ func TestPanickingReconcilerAffectsNoRole(t *testing.T) {
 }
 
 // A crash cancels the sweep that is in progress, and the restarted actor begins a new one.
-func TestReconcilerCrashCancelsItsSweep(t *testing.T) {
+func TestReconcilerCrashCancelsTheChecksInProgress(t *testing.T) {
 	s := &sweeper{}
 	s.will(func(ctx context.Context) (reconcile.Report, error) {
 		<-ctx.Done()

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// A path is the stable name of a row. It omits the root and the coordination supervisor, so a role instance has a path
-// such as roles/SchedulerLeader/17.
+// A path is the stable name of an actor, loop or worker. It omits the two top supervisors, "root" and "coordination",
+// so a role instance has a path such as roles/SchedulerLeader/17.
 const (
 	pathRoot         = "root"
 	pathCoordination = "coordination"
@@ -53,8 +53,8 @@ type record struct {
 	key    string // set only for a worker
 	role   fsm.Role
 	epoch  fsm.Epoch
-	guard  func() cluster.GuardState // nil if the row has no guard
-	bound  int                       // the maximum number of queued work messages; 0 refuses all work
+	guard  func() cluster.GuardState // returns the state of the role's guard; nil for anything that runs without one
+	bound  int                       // the maximum number of queued System.Do calls; 0 refuses them all
 
 	labels        context.Context // the pprof labels for the goroutines that handle an actor's messages
 	crashRequests chan error      // set only for a loop
@@ -109,7 +109,8 @@ func (r *record) endRun(failed bool) {
 	r.paused, r.interrupt, r.progress = failed, nil, progress{}
 }
 
-// successor returns the record for the next spawn of the same actor. A service keeps its history of failures.
+// successor returns the record for the next spawn of the same actor. For a service, the history of failures is copied
+// to the new record.
 func (r *record) successor() *record {
 	next := &record{path: r.path, parent: r.parent, kind: r.kind, role: r.role}
 	if r.kind == KindService {

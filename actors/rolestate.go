@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// roleState outlives the actors, so a restarted or replaced supervisor still finds the instance whose
-// loops are running. That is what guarantees a single instance of a role.
+// roleState tracks the running instance of one role. It is kept outside the actors, so a restarted or replaced
+// supervisor still finds the instance whose loops are running. That is what guarantees a single instance of a role.
 type roleState struct {
 	spec RoleSpec
 
@@ -21,7 +21,7 @@ type roleState struct {
 	instance    *roleInstance // set until its actor has stopped and its loops have returned
 	ending      bool          // whether the instance has been told to stop
 	last        fsm.Epoch     // the highest epoch that had an instance or was skipped
-	requested   fsm.Epoch     // the highest epoch that the service has returned from Desired
+	requested   fsm.Epoch     // the highest epoch that cluster.Service.Desired has returned
 	closed      bool          // whether the actor system is stopping
 	crashes     failures
 	neverActive int // the number of consecutive instances that stopped before they became active
@@ -29,9 +29,9 @@ type roleState struct {
 
 func newRoleState(spec RoleSpec) *roleState { return &roleState{spec: spec} }
 
-// wanted asks the service which epoch should have an instance. The service expects TreeEnded for every epoch that it
-// returns, so wanted reports that for an epoch which was superseded before it got an instance. After close, it returns
-// 0 without asking.
+// wanted returns the epoch for which cluster.Service wants an instance of the role to run. The Service waits for a
+// TreeEnded report for every epoch that it has returned, so wanted sends that report itself for an epoch that was
+// superseded before an instance started. After close, it returns 0 without asking.
 func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	s.mu.Lock()
 	closed := s.closed
@@ -61,7 +61,8 @@ func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	return want
 }
 
-// decline releases an epoch that gets no instance because the node is stopping.
+// decline releases the role, which was granted under this epoch, without starting an instance, because the node is
+// stopping.
 func (s *roleState) decline(trees cluster.Trees, epoch fsm.Epoch) {
 	trees.Report(s.spec.Role, epoch, cluster.TreeFailed, CodeNodeStopping, "the node is stopping")
 	trees.Report(s.spec.Role, epoch, cluster.TreeEnded, "", "")
@@ -84,7 +85,8 @@ type supervisorInput struct {
 	closed bool
 }
 
-// next returns the supervisor's next step, given the wanted epoch. It is a pure function.
+// next returns the supervisor's next step, given the wanted epoch. It is a pure function. To poison an instance is to
+// ask it to stop.
 //
 //	instance   wanted epoch     step
 //	stopping   any              nothing, because the next instance must wait for this one
@@ -102,7 +104,8 @@ func (o supervisorInput) next(want fsm.Epoch) step {
 	return stepNothing
 }
 
-// decide returns the next step and the current instance. If the step is stepPoison, it marks the instance as stopping.
+// decide returns the next step and the current instance. If the step is to stop the instance (stepPoison), it also
+// marks the instance as stopping.
 func (s *roleState) decide(want fsm.Epoch) (step, *roleInstance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,8 +144,9 @@ func (s *roleState) free(t *roleInstance) {
 	}
 }
 
-// pause returns how long a new instance must wait before it starts. It backs off after two instances that never became
-// active, so that a role that loses every epoch does not commit new ones in a tight loop.
+// pause returns how long a new instance must wait before it starts. The wait grows once two instances in a row have
+// stopped before becoming active. Each such stop commits a new epoch through Raft, which must not happen in a tight
+// loop.
 func (s *roleState) pause(b Backoff) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,8 +156,8 @@ func (s *roleState) pause(b Backoff) time.Duration {
 	return b.wait(s.neverActive - 2)
 }
 
-// close prevents further instances. It returns the instance that must still be stopped, if any, and any epoch that the
-// service has returned but that will not get an instance.
+// close prevents further instances. It returns the instance that must still be stopped, if any, and any epoch that
+// cluster.Service has requested but that will not get an instance.
 func (s *roleState) close() (*roleInstance, fsm.Epoch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

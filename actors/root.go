@@ -1,5 +1,5 @@
-// This file contains the two top supervisors: the root, whose failure exits the process, and the coordination
-// supervisor below it.
+// This file contains the two top supervisors: the root, whose failure exits the process, and its only child, named
+// "coordination", which supervises all other actors.
 
 package actors
 
@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-// root keeps the coordination supervisor running. It never stops by itself.
+// root is the top actor. It keeps its only child, the supervisor named "coordination", running, and never stops by
+// itself.
 type root struct {
 	sys     *System
 	rec     *record
@@ -34,8 +35,8 @@ func (r *root) Receive(c actor.Context) {
 	}
 }
 
-// HandleFailure restarts the coordination supervisor as long as the budget allows. After that this node can no longer
-// control its roles, so the process exits.
+// HandleFailure restarts the root's only child, which supervises all other actors, as long as the restart budget
+// allows. After that this node can no longer control its roles, so the process exits.
 func (r *root) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	switch {
 	case r.sys.stopping.Load():
@@ -58,15 +59,15 @@ func (s *System) die(reason string) {
 	})
 }
 
-// coordination keeps the watcher, the leader supervisor and one supervisor for
-// each role running.
+// coordination is the supervisor directly below the root. It keeps the watcher, the leader supervisor and one
+// supervisor for each role running.
 type coordination struct {
 	sys      *System
 	rec      *record
 	children []*childSpec
 }
 
-// childSpec is a child that coordination keeps running.
+// childSpec describes a child actor that its supervisor, the actor named "coordination", keeps running.
 type childSpec struct {
 	rec     *record
 	state   *roleState // set only for a role supervisor
@@ -146,8 +147,8 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 }
 
 // HandleFailure restarts a child as long as its budget allows. After that, a role supervisor releases its role and
-// pauses for one window, so that the other roles continue. The reconciler and services only pause. A failure of the
-// watcher or the leader supervisor is escalated, because no role can be controlled without them.
+// stays stopped for Config.Budget.Window, so that the other roles continue. The reconciler and services only pause. A
+// failure of the watcher or the leader supervisor is escalated, because no role can be controlled without them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
 	if s != nil && s.rec.kind == KindService {
@@ -174,7 +175,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	}
 }
 
-// suspend keeps a child stopped for one budget window, and resets its budget.
+// suspend keeps a child actor stopped for Config.Budget.Window, and resets its count of restarts.
 func (k *coordination) suspend(s *childSpec) {
 	s.crashes.reset()
 	s.due = k.sys.cfg.Now().Add(s.crashes.budget.Window)

@@ -16,8 +16,8 @@ import (
 // Service is work that runs on every node under its own actor, at the path services/NAME.
 //
 // Run must return when ctx is cancelled. If it panics or returns early, or if its actor crashes, it is restarted. Once
-// the restart budget is exhausted, the next restart waits for one budget window. Two calls of Run never overlap. State
-// that must survive a restart has to be kept outside Run.
+// the restart budget is exhausted, the next restart is delayed by Config.Budget.Window. Two calls of Run never overlap.
+// State that must survive a restart has to be kept outside Run.
 type Service struct {
 	Name string
 	Run  func(ctx context.Context) error
@@ -25,7 +25,7 @@ type Service struct {
 
 func servicePath(name string) string { return "services/" + name }
 
-// serviceState outlives the actors of a service.
+// serviceState is the part of a service's state that survives the restarts of its actor.
 type serviceState struct {
 	Service
 	running sync.Mutex             // held during each call of Run
@@ -57,7 +57,7 @@ type serviceActor struct {
 
 // serviceEnded tells the actor that Run has returned.
 type serviceEnded struct {
-	from *serviceActor // distinguishes the actor from its predecessor before a restart
+	from *serviceActor // the actor that called Run, so that a message from before a restart can be ignored
 	err  error
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestServiceRestartsWithoutOverlap(t *testing.T) {
+func TestRestartedServiceNeverRunsTwiceAtOnce(t *testing.T) {
 	var starts, running, overlaps atomic.Int32
 	fail := func(c *Config) {
 		c.Services = []Service{{Name: "probe", Run: func(ctx context.Context) error {

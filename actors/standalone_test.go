@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestStandaloneNode(t *testing.T) {
+func TestRestartedStandaloneNodeRunsItsRoleUnderAHigherEpoch(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := t.TempDir()
 	last := fsm.Epoch(0)
@@ -70,7 +70,7 @@ func runStandalone(t *testing.T, dir string, above fsm.Epoch) fsm.Epoch {
 }
 
 // After Stop, no goroutine of the system remains, whatever it was doing.
-func TestNoGoroutineLeak(t *testing.T) {
+func TestStopLeavesNoGoroutineRunning(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	h := boot(t, planWith(grantHere), &probe{role: role})
 	h.backend.lead()

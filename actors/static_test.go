@@ -111,7 +111,7 @@ func (a *actor) step(c context) { f.Result(); <-ch; select { case <-ch: }; go fu
 
 // Every message type is declared in this package, so it suffices to check that only the role instance and functions
 // hold a guard.
-func TestNoMessageCarriesAGuard(t *testing.T) {
+func TestNoActorMessageTypeContainsARoleGuard(t *testing.T) {
 	_, files := sources(t)
 	holders := []string{}
 	for _, f := range files {
@@ -135,7 +135,7 @@ func TestNoMessageCarriesAGuard(t *testing.T) {
 	require.Equal(t, []string{"roleInstance"}, holders)
 }
 
-func TestNoProtoactorRemote(t *testing.T) {
+func TestPackageImportsNoRemoteActorsRaftOrGRPC(t *testing.T) {
 	cmd := exec.Command("go", "list", "-deps", ".")
 	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false")
 	out, err := cmd.CombinedOutput()

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// A row is reported as "keeps failing" after failingCount consecutive failures that span at least failingFor.
+	// A loop, service or worker is reported as "keeps failing" after failingCount consecutive failures that span at
+	// least failingFor.
 	failingCount, failingFor = 5, time.Minute
 	// Work that is rarely attempted is also reported once its consecutive failures span failingLong.
 	failingLong = 30 * time.Minute
-	// streakExpiry is the time without a failure after which the streak of a service or loop is reset, since those need
-	// not report a success.
+	// streakExpiry is the time without a failure after which a service's or loop's count of consecutive failures is
+	// reset. The count has to expire, because they are not required to report a success.
 	streakExpiry = time.Minute
 )
 
@@ -22,15 +23,15 @@ const (
 type streak struct {
 	failures    int
 	first, last time.Time
-	expiry      time.Duration // 0 selects the default for the row's kind
+	expiry      time.Duration // how long after the last failure the count is reset; 0 selects the default for a loop, service or worker
 }
 
 func (s streak) keepsFailing() bool {
 	return s.failures >= failingCount && s.last.Sub(s.first) >= failingFor || s.last.Sub(s.first) >= failingLong
 }
 
-// currentStreak returns the streak, or a zero one if it has expired. By default a worker's streak does not expire,
-// because a single attempt may take long. The caller must hold r.mu.
+// currentStreak returns the current series of consecutive failures, or a zero one if it has expired. By default a
+// worker's series does not expire, because a single attempt may take long. The caller must hold r.mu.
 func (r *record) currentStreak(now time.Time) streak {
 	if (r.kind != KindWorker || r.streak.expiry > 0) && now.Sub(r.streak.last) > cmp.Or(r.streak.expiry, streakExpiry) {
 		return streak{}
@@ -40,7 +41,8 @@ func (r *record) currentStreak(now time.Time) streak {
 
 func (r *record) extendStreak(now time.Time) { r.extendStreakFor(now, 0) }
 
-// extendStreakFor counts a failure, sets the streak's expiry, and returns the number of consecutive failures.
+// extendStreakFor counts a failure, sets the time without a failure after which the count is reset, and returns the
+// number of consecutive failures.
 func (r *record) extendStreakFor(now time.Time, expiry time.Duration) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

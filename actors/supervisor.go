@@ -15,7 +15,7 @@ import (
 // These are the codes with which the actor system releases a role.
 const (
 	CodeBudgetSpent  = "FY-ROLE-010" // the restart budget of the role or of a loop is exhausted
-	CodeNotActive    = "FY-ROLE-011" // raising the fence or reconciling failed for too long
+	CodeNotActive    = "FY-ROLE-011" // the role's Raise or Reconcile function kept failing for too long
 	CodeNodeStopping = "FY-ROLE-012" // the node is stopping
 	CodeStuck        = "FY-ROLE-015" // a loop cannot make progress on this node
 )
@@ -23,7 +23,7 @@ const (
 // instanceEnded tells the supervisor that an instance and all of its loops have stopped.
 type instanceEnded struct{ epoch fsm.Epoch }
 
-// roleSupervisor starts and stops the role's instance to match what the service wants. State that must
+// roleSupervisor starts and stops the role's instance to match what cluster.Service.Desired returns. State that must
 // survive its restart is in roleState.
 type roleSupervisor struct {
 	sys   *System
@@ -53,7 +53,7 @@ func (r *roleSupervisor) converge(c actor.Context) {
 		t.poison()
 	case stepSpawn:
 		if r.child != nil {
-			return // The child's Terminated message will call converge again.
+			return // The next step is decided when the child's Terminated message arrives.
 		}
 		r.spawn(c, want)
 	}
@@ -89,7 +89,7 @@ func (r *roleSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Superviso
 	sup.StopChildren(child)
 }
 
-// report passes a lifecycle event of a role instance to the service.
+// report passes a lifecycle event of a role instance to cluster.Service.
 func (s *System) report(role fsm.Role, epoch fsm.Epoch, ev cluster.TreeEvent, code, reason string) {
 	s.cfg.Trees.Report(role, epoch, ev, code, reason)
 }

@@ -24,9 +24,10 @@ const ExitRootDied = 70
 
 // Config holds the dependencies and settings of a System.
 type Config struct {
-	// Trees is the coordination service, which says which role instances should run.
+	// Trees says which role instances should run, and receives their lifecycle events. Daemons pass their
+	// [cluster.Service].
 	Trees cluster.Trees
-	// Backend is used to place roles while this node leads.
+	// Backend provides the committed view, and commits role assignments while this node is the leader.
 	Backend cluster.Backend
 	// Roles lists the roles that this build can run.
 	Roles []RoleSpec
@@ -34,7 +35,7 @@ type Config struct {
 	// Services run on this node regardless of the roles that it owns.
 	Services []Service
 
-	// Background is optional work outside the actor tree, whose failures Tree shows.
+	// Background optionally holds work that no actor supervises. [System.Tree] includes its failures.
 	Background *Background
 
 	// NewPlanner returns the planner for a new leadership. Daemons use [Placement.Begin].
@@ -63,7 +64,7 @@ type Config struct {
 	// Reload is how often the actors reread the view and the leader plans, in case a notification was lost. It defaults
 	// to 1 s.
 	Reload time.Duration
-	// Tick is how often the coordination leader plans while placement is not settled. It defaults to 100 ms.
+	// Tick is how often the leader plans role assignments while [Planner.Settled] reports false. It defaults to 100 ms.
 	Tick time.Duration
 	// Sweep is how often the reconciler runs while it finds no problems. It defaults to 30 s.
 	Sweep time.Duration
@@ -71,7 +72,8 @@ type Config struct {
 	AllowCrash bool
 }
 
-// stopGrace is how long a poisoned role actor may drain its mailbox before it is stopped.
+// stopGrace is how long a role actor that was asked to stop may handle its queued messages before it is stopped by
+// force.
 const stopGrace = time.Second
 
 func (c Config) withDefaults() Config {
@@ -195,7 +197,7 @@ func (s *System) Stop(ctx context.Context) error {
 		return err
 	}
 	idle := make(chan struct{})
-	go func() { // This goroutine exits with the last one that it waits for.
+	go func() { // This goroutine does not leak: it exits as soon as the last goroutine that it waits for does.
 		s.work.Wait()
 		close(idle)
 	}()

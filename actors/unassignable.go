@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// unassignableFor is how long a cause must last before it is logged. Both causes occur briefly whenever a node starts
-// or stops.
+// unassignableFor is how long a role must be unassignable before a warning is logged. The delay avoids false warnings,
+// because a role is briefly unassignable whenever a node starts or stops.
 const unassignableFor = 5 * time.Second
 
 const (
@@ -30,7 +30,7 @@ type unassignable struct {
 // warnUnassignable logs a warning for each role that cannot be assigned here, once for each cause.
 func (s *System) warnUnassignable(seen map[fsm.Role]unassignable) {
 	view, reports, now := s.cfg.Backend.View(), s.cfg.Backend.Reports(), s.cfg.Now()
-	_, leads := s.cfg.Backend.Leadership() // Only a leader has reports.
+	_, leads := s.cfg.Backend.Leadership() // Only the leader receives health reports.
 	own := slices.IndexFunc(reports, func(r cluster.NodeReport) bool { return r.Node == s.self.Node })
 	for _, spec := range s.cfg.Roles {
 		cause := ""

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestUnassignableRoleIsExplained(t *testing.T) {
+func TestWarningIsLoggedWhenARoleCanNeverBeAssigned(t *testing.T) {
 	const custom = fsm.FirstCustomRole
 	for name, c := range map[string]struct {
 		feature  uint32

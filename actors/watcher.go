@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// spawn and poison are the watcher's messages to a role supervisor. Their epoch is only for the log. The supervisor
-// asks the service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
+// spawn and poison tell a role supervisor to start and to stop an instance. Their epoch is only for logging. The
+// supervisor asks cluster.Service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
 type (
 	spawn  struct{ epoch fsm.Epoch }
 	poison struct{ epoch fsm.Epoch }
@@ -54,7 +54,8 @@ type request struct {
 	highest fsm.Epoch // the highest epoch that was ever requested
 }
 
-// next returns the new request and the messages to send, given the wanted epoch. It is a pure function.
+// next returns the new request and the messages to send, given the wanted epoch. It is a pure function. A poison
+// message stops an instance, and a spawn message starts one.
 //
 //	wanted epoch        messages
 //	the requested one   none

@@ -26,7 +26,7 @@ var errRoleStopped = cluster.ErrFenced.Because("the role stopped before the work
 var errNotActive = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-ROLE-014",
 	Message: "the role is not active yet", Hint: "retry with back-off"}
 
-// These are the states of a work message. The goroutine that moves it out of workWaiting must send its answer.
+// These are the states of a call of System.Do. The goroutine that moves it out of workWaiting must send its answer.
 const (
 	workWaiting int32 = 0
 	workTaken   int32 = 1
@@ -65,7 +65,8 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 	case err := <-w.answer:
 		return err
 	case <-t.revoked():
-		// A stuck actor, or one that was stopped with messages queued, would never answer.
+		// The instance has been cancelled, so fail the call here. Its actor would never answer if it is stuck, or was
+		// stopped with messages still queued.
 		w.refuse(errRoleStopped)
 	case <-ctx.Done():
 		w.refuse(context.Cause(ctx))
@@ -78,7 +79,7 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 	}
 }
 
-// perform starts the function of a work message, or refuses it.
+// perform starts the function that was passed to System.Do, or returns an error to its caller if it may not run.
 func (t *roleInstance) perform(w *work) {
 	g := t.currentGuard()
 	switch {

@@ -22,7 +22,7 @@ func (h *host) do(f func(context.Context, cluster.RoleGuard) error) <-chan error
 	return answer
 }
 
-func TestWorkRunsUnderTheGuard(t *testing.T) {
+func TestDoRunsTheFunctionWithTheRolesGuardAndContext(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		require.ErrorIs(t, h.sys.Do(t.Context(), role, nothing), cluster.ErrNotOwner)
 		h.backend.assign(role, 1)
@@ -38,7 +38,7 @@ func TestWorkRunsUnderTheGuard(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestWorkIsRefusedBeforeTheRoleIsActive(t *testing.T) {
+func TestDoFailsUntilTheRoleIsActive(t *testing.T) {
 	p := &probe{role: role}
 	p.reconcile = func(ctx context.Context, _ cluster.RoleGuard) error {
 		select {
@@ -58,7 +58,7 @@ func TestWorkIsRefusedBeforeTheRoleIsActive(t *testing.T) {
 }
 
 // A poisoned actor stops after its queued messages, and refuses queued work with ErrFenced.
-func TestPoisonedActorRefusesQueuedWork(t *testing.T) {
+func TestQueuedCallsFailWhenTheRoleIsRevoked(t *testing.T) {
 	for name, stuck := range map[string]time.Duration{"drained": 200 * time.Millisecond, "stopped after the grace": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, h *host) {
@@ -99,7 +99,7 @@ func contains(kinds []trace.Kind, k trace.Kind) bool {
 	return false
 }
 
-func TestMailboxBounded(t *testing.T) {
+func TestDoReturnsErrOverloadedWhenTheMailboxIsFull(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		path := instancePath(role, h.active(role))
@@ -126,7 +126,7 @@ func TestMailboxBounded(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func TestWorkInFlightBounded(t *testing.T) {
+func TestDoReturnsErrOverloadedWhenTooManyCallsAreRunning(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		h.active(role)
@@ -145,7 +145,7 @@ func TestWorkInFlightBounded(t *testing.T) {
 }
 
 // Ticks are coalesced, so the mailbox of a stuck actor does not grow.
-func TestTicksAreCoalesced(t *testing.T) {
+func TestMailboxOfAStuckActorHoldsAtMostOneTick(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		release := make(chan struct{})
 		require.NoError(t, h.sys.Stall(pathLeader, release))

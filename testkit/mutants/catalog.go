@@ -68,7 +68,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.LoopNotJoined, "loops of two epochs of a role run at a time",
-			Test{"actors", "^TestLoopIgnoresContext$"},
+			Test{"actors", "^TestLoopThatIgnoresCancellationDelaysTheNextRoleInstance$"},
 		},
 		{
 			mutant.AgentIgnoresEpochs, "an agent starts what an overtaken scheduler ordered",
