@@ -34,7 +34,7 @@ func (s *State) Apply(index, term uint64, p Proposal) (Result, error) {
 	return res, nil
 }
 
-// withConfig adds the current configuration version to a rejection, so that the proposer can correct its proposal.
+// withConfig adds the current version of the membership to a rejection, so that the proposer can correct its proposal.
 func (b *body) withConfig(r *Rejection) *Rejection {
 	r.Config = b.Config.Version
 	return r

@@ -109,8 +109,9 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.Refound {
 		b.Founded = c.To
 	}
-	// Include the roles that are already vacant. Their last release may say that the database is ahead, which would
-	// block their placement.
+	// Vacate every role, including those without an owner, so that the recorded reason for each release is replaced. An
+	// earlier reason may be that the database's epoch is ahead of Raft's, which stops the leader from assigning the
+	// role.
 	for _, g := range b.Roles {
 		b.vacate(g, CodeGenerationRaised, "a recovery raised the generation")
 	}

@@ -83,7 +83,8 @@ func (c RemoveMember) apply(b *body, _ entry) (Result, *Rejection) {
 		return Result{}, reject(RejectMember, "node %s is the only voter", c.Node)
 	}
 	if len(b.Removed) >= MaxRemoved {
-		// Dropping a tombstone would let a removed id rejoin, so at the limit further removals are refused instead.
+		// The ids of removed members are kept forever, because a forgotten one could rejoin. When the list is full,
+		// further removals are refused instead.
 		return Result{}, reject(RejectBound, "the cluster has its maximum of %d removed ids", MaxRemoved)
 	}
 	b.vacateRolesOf(c.Node, CodeMemberRemoved, "the member was removed")

@@ -4,7 +4,8 @@ package fsm
 
 import "slices"
 
-// These are the release codes that Apply records when it vacates a role as a side effect of another command.
+// These codes say why a role lost its owner. Apply records them when it vacates a role as a side effect of another
+// command.
 const (
 	CodeIncarnationEnded = "FY-ROLE-020" // the owner restarted
 	CodeMemberRemoved    = "FY-ROLE-021" // the owner was removed
@@ -67,8 +68,9 @@ func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	return Result{Epoch: b.Leader.Epoch.Epoch}, nil
 }
 
-// renewGrant gives a role's owner a new epoch. A grant from an earlier leadership is not renewed. It would then look
-// like a grant of the current leadership, and prevent the new leader from reassigning the role.
+// renewGrant gives a role's owner a new epoch. It refuses to renew a grant from an earlier leadership, because the
+// renewed grant would look like a grant of the current leadership, and prevent the new leader from reassigning the
+// role.
 func (c BumpEpoch) renewGrant(b *body) (Result, *Rejection) {
 	g, rej := b.owned(c.Role, c.ExpectedEpoch, c.Node, c.Incarnation)
 	if rej != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestApply(t *testing.T) {
+func TestApplyAcceptsOrRejectsEachKindOfCommand(t *testing.T) {
 	t.Run("InitCluster", testInitCluster)
 	t.Run("AddLearner", testAddLearner)
 	t.Run("PromoteVoter", testPromoteVoter)

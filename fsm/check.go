@@ -35,7 +35,7 @@ func (c InitCluster) check() error {
 	if m.Role > Voter || m.State != 0 && m.State != Active {
 		return errors.New("the founder becomes an Active Voter and nothing else")
 	}
-	if m.Endpoint != "" { // The founder of a standalone cluster has no endpoint.
+	if m.Endpoint != "" { // The only member of a standalone cluster has no endpoint.
 		if err := m.Endpoint.Check(); err != nil {
 			return err
 		}

@@ -15,9 +15,11 @@ const CommandVersion byte = 1
 
 var (
 	encMode = mustEncMode()
-	// The limits suffice because no command nests deeper than a member's version range or has more than 16 fields.
+	// The decoder's limits can be this low, because no command nests deeper than a member's version range or has more
+	// than 16 fields.
 	commandMode = mustDecMode(4, 16, 16)
-	// The longest list in a snapshot is that of the removed ids.
+	// The limit on a list's length is MaxRemoved, because the ids of removed members are the longest list in a
+	// snapshot.
 	snapshotMode = mustDecMode(6, MaxRemoved, 32)
 )
 

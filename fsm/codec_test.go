@@ -28,7 +28,7 @@ func golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got)
 }
 
-func TestSetOfCommandsIsFixed(t *testing.T) {
+func TestCommandFieldsAndEncodingsMatchTheGoldenFiles(t *testing.T) {
 	var set, wire strings.Builder
 	kinds := map[CommandKind]bool{}
 	for _, c := range slices.Concat(everyCommand(), feature2Commands(), feature3Commands()) {
@@ -48,7 +48,7 @@ func TestSetOfCommandsIsFixed(t *testing.T) {
 	golden(t, "commands.wire.golden", wire.String())
 }
 
-func TestProposalRoundTrip(t *testing.T) {
+func TestProposalSurvivesEncodingAndDecoding(t *testing.T) {
 	for _, c := range everyCommand() {
 		data, err := EncodeProposal(propose(c))
 		require.NoError(t, err)
@@ -58,7 +58,7 @@ func TestProposalRoundTrip(t *testing.T) {
 	}
 }
 
-func TestUnknownEnvelopeVersionIsIncompatible(t *testing.T) {
+func TestEncodedProposalStartsWithTheVersionByte(t *testing.T) {
 	for _, c := range everyCommand() {
 		data, err := EncodeProposal(propose(c))
 		require.NoError(t, err)
@@ -76,7 +76,7 @@ func envelopeOf(t *testing.T, kind CommandKind, body any) []byte {
 	return append([]byte{CommandVersion}, env...)
 }
 
-func TestUnknownCommandKindIsRejected(t *testing.T) {
+func TestUnknownCommandVersionOrKindIsRejected(t *testing.T) {
 	data, err := EncodeProposal(propose(SetMaintenance{State: ReadOnly}))
 	require.NoError(t, err)
 	for v := range 256 {
@@ -149,7 +149,7 @@ func TestUndefinedEnumValuesAreRejected(t *testing.T) {
 	}
 }
 
-func TestCommandSizeLimit(t *testing.T) {
+func TestOversizedCommandIsRejected(t *testing.T) {
 	_, err := DecodeProposal(make([]byte, MaxCommand+1))
 	require.ErrorIs(t, err, ErrTooLarge)
 
@@ -179,7 +179,7 @@ func longestEndpoint() Endpoint {
 	return Endpoint(label + "." + label + "." + label + "." + strings.Repeat("a", 61) + ":65535")
 }
 
-func TestCanonicalEncoding(t *testing.T) {
+func TestNonCanonicalCBORIsRejected(t *testing.T) {
 	good, err := EncodeProposal(propose(SetMaintenance{ExpectedEpoch: 1, State: ReadOnly}))
 	require.NoError(t, err)
 	_, err = DecodeProposal(good)
@@ -225,7 +225,7 @@ func TestCanonicalEncoding(t *testing.T) {
 	})
 }
 
-func TestEndpointValidation(t *testing.T) {
+func TestParseEndpointAcceptsOnlyAValidHostAndPort(t *testing.T) {
 	for _, s := range []string{
 		"127.0.0.1:1", "[::1]:7443", "[fe80::1]:65535", "node-a:7443", "a.b.c.example:7443", "under_score:1", string(longestEndpoint()),
 	} {
@@ -247,7 +247,7 @@ func TestEndpointValidation(t *testing.T) {
 	}
 }
 
-func TestLabelsAreBoundedAndPrintable(t *testing.T) {
+func TestOverlongOrUnprintableTextInACommandIsRejected(t *testing.T) {
 	for name, reason := range map[string]string{
 		"too long": strings.Repeat("r", MaxReason+1), "escape": "\x1b[31mred", "newline": "a\nb", "not UTF-8": "\xff", "bidi": "a\u202eb",
 	} {
@@ -261,7 +261,7 @@ func TestLabelsAreBoundedAndPrintable(t *testing.T) {
 	require.Equal(t, "aé", Clip("aéé", 4), "a rune is never cut in half")
 }
 
-func TestIDRoundTrip(t *testing.T) {
+func TestIDsRoundTripAsTextAndInvalidOnesAreRejected(t *testing.T) {
 	const text = "01ARZ3NDEKTSV4RRFFQ69G5FAV"
 	n, err := ParseNodeID(text)
 	require.NoError(t, err)
@@ -283,7 +283,7 @@ func TestIDRoundTrip(t *testing.T) {
 	}
 }
 
-func TestZeroIDsRefused(t *testing.T) {
+func TestProposalWithAZeroIDIsRejected(t *testing.T) {
 	_, err := EncodeProposal(Proposal{Command: SetMaintenance{State: Normal}})
 	require.ErrorContains(t, err, "request id is zero")
 	_, err = EncodeProposal(Proposal{Request: number[RequestID](1)})

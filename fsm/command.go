@@ -64,7 +64,7 @@ type PromoteVoter struct {
 }
 
 // RemoveMember removes a member that is Leaving or, with Force, a member in any state. It vacates the member's roles,
-// abandons its exclusive operations, and keeps its id as a tombstone.
+// abandons its exclusive operations, and records its id so that it can never rejoin.
 type RemoveMember struct {
 	ExpectedConfig ConfigVersion `cbor:"1,keyasint"`
 	Node           NodeID        `cbor:"2,keyasint"`
@@ -127,8 +127,8 @@ type SetMaintenance struct {
 	State         Maintenance `cbor:"2,keyasint"`
 }
 
-// StartExclusiveOperation acquires a free scope under a new epoch. If the scope has a Coordinator, only the owner of
-// that role may acquire it.
+// StartExclusiveOperation acquires a scope, which is a cluster-wide lock for one kind of operation, under a new epoch.
+// If the scope has a Coordinator, only the owner of that role may acquire it.
 //
 // If Abandoned is set, the command instead takes over the abandoned operation with that epoch. The effects of that
 // operation are unknown until its new owner has inspected them.
@@ -139,7 +139,8 @@ type StartExclusiveOperation struct {
 	Abandoned   Epoch         `cbor:"4,keyasint,omitempty"`
 }
 
-// CompleteExclusiveOperation releases a scope. The owner and the epoch must match those of the holder.
+// CompleteExclusiveOperation releases the cluster-wide lock (scope) that StartExclusiveOperation acquired. The owner
+// and the epoch must match those of the holder.
 type CompleteExclusiveOperation struct {
 	Scope       Scope         `cbor:"1,keyasint"`
 	Owner       NodeID        `cbor:"2,keyasint"`

@@ -1,5 +1,5 @@
-// This file defines service tokens and cutoffs, which feature version 3 added. They are replicated by Raft so that
-// every daemon can check credentials while PostgreSQL is unavailable.
+// This file defines service tokens, and the cutoffs that revoke credentials issued before a given time. Feature version
+// 3 added both. They are replicated by Raft so that every daemon can check credentials while PostgreSQL is unavailable.
 
 package fsm
 
@@ -17,9 +17,9 @@ const (
 
 // These are the limits of the state that feature version 3 added.
 const (
-	MaxServiceTokens = 256  // unexpired service tokens
-	MaxPermissions   = 768  // bytes of a service token's permissions
-	MaxCutoffs       = 1024 // unexpired cutoffs
+	MaxServiceTokens = 256  // the maximum number of unexpired service tokens
+	MaxPermissions   = 768  // the maximum length of a service token's permissions, in bytes
+	MaxCutoffs       = 1024 // the maximum number of unexpired [Cutoff] entries
 )
 
 // CredentialID is the first half of a SHA-256, so it identifies a secret without revealing it.
@@ -48,7 +48,7 @@ type ServiceToken struct {
 type Cutoff struct {
 	ID      CredentialID `json:"id" cbor:"1,keyasint"`
 	Through UnixMilli    `json:"through_ms" cbor:"2,keyasint"`
-	Expires UnixMilli    `json:"expires_ms" cbor:"3,keyasint"` // when all of those credentials will have expired
+	Expires UnixMilli    `json:"expires_ms" cbor:"3,keyasint"` // when every credential that this entry revokes will have expired anyway
 }
 
 // AddServiceToken makes a token valid. If the list is full, tokens that expired before Token.Since are removed first.
@@ -61,8 +61,8 @@ type RemoveServiceToken struct {
 	ID CredentialID `cbor:"1,keyasint"`
 }
 
-// SetCutoff adds a cutoff, or moves an existing one to a later time. If the list is full, cutoffs that expired before
-// Now are removed first.
+// SetCutoff revokes the credentials that were issued up to a given time. It adds a [Cutoff], or moves an existing one
+// to a later time. If the list is full, cutoffs that expired before Now are removed first.
 type SetCutoff struct {
 	Cutoff Cutoff    `cbor:"1,keyasint"`
 	Now    UnixMilli `cbor:"2,keyasint"`

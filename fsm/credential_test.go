@@ -19,7 +19,7 @@ func feature3Commands() []Command {
 	}
 }
 
-func TestCredentialsNeedFeature3(t *testing.T) {
+func TestCredentialCommandsAreRejectedBeforeFeatureVersion3(t *testing.T) {
 	l := activated(t)
 	for _, c := range feature3Commands() {
 		require.Error(t, l.s.View().Admits(c), "an older replica must never meet %s", c.Kind())
@@ -27,7 +27,7 @@ func TestCredentialsNeedFeature3(t *testing.T) {
 	}
 }
 
-func TestCredentialsAreBounded(t *testing.T) {
+func TestStoredTokensAndRevocationsAreLimitedInNumber(t *testing.T) {
 	const now = UnixMilli(1) << 62
 	l := &lab{t: t, s: fullest(t), term: 1 << 62, index: 1 << 40, req: 1 << 40}
 	for f := l.s.body.Feature; f < Feature3; f++ {

@@ -52,8 +52,8 @@ func checkHost(s string) error {
 		if !ok || err != nil || !a.Is6() {
 			return fmt.Errorf("host %q is not an IPv6 address in brackets", s)
 		}
-		// A zone is meaningful on only one machine. It may also contain arbitrary bytes, and an entry with invalid
-		// UTF-8 would be committed although no replica could decode it.
+		// Reject an IPv6 zone, because it is meaningful on only one machine. It may also contain arbitrary bytes, and
+		// an entry with invalid UTF-8 would be committed although no replica could decode it.
 		if a.Zone() != "" {
 			return fmt.Errorf("host %q has a zone, which other machines do not know", s)
 		}

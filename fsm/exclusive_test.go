@@ -20,7 +20,7 @@ func requireAbandoned(t *testing.T, l *lab, s Scope, epoch Epoch) {
 	l.refuse(RejectAbandoned, StartExclusiveOperation{Scope: s, Owner: node(1), Incarnation: inc(1), Abandoned: epoch - 1})
 }
 
-func TestAbandonedOperationIsTakenOver(t *testing.T) {
+func TestExclusiveOperationCanBeTakenOverAfterItsOwnerRestarts(t *testing.T) {
 	l := fleet(t)
 	old := l.must(StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(2), Incarnation: inc(2)})
 	l.refuse(RejectHeld, StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1), Abandoned: old.Epoch})
@@ -39,7 +39,7 @@ func TestAbandonedOperationIsTakenOver(t *testing.T) {
 }
 
 // A scope with a coordinator can be held only by the owner of that role, and only until the role's epoch changes.
-func TestCoordinatedScopeRequiresItsRole(t *testing.T) {
+func TestOnlyTheCoordinatorRolesOwnerMayRunItsExclusiveOperation(t *testing.T) {
 	for scope, role := range map[Scope]Role{
 		ReleaseChannelPromotion: ReleaseCoordinator, ClusterMigration: MigrationCoordinator, DeploymentGlobalSwitch: DeploymentCoordinator,
 	} {

@@ -49,11 +49,11 @@ const (
 
 // These are the limits of the state that feature version 2 added.
 const (
-	MaxRevoked = 1024 // revoked certificates and retired authorities that have not expired
-	MaxBy      = 96   // bytes of an operator's name
+	MaxRevoked = 1024 // the maximum number of unexpired revoked certificates and retired authorities
+	MaxBy      = 96   // the maximum length of an operator's name, in bytes
 )
 
-// CodeGenerationRaised is the release code of the roles that RaiseGeneration vacates.
+// CodeGenerationRaised is the reason that is recorded for each role that RaiseGeneration takes from its owner.
 const CodeGenerationRaised = "FY-ROLE-027"
 
 // RequiredFeature returns the feature version that must be active before c is proposed. Every backend checks this
@@ -117,7 +117,7 @@ type MaintenanceNote struct {
 	Reason string    `json:"reason" cbor:"1,keyasint"` // at most MaxReason bytes
 	By     string    `json:"by" cbor:"2,keyasint"`     // at most MaxBy bytes
 	Since  UnixMilli `json:"since_ms" cbor:"3,keyasint"`
-	Until  UnixMilli `json:"until_ms,omitempty" cbor:"4,keyasint"` // when the leader returns to Normal; 0 means never
+	Until  UnixMilli `json:"until_ms,omitempty" cbor:"4,keyasint"` // when the leader ends the maintenance automatically; 0 means never
 }
 
 // Revocation identifies a certificate, or a whole authority, that members must refuse.
@@ -147,8 +147,8 @@ type RevokeCertificate struct {
 }
 
 // RotateAuthority records that every member trusts the authority Rotation.To. If Retire is set, it instead completes
-// that rotation and revokes Rotation.From until Retire, which is when the old authority expires. The TrustRootRotation
-// scope must be held under Epoch.
+// that rotation and revokes Rotation.From until Retire, which is when the old authority expires. Epoch must be that of
+// the exclusive operation that currently holds the TrustRootRotation scope.
 type RotateAuthority struct {
 	Epoch    Epoch     `cbor:"1,keyasint"`
 	Rotation Rotation  `cbor:"2,keyasint"`
@@ -156,13 +156,13 @@ type RotateAuthority struct {
 	Now      UnixMilli `cbor:"4,keyasint"`
 }
 
-// RaiseGeneration begins a recovery generation and vacates every role, so that
-// each is granted again under it. The epoch counter rises to at least MinEpoch.
+// RaiseGeneration raises the cluster's [Generation] after a disaster recovery. It vacates every role, so that each is
+// granted again in the new generation. The epoch counter rises to at least MinEpoch.
 type RaiseGeneration struct {
 	Expected Generation `cbor:"1,keyasint"`
 	To       Generation `cbor:"2,keyasint"`
 	MinEpoch Epoch      `cbor:"3,keyasint"`
-	Refound  bool       `cbor:"4,keyasint"` // set after a lost quorum; To becomes the founded generation
+	Refound  bool       `cbor:"4,keyasint"` // set after a lost quorum; View.FoundedGeneration then returns To
 }
 
 // Kind implements [Command], as do the following methods.

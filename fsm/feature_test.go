@@ -35,7 +35,7 @@ func snapshotSchema(t *testing.T, s *State) uint32 {
 	return binary.BigEndian.Uint32(data[len(snapshotMagic)+1:])
 }
 
-func TestFeature2WaitsForActivation(t *testing.T) {
+func TestFeature2CommandsAreRejectedUntilTheVersionIsActivated(t *testing.T) {
 	l := fleet(t)
 	custom := AssignRole{Leader: l.lead(), Role: FirstCustomRole, Owner: node(1), Incarnation: inc(1)}
 	for _, c := range append(feature2Commands(), custom) {
@@ -57,7 +57,7 @@ func TestFeature2WaitsForActivation(t *testing.T) {
 	require.Equal(t, append(Roles(), role), l.s.View().KnownRoles())
 }
 
-func TestMaintenanceNote(t *testing.T) {
+func TestMaintenanceNoteIsStoredAndClearedByTheNextStateChange(t *testing.T) {
 	l := activated(t)
 	declare := feature2Commands()[0].(DeclareMaintenance)
 	epoch := l.must(declare).Epoch
@@ -68,7 +68,7 @@ func TestMaintenanceNote(t *testing.T) {
 	require.Zero(t, l.s.View().MaintenanceNote, "the expiry of the previous state must not end this one")
 }
 
-func TestRevocationsAreBounded(t *testing.T) {
+func TestFullRevocationListAcceptsAnEntryOnlyAfterOthersExpire(t *testing.T) {
 	l := activated(t)
 	revoke := func(n uint64, now UnixMilli) RevokeCertificate {
 		return RevokeCertificate{Revocation: Revocation{ID: number[CertificateID](n), Expires: UnixMilli(n)}, Now: now}
@@ -83,7 +83,7 @@ func TestRevocationsAreBounded(t *testing.T) {
 	snapshotSchema(t, l.s)
 }
 
-func TestRotateAuthorityNeedsItsScope(t *testing.T) {
+func TestRotatingTheCARequiresTheExclusiveRotationLock(t *testing.T) {
 	l := activated(t)
 	begin := RotateAuthority{Rotation: Rotation{From: CertificateID{1}, To: CertificateID{2}}}
 	l.refuse(RejectNotOwner, begin)
@@ -99,7 +99,7 @@ func TestRotateAuthorityNeedsItsScope(t *testing.T) {
 	require.Equal(t, []Revocation{{ID: CertificateID{1}, Expires: 9}}, l.s.View().Revoked)
 }
 
-func TestRaiseGeneration(t *testing.T) {
+func TestRaiseGenerationVacatesRolesAndRaisesTheEpochCounter(t *testing.T) {
 	l := activated(t)
 	l.assign(SchedulerLeader, 2)
 	l.must(RaiseGeneration{Expected: 1, To: 2})

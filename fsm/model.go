@@ -20,7 +20,8 @@ type ConfigVersion uint64
 // FeatureVersion is the level of features that the cluster has activated. It never decreases.
 type FeatureVersion uint32
 
-// LeaderEpoch identifies one coordination leadership.
+// LeaderEpoch identifies one period of leadership by its Raft term and the epoch that the leader committed at its
+// start.
 type LeaderEpoch struct {
 	Term  uint64 `json:"term" cbor:"1,keyasint"`
 	Epoch Epoch  `json:"epoch" cbor:"2,keyasint"`
@@ -58,7 +59,7 @@ func (m Member) Label() string {
 }
 
 // RoleGrant is the current assignment of one role. A vacant role has a zero Owner, but keeps the Epoch of its last
-// grant, which the next assignment must name.
+// grant, which the next AssignRole must pass as its ExpectedEpoch.
 type RoleGrant struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
 	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"`
@@ -123,7 +124,7 @@ type View struct {
 	MaintenanceNote MaintenanceNote `json:"maintenance_note,omitzero"`
 	Revoked         []Revocation    `json:"revoked,omitempty"` // sorted by id
 	Rotation        Rotation        `json:"rotation,omitzero"`
-	Founded         Generation      `json:"founded,omitempty"` // use FoundedGeneration to read it
+	Founded         Generation      `json:"founded,omitempty"` // the generation at which this Raft history began; read it with FoundedGeneration
 
 	// The following fields are sorted by id, and empty until feature version 3 is active.
 	ServiceTokens []ServiceToken `json:"service_tokens,omitempty"`
@@ -174,7 +175,7 @@ func (v View) Member(n NodeID) (Member, bool) {
 	return Member{}, false
 }
 
-// Held returns the operation that holds an exclusive scope.
+// Held returns the exclusive operation of the given kind that is in progress, and reports whether there is one.
 func (v View) Held(s Scope) (ExclusiveLease, bool) {
 	for _, x := range v.Exclusive {
 		if x.Scope == s {

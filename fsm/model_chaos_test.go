@@ -1,6 +1,6 @@
 //go:build chaos
 
-// This file sets the size of TestReference for chaos runs, and records it in their statistics.
+// This file sets the size of the comparison with the reference model for chaos runs, and records it in their statistics.
 
 package fsm
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// sequences is the number of command sequences that TestReference generates.
+// sequences is the number of command sequences that TestStateMachineAgreesWithTheReferenceModel generates.
 const sequences = 10_000
 
 // counted starts a suite in the record of chaos runs, and returns a function that adds the number of sequences to it.

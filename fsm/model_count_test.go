@@ -1,12 +1,12 @@
 //go:build !chaos
 
-// This file sets the size of TestReference for ordinary test runs.
+// This file sets the size of TestStateMachineAgreesWithTheReferenceModel for ordinary test runs.
 
 package fsm
 
 import "testing"
 
-// sequences is the number of command sequences that TestReference generates.
+// sequences is the number of command sequences that TestStateMachineAgreesWithTheReferenceModel generates.
 const sequences = 500
 
 // counted returns a function that does nothing, because only chaos runs are recorded.

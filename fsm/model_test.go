@@ -281,10 +281,10 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 	}
 }
 
-// TestReference applies random command sequences to the state machine and to the reference model, and checks that they
-// agree on every decision, result and view. At a random point it also restores a replica from a snapshot, and checks
-// that its hash matches before and after each remaining command.
-func TestReference(t *testing.T) {
+// TestStateMachineAgreesWithTheReferenceModel applies random command sequences to the state machine and to the
+// reference model, and checks that they agree on every decision, result and view. At a random point it also restores a
+// replica from a snapshot, and checks that its hash matches before and after each remaining command.
+func TestStateMachineAgreesWithTheReferenceModel(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}
 	resumed, replayed := 0, 0                // the restores that were followed by commands, and the number of those commands

@@ -129,7 +129,7 @@ func founded(t *rapid.T) *State {
 	return l.s
 }
 
-func TestApplyDeterministic(t *testing.T) {
+func TestReplicasApplyingTheSameCommandsReachTheSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		twin := s.Clone()
@@ -169,7 +169,7 @@ func TestRejectionLeavesTheStateUnchanged(t *testing.T) {
 	})
 }
 
-func TestEpochMonotonic(t *testing.T) {
+func TestEpochsNeverDecreaseAndAreNeverReused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		taken := map[Epoch]bool{}
@@ -198,7 +198,7 @@ func TestEpochMonotonic(t *testing.T) {
 	})
 }
 
-func TestConfigVersionMonotonic(t *testing.T) {
+func TestConfigVersionRisesByOneWithEachMembershipChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		run(t, s, func(_ entry, _ Proposal, before View, _ Result, _ error) {
@@ -219,7 +219,7 @@ func TestConfigVersionMonotonic(t *testing.T) {
 	})
 }
 
-func TestInvariantsHold(t *testing.T) {
+func TestInvariantsHoldAfterEveryRandomCommand(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := founded(t)
 		run(t, s, func(_ entry, p Proposal, _ View, _ Result, _ error) {

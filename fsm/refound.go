@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Refounding describes a new Raft history of an existing cluster.
+// Refounding describes how a cluster that has lost its quorum restarts with a new Raft log and a single member.
 type Refounding struct {
 	Cluster    ClusterID
 	Name       string // the cluster's name; used only if the old state is empty
@@ -21,7 +21,7 @@ type Refounding struct {
 
 // Refound returns the first state of a new history. It does not change s, which may be empty. In the new state every
 // member except the founder is removed, and every role is vacant. The maintenance state, revocations and service tokens
-// are kept, and exclusive operations are kept as abandoned ones.
+// are kept, and exclusive operations remain recorded, but as abandoned by their owners.
 func (s *State) Refound(r Refounding) (*State, error) {
 	b := s.body.clone()
 	if b.ClusterID.IsZero() {
@@ -45,7 +45,7 @@ func (s *State) Refound(r Refounding) (*State, error) {
 	r.Founder.Role, r.Founder.State = Voter, Active
 	b.Config = configuration{Version: b.Config.Version + 1, Members: []Member{r.Founder}}
 	b.Leader, b.Recent = leader{}, []request{}
-	b.Feature = max(b.Feature, Feature2) // The founded generation needs feature version 2.
+	b.Feature = max(b.Feature, Feature2) // The field Founded exists only from feature version 2 on.
 	b.Schema = schemaOf(b.Feature)
 	next := &State{at: entry{Index: r.Index, Term: r.Term}}
 	if _, rej := (RaiseGeneration{Expected: b.Generation, To: r.Generation, MinEpoch: r.MinEpoch, Refound: true}).apply(&b, next.at); rej != nil {

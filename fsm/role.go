@@ -71,8 +71,8 @@ var scopeNames = map[Scope]string{
 	DeploymentGlobalSwitch: "DeploymentGlobalSwitch",
 }
 
-// Coordinator returns the role that a process must own in order to hold the scope. It returns false if any Active
-// member may hold it.
+// Coordinator returns the role that a process must own in order to run an exclusive operation of this scope. It returns
+// false if any Active member may run it.
 func (s Scope) Coordinator() (Role, bool) {
 	switch s {
 	case ReleaseChannelPromotion:

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRetryReturnsTheOriginalResultWithinTheWindow(t *testing.T) {
+func TestRetryOfARecentRequestReturnsTheOriginalResult(t *testing.T) {
 	l := fleet(t)
 	p := Proposal{Request: number[RequestID](5000), Command: AssignRole{Leader: l.lead(), Role: SchedulerLeader, Owner: node(1), Incarnation: inc(1)}}
 	first, err := l.s.Apply(100, l.term, p)
@@ -45,7 +45,7 @@ func TestRetryReturnsTheOriginalResultWithinTheWindow(t *testing.T) {
 	require.Equal(t, RejectStaleEpoch, rej.Code, "forgotten, and still harmless")
 }
 
-func TestRejectedRequestIsEvaluatedAgain(t *testing.T) {
+func TestRetryOfARejectedRequestIsEvaluatedAgain(t *testing.T) {
 	l := newLab(t).found()
 	p := Proposal{Request: number[RequestID](5000), Command: AddLearner{ExpectedConfig: 2, Member: learner(3)}}
 	_, err := l.s.Apply(10, 1, p)
@@ -56,7 +56,7 @@ func TestRejectedRequestIsEvaluatedAgain(t *testing.T) {
 	require.False(t, res.Replay)
 }
 
-func TestPositionAdvancesOnRejection(t *testing.T) {
+func TestRejectedCommandStillAdvancesTheLogPosition(t *testing.T) {
 	l := newLab(t).found()
 	_, err := l.s.Apply(42, 7, propose(AddLearner{Member: learner(3)}))
 	require.Error(t, err)
@@ -65,7 +65,7 @@ func TestPositionAdvancesOnRejection(t *testing.T) {
 }
 
 // Every command that depends on earlier state must be rejected once that state has changed, even with a new request id.
-func TestStaleCommandRefused(t *testing.T) {
+func TestCommandBasedOnOutdatedStateIsRejected(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	l.must(AddLearner{ExpectedConfig: l.config(), Member: learner(4)})
@@ -99,7 +99,7 @@ func TestStaleCommandRefused(t *testing.T) {
 	}
 }
 
-func TestMemberStateTransitions(t *testing.T) {
+func TestOnlyLegalMemberStateTransitionsAreAccepted(t *testing.T) {
 	legal := map[[2]MemberState]bool{
 		{Joining, Active}: true, {Active, Draining}: true, {Draining, Leaving}: true, {Draining, Active}: true,
 	}
@@ -137,7 +137,7 @@ func TestMemberStateTransitions(t *testing.T) {
 	}
 }
 
-func TestClusterIDImmutable(t *testing.T) {
+func TestNoCommandChangesTheClusterID(t *testing.T) {
 	l := fleet(t)
 	for _, c := range everyCommand() {
 		_, _ = l.try(c) // Most of these are rejected, and none may change the id.
@@ -147,7 +147,7 @@ func TestClusterIDImmutable(t *testing.T) {
 }
 
 // Two clusters that differ only in their names must give the same results for the same commands.
-func TestClusterNameIsLabelOnly(t *testing.T) {
+func TestClusterNameDoesNotAffectCommandResults(t *testing.T) {
 	a, b := newLab(t), newLab(t)
 	a.must(InitCluster{ClusterID: clusterID(1), Name: "yard", Founder: member(1)})
 	b.must(InitCluster{ClusterID: clusterID(1), Name: "another", Founder: member(1)})
@@ -163,7 +163,7 @@ func TestClusterNameIsLabelOnly(t *testing.T) {
 }
 
 // A restarted process owns nothing under its new incarnation, and the old incarnation can no longer change anything.
-func TestNewIncarnationInheritsNothing(t *testing.T) {
+func TestRestartedNodeDoesNotKeepItsRoles(t *testing.T) {
 	l := fleet(t)
 	g := l.assign(SchedulerLeader, 2)
 	for start := uint64(200); start < 203; start++ {
@@ -195,7 +195,7 @@ func TestSchedulerEpochComesOnlyFromASchedulerGrant(t *testing.T) {
 	require.False(t, ok, "a vacant role has no scheduler epoch")
 }
 
-func TestMaintenanceEpochMonotonic(t *testing.T) {
+func TestEachMaintenanceChangeGetsAHigherEpoch(t *testing.T) {
 	l := fleet(t)
 	last := l.s.View().MaintenanceEpoch
 	for i := range 20 {
@@ -212,7 +212,7 @@ func TestMaintenanceEpochMonotonic(t *testing.T) {
 	}
 }
 
-func TestFeatureVersionMonotonic(t *testing.T) {
+func TestFeatureVersionCannotBeLowered(t *testing.T) {
 	l := newLab(t).found()
 	l.must(ActivateFeature{Expected: 0, Feature: 1})
 	l.must(ActivateFeature{Expected: 1, Feature: 2})
@@ -225,7 +225,7 @@ func TestFeatureVersionMonotonic(t *testing.T) {
 	}
 }
 
-func TestViewIsACopy(t *testing.T) {
+func TestModifyingAViewDoesNotChangeTheState(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	l.must(StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})

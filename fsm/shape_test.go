@@ -39,7 +39,7 @@ func walkAll(visit func(path string, f reflect.StructField)) {
 	}
 }
 
-func TestNoArbitraryPayloadFields(t *testing.T) {
+func TestEveryFieldOfTheStateAndCommandsHasALimitedSize(t *testing.T) {
 	// These are the only text fields, each with the limit that check enforces.
 	bounded := map[string]int{
 		"Name": MaxName, "ClusterName": MaxName, "Build": MaxBuild, "Code": MaxCode, "Reason": MaxReason,
@@ -133,14 +133,14 @@ func TestStateHoldsNoBusinessData(t *testing.T) {
 	}
 }
 
-func TestNoProjectScopedCommand(t *testing.T) {
+func TestNoCommandFieldRefersToAProjectOrRepository(t *testing.T) {
 	seen := vocabulary()
 	for _, w := range []string{"project", "repository", "tenant", "pipeline", "parameter"} {
 		require.NotContains(t, seen, w)
 	}
 }
 
-func TestStateShapeGolden(t *testing.T) {
+func TestStateFieldsMatchTheGoldenFile(t *testing.T) {
 	var out strings.Builder
 	walk(reflect.TypeFor[body](), "state", func(path string, f reflect.StructField) {
 		fmt.Fprintf(&out, "%-40s %s %s\n", path, f.Type, f.Tag.Get("cbor"))
@@ -148,7 +148,7 @@ func TestStateShapeGolden(t *testing.T) {
 	golden(t, "state.golden", out.String())
 }
 
-func TestSnapshotContentsGolden(t *testing.T) {
+func TestSnapshotFieldsMatchTheGoldenFile(t *testing.T) {
 	var out strings.Builder
 	walk(reflect.TypeFor[snapshot](), "snapshot", func(path string, f reflect.StructField) {
 		if strings.Count(path, ".") <= 2 {
@@ -158,7 +158,7 @@ func TestSnapshotContentsGolden(t *testing.T) {
 	golden(t, "snapshot.golden", out.String())
 }
 
-func TestNoQueryAPIOnState(t *testing.T) {
+func TestStateExportsOnlyTheExpectedMethods(t *testing.T) {
 	var methods []string
 	st := reflect.TypeFor[*State]()
 	for i := range st.NumMethod() {
@@ -167,7 +167,7 @@ func TestNoQueryAPIOnState(t *testing.T) {
 	require.Equal(t, []string{"Apply", "Clone", "EncodeSnapshot", "Hash", "Refound", "View"}, methods)
 }
 
-func TestClusterMemberFields(t *testing.T) {
+func TestMemberHasExactlyTheExpectedFields(t *testing.T) {
 	var fields []string
 	mt := reflect.TypeFor[Member]()
 	for i := range mt.NumField() {
@@ -176,7 +176,7 @@ func TestClusterMemberFields(t *testing.T) {
 	require.Equal(t, []string{"Node", "Incarnation", "Name", "Role", "State", "Endpoint", "Agents", "Protocol", "Build"}, fields)
 }
 
-func TestRoleEpochShape(t *testing.T) {
+func TestViewListsOneGrantPerRoleInRoleOrder(t *testing.T) {
 	l := fleet(t)
 	for range 3 {
 		l.assign(SchedulerLeader, 1)
@@ -189,7 +189,7 @@ func TestRoleEpochShape(t *testing.T) {
 	require.Equal(t, RoleGrant{Role: ReleaseCoordinator, Epoch: v.Epoch, Owner: node(3), Incarnation: inc(3)}, v.Role(ReleaseCoordinator))
 }
 
-func TestExclusiveLeaseShape(t *testing.T) {
+func TestExclusiveLeaseHasOneHolderAndNoExpiry(t *testing.T) {
 	lt := reflect.TypeFor[ExclusiveLease]()
 	for i := range lt.NumField() {
 		require.Contains(t, []string{"Scope", "Owner", "Incarnation", "Epoch"}, lt.Field(i).Name, "no time-to-live")
@@ -206,7 +206,7 @@ func TestExclusiveLeaseShape(t *testing.T) {
 	require.Len(t, l.s.View().Exclusive, 5)
 }
 
-func TestClusterConfigurationShape(t *testing.T) {
+func TestViewListsMembersSortedByNodeID(t *testing.T) {
 	l := newLab(t).found()
 	for _, n := range []uint64{9, 3, 7, 5} {
 		l.must(AddLearner{ExpectedConfig: l.config(), Member: learner(n)})
@@ -219,7 +219,7 @@ func TestClusterConfigurationShape(t *testing.T) {
 	require.Equal(t, ConfigVersion(5), l.s.View().Config)
 }
 
-func TestStateHoldsEveryKindOfCoordinationData(t *testing.T) {
+func TestStateHasFieldsForMembersLeaderRolesAndEpochs(t *testing.T) {
 	bt := reflect.TypeFor[body]()
 	for candidate, field := range map[string]string{
 		"cluster membership": "Config", "current coordination leader": "Leader", "scheduler leader epoch": "Roles",
@@ -245,7 +245,7 @@ func TestDesignDocumentJustifiesEveryCommand(t *testing.T) {
 	}
 }
 
-func TestNoImpureImports(t *testing.T) {
+func TestPackageImportsNoClockRandomnessOrIO(t *testing.T) {
 	// cbor and ulid only encode values, and the other packages are pure computation.
 	allowed := []string{
 		"bytes", "crypto/sha256", "encoding/binary", "encoding/hex", "errors", "fmt", "net/netip", "slices", "strconv", "strings",

@@ -82,7 +82,7 @@ func TestLargestStateFitsItsSizeLimit(t *testing.T) {
 	require.Len(t, encodeBody(s.body), size)
 }
 
-func TestSnapshotVersioned(t *testing.T) {
+func TestSnapshotWithAnUnknownHeaderVersionIsRejected(t *testing.T) {
 	snap, err := fleet(t).s.EncodeSnapshot()
 	require.NoError(t, err)
 	require.Less(t, len(snap), 4096, "compact")
@@ -103,7 +103,7 @@ func TestSnapshotVersioned(t *testing.T) {
 	}
 }
 
-func TestSchemaVersionStored(t *testing.T) {
+func TestSnapshotOfAStateWithANewerSchemaIsRejected(t *testing.T) {
 	s := fleet(t).s
 	require.Equal(t, SchemaVersion, s.body.Schema)
 	s.body.Schema = schemaFeature3 + 1
@@ -136,7 +136,7 @@ func TestSnapshotWithAFlippedBitIsRejected(t *testing.T) {
 	require.NoError(t, err, "unharmed")
 }
 
-func TestSnapshotSizeLimit(t *testing.T) {
+func TestOversizedSnapshotIsRejected(t *testing.T) {
 	_, err := seal(SchemaVersion, make([]byte, MaxSnapshot-snapshotHeader+1))
 	require.ErrorIs(t, err, ErrTooLarge)
 	sealed, err := seal(SchemaVersion, make([]byte, MaxSnapshot-snapshotHeader))
@@ -147,7 +147,7 @@ func TestSnapshotSizeLimit(t *testing.T) {
 }
 
 // A snapshot with a valid checksum must still be rejected if no sequence of commands could produce its state.
-func TestSnapshotChecksInvariants(t *testing.T) {
+func TestSnapshotThatViolatesAnInvariantIsRejected(t *testing.T) {
 	for name, spoil := range map[string]func(b *body){
 		"no cluster id":             func(b *body) { b.ClusterID = ClusterID{} },
 		"generation 0":              func(b *body) { b.Generation = 0 },
@@ -205,7 +205,7 @@ func dropVoters(b *body) {
 	}
 }
 
-func TestSnapshotOfAnUninitialisedState(t *testing.T) {
+func TestUninitialisedStateSurvivesASnapshotRoundTrip(t *testing.T) {
 	snap, err := NewState().EncodeSnapshot()
 	require.NoError(t, err)
 	s, err := DecodeSnapshot(snap)
@@ -215,7 +215,7 @@ func TestSnapshotOfAnUninitialisedState(t *testing.T) {
 }
 
 // A snapshot that an earlier build wrote with this schema must still decode to the same state.
-func TestReadsPreviousSchema(t *testing.T) {
+func TestSnapshotFromAnEarlierBuildStillDecodes(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	snap, err := l.s.EncodeSnapshot()
@@ -229,7 +229,7 @@ func TestReadsPreviousSchema(t *testing.T) {
 	require.Equal(t, l.s.View(), s.View())
 }
 
-func TestEqualStatesHaveEqualBytes(t *testing.T) {
+func TestNilAndEmptyListsGiveTheSameStateHash(t *testing.T) {
 	s := fleet(t).s
 	c := s.Clone()
 	c.body.Removed, c.body.Exclusive, c.body.Roles = nil, nil, nil
