@@ -21,14 +21,15 @@ type Identity struct {
 // View is an immutable copy of the committed state, together with what this node knows about how current it is.
 type View struct {
 	fsm.View
-	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic send time of
-	// the exchange that proved it, or zero if there has been none.
+	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic time at which
+	// this node sent the message whose reply proved that, or zero if there has been no such reply.
 	Confirmed time.Time
 	// KnownLeader is the current Raft leader, which may be this node. It is zero if no leader is known.
 	KnownLeader fsm.NodeID
 	// RaftTerm is the current Raft term. It is informational, and must never be used in place of an epoch.
 	RaftTerm uint64
-	// Condition is what this node has measured, and what its leader has concluded from all measurements.
+	// Condition holds this node's measurements of its own health, and the leader's conclusion about which daemon, if
+	// any, is too slow.
 	Condition Condition
 }
 
@@ -143,8 +144,8 @@ type Backend interface {
 const (
 	// DefaultRequestTimeout is the timeout of Propose and LinearizableView if their context has no deadline.
 	DefaultRequestTimeout = 5 * time.Second
-	// ConfirmationBound is the maximum age of the view's last confirmation. After it, every guard on this node refuses
-	// writes. Condition.Grace can extend it.
+	// ConfirmationBound is how long this node trusts its view after a quorum last confirmed that the view is current.
+	// After that, every guard on this node refuses writes. Condition.Grace can extend it.
 	ConfirmationBound = 500 * time.Millisecond
 	// PingInterval is how often a follower that owns a role confirms its view with the leader. A follower without a
 	// role does so twice per ConfirmationBound.

@@ -16,7 +16,7 @@ func TestFreshnessOmitsTheAgeOfAnUnconfirmedView(t *testing.T) {
 	require.Equal(t, "the view was last confirmed 1.5s ago", View{Confirmed: now.Add(-1500 * time.Millisecond)}.Freshness(now))
 }
 
-func TestAwaitConfirmationStillWaitsDuringTheGracePeriod(t *testing.T) {
+func TestAwaitConfirmationWaitsForAFreshQuorumEvenIfTheGuardIsValid(t *testing.T) {
 	cell := activeCell()
 	guard := RoleGuard{cell}
 	ended, cancel := context.WithCancel(t.Context())

@@ -1,4 +1,5 @@
-// This file converts the cause of a revocation into a word for the trace and into an error for the guard's context.
+// This file converts the reason why a guard was revoked into a short label for the trace, and into an error for the
+// guard's context.
 
 package cluster
 
@@ -20,8 +21,8 @@ func (c cause) String() string {
 	return fmt.Sprintf("cause(%d)", uint8(c))
 }
 
-// err returns the error with which a guard's context is cancelled, if the revocation was not reported through the
-// guard.
+// err returns the error with which a revoked guard's context is cancelled. It is used when no failed check or write has
+// supplied an error of its own.
 func (c cause) err(role fsm.Role, epoch fsm.Epoch, e event) error {
 	switch c {
 	case causeMoved:

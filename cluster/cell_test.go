@@ -34,7 +34,7 @@ func TestPartlyRevokedGuardFailsItsCheck(t *testing.T) {
 	require.ErrorIs(t, RoleGuard{c}.CheckGranted(), ErrFenced)
 }
 
-func TestRevokeMarksCancelsAndInvalidatesInOrder(t *testing.T) {
+func TestRevokingAGuardTracesItsThreeStepsInOrder(t *testing.T) {
 	rec := &trace.Recorder{}
 	service := &Service{tracer: rec, log: slog.New(slog.DiscardHandler), now: time.Now}
 	s := &roleState{service: service, role: fsm.SchedulerLeader, cell: activeCell()}
@@ -49,7 +49,7 @@ func TestRevokeMarksCancelsAndInvalidatesInOrder(t *testing.T) {
 }
 
 // This test does not depend on the trace: it reads the cell from inside the cancellation.
-func TestContextIsCancelledBetweenMarkingAndInvalidating(t *testing.T) {
+func TestGuardIsMarkedRevokedBeforeItsContextIsCancelled(t *testing.T) {
 	cell := activeCell()
 	cancel := cell.cancel
 	cell.cancel = func(why error) {

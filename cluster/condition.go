@@ -8,18 +8,19 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Condition is the part of a view that is measured and not committed. The zero value means that all is well.
+// Condition describes the measured health of this node and its peers. Unlike the rest of a View, it is not committed
+// through Raft. The zero value means that all is well.
 type Condition struct {
 	// Grace extends ConfirmationBound and OwnerSilence, for example while the disk is slow or the fleet has lengthened
 	// its timers.
 	Grace time.Duration
-	// Patience is the reason why the fleet waits longer than configured for a silent leader, or empty if it does not.
+	// Patience explains why the election timeouts are currently longer than configured. It is empty if they are not.
 	Patience string
 	// DiskFault is the reason why this node's disk could not store a Raft vote now, or empty if it could.
 	DiskFault string
 	// Sick is the one daemon whose disk, database connection or network is much worse than the others', and Sickness
-	// describes the measurement that shows it. A sick daemon keeps its vote, but gives up leadership and roles. No
-	// daemon is sick unless another one can do its work.
+	// describes the measurement that shows it. A sick daemon keeps its vote, but gives up leadership and roles. A
+	// daemon is declared sick only if another one can take over its work.
 	Sick     fsm.NodeID
 	Sickness string
 }
@@ -27,7 +28,7 @@ type Condition struct {
 // ConfirmationBound returns the maximum age of the view's last confirmation, including Grace.
 func (c Condition) ConfirmationBound() time.Duration { return ConfirmationBound + c.Grace }
 
-// SicknessOf returns Sickness if node is the sick daemon, and "" otherwise.
+// SicknessOf returns the measurement that shows why node is too slow to lead or own roles, or "" if it is not.
 func (c Condition) SicknessOf(node fsm.NodeID) string {
 	if node != c.Sick {
 		return ""

@@ -20,7 +20,8 @@ type TreeEvent uint8
 
 // These are the lifecycle events of a role instance.
 const (
-	// TreeFenced means that the fence has been raised to the instance's epoch, so reconciliation may write.
+	// TreeFenced means that the database has accepted the instance's epoch as the only one that may write, so
+	// reconciliation may begin.
 	TreeFenced TreeEvent = 1
 	// TreeActive means that reconciliation has succeeded, so the role's loops may run.
 	TreeActive TreeEvent = 2

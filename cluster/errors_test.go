@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestEachErrorKindHasItsRetryRule(t *testing.T) {
+func TestOnlyLeaderQuorumAndTransportErrorsAreRetryable(t *testing.T) {
 	kinds := []struct {
 		kind  cluster.Kind
 		name  string

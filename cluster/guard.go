@@ -15,12 +15,12 @@ import (
 // GuardState is the stage that a grant has reached. The order is Granted, Fenced, Active, Revoked.
 type GuardState int32
 
-// These are the states of a guard. In GuardGranted the role may only raise its fence. From GuardFenced on its
-// reconciliation may write, and in GuardActive its loops may run.
+// These are the states of a guard. In GuardGranted the role may only record its epoch in the database, which shuts out
+// earlier owners. Once that is done (GuardFenced), its reconciliation may write, and in GuardActive its loops may run.
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2 // the epoch's own fence is raised, so it may write; ErrFenced means the opposite
+	GuardFenced  GuardState = 2 // the database has accepted this epoch, so it may write; ErrFenced means the opposite
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )
@@ -75,7 +75,7 @@ type guardCell struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	confirmed func() time.Time
-	bound     func() time.Duration // returns the maximum age of the confirmation, at least ConfirmationBound
+	bound     func() time.Duration // returns how long a confirmed view may be trusted; at least ConfirmationBound
 	now       func() time.Time
 	lost      func(c *guardCell, cause error) // reports a failed check or write; the guard is revoked before it returns
 	traced    atomic.Bool                     // whether a failed check has been traced; only the first one is
@@ -140,13 +140,14 @@ func (g RoleGuard) Context() context.Context {
 	return g.cell.ctx
 }
 
-// CheckGranted returns nil if the guard may raise its fence.
+// CheckGranted returns nil if the guard is valid, even if it may not write yet. That suffices for recording its epoch
+// in the database.
 func (g RoleGuard) CheckGranted() error { return g.check(GuardGranted) }
 
 // Check returns nil if the guard may write. Reconciliation and loops call it before every write.
 //
-// Check does not block. It compares the monotonic clock with the last confirmation itself, so a process that resumes
-// after a pause is refused even before any timer has fired.
+// Check does not block. It checks on the monotonic clock how long ago a quorum last confirmed the view, so a process
+// that resumes after a pause is refused even before any timer has fired.
 func (g RoleGuard) Check() error { return g.check(GuardFenced) }
 
 // CheckActive returns nil if the role's loops may run.

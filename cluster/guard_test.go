@@ -36,7 +36,7 @@ func TestZeroGuardFailsEveryCheck(t *testing.T) {
 	g.Lost(cluster.ErrFenced) // This must not panic, although there is no Service to tell.
 }
 
-func TestEachGuardStatePermitsOnlyItsOwnWork(t *testing.T) {
+func TestGuardPassesMoreChecksAsItsRoleStartsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.stop()
@@ -150,7 +150,7 @@ func TestAcquireRoleNeedsACommittedAssignmentToThisProcess(t *testing.T) {
 	})
 }
 
-func TestCurrentViewReportsItsFreshness(t *testing.T) {
+func TestCurrentViewReportsItsAgeAndWhetherItIsStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		var api cluster.Coordination = r.service

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-func TestHintsCoalesceAndNeverBlock(t *testing.T) {
+func TestChangeNotificationsAreCoalescedAndNeverBlock(t *testing.T) {
 	var h cluster.Hints
 	h.Notify() // There is no subscriber yet.
 	a, stopA := h.Subscribe()

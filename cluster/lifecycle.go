@@ -14,10 +14,10 @@ type lifecycle struct {
 	instance     grant          // the grant of the role instance in this process, or zero if there is none
 	phase        GuardState     // the instance's state; GuardRevoked while it is stopping
 	taken        bool           // whether the actor system knows of the instance, and so must report TreeEnded
-	highestEpoch fsm.Epoch      // the highest epoch that was minted or declined here; no epoch up to it is minted again
-	pending      pendingCommand // the command that replaces view.epoch if that epoch is spent
+	highestEpoch fsm.Epoch      // the highest epoch that got a guard or was declined here; no epoch up to it gets a guard again
+	pending      pendingCommand // the command that renews or releases view.epoch if this process may no longer use that epoch
 	proposal     proposalState  // the proposal of the pending command
-	exitOrdered  bool           // whether outExit has been emitted
+	exitOrdered  bool           // whether the process has already been told to exit because the instance hangs
 }
 
 // grant is one role's assignment in the committed view.
@@ -42,7 +42,7 @@ const (
 	commandRelease             // ReleaseRole: this process gives up the role
 )
 
-// proposalState describes the newest proposal for a spent epoch.
+// proposalState describes the newest proposal to renew or release an epoch that this process may no longer use.
 type proposalState struct {
 	epoch    fsm.Epoch
 	kind     commandKind
@@ -52,16 +52,16 @@ type proposalState struct {
 type eventKind uint8
 
 const (
-	evView        eventKind = iota // a newer view has arrived; sets grant
+	evView        eventKind = iota // a newer view has arrived; event.grant holds the role's assignment
 	evConfirmed                    // the view has been confirmed as current
 	evUnconfirmed                  // the view's confirmation has expired
-	evDecline                      // this process gives up the role and refuses further grants; sets code and reason
+	evDecline                      // this process gives up the role and refuses further grants; event.code and event.reason say why
 	evTaken                        // the actor system has learned of the instance
 	evFenced                       // the database refused the epoch
 	evUnknown                      // the outcome of a write is unknown
-	evRaised                       // the fence has been raised
+	evRaised                       // the database has accepted the epoch as the only one that may write
 	evActive                       // reconciliation has succeeded
-	evFailed                       // the instance cannot become or stay active; sets code and reason
+	evFailed                       // the instance cannot become or stay active; event.code and event.reason say why
 	evEnded                        // the instance's actors have terminated and its loops have returned
 	evOverdue                      // the instance did not stop within the stop timeout
 	evCommitted                    // the proposal was committed
@@ -86,7 +86,7 @@ const (
 	outRevoke                     // mark the guard inactive, cancel its context and invalidate its epoch
 	outPoison                     // ask for the instance to be stopped
 	outArmStop                    // schedule evOverdue after the stop timeout
-	outSpent                      // trace that the epoch is spent
+	outSpent                      // trace that the epoch is still assigned here but may no longer be used
 	outPropose                    // propose the pending command
 	outArmRetry                   // schedule evRetry after the backoff
 	outExit                       // log an error and exit the process
@@ -114,7 +114,9 @@ const (
 )
 
 // step returns the state that follows s after the event e, and the actions to take. The table shows the transitions by
-// the phase of the role instance, where "live" stands for granted, fenced or active.
+// the phase of the role instance, where "live" stands for granted, fenced or active. The phase "fenced" may write,
+// whereas the event "fenced" is a refused write. To mint is to create a guard, to poison is to ask an instance to stop,
+// and a spent epoch is one that is still assigned here but may no longer be used.
 //
 //	phase            event                                next      outputs                   the epoch is then
 //	none             a new epoch is ours, the view is     granted   mint                      in use
@@ -156,7 +158,8 @@ type transition struct {
 	out []output
 }
 
-// apply handles the event. The caller then calls settle.
+// apply makes the changes that are specific to the event. The caller must then call settle, which applies the rules
+// that are common to all events.
 func (m *transition) apply(e event) {
 	mine := m.live() && e.epoch == m.instance.epoch // the event concerns the guard that is in use
 	switch e.kind {
@@ -181,8 +184,8 @@ func (m *transition) apply(e event) {
 		}
 		command := pendingCommand{kind: commandBump}
 		if m.phase == GuardGranted {
-			// The fence in the database is above this epoch or has another owner. Renewing would eventually pass it,
-			// and so hide lost Raft state or a second fleet.
+			// The database has recorded a higher epoch or another owner, so release the role. Renewing it repeatedly
+			// would eventually exceed the recorded epoch, and so hide lost Raft state or a second fleet.
 			command = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
 		}
 		m.spend(causeFenced, command)
@@ -221,8 +224,8 @@ func (m *transition) apply(e event) {
 			return
 		}
 		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
-			// The view still shows this epoch, so the refusal is not caused by a lagging view. This member may not hold
-			// roles now.
+			// The view still shows this epoch, so the refusal is not caused by a lagging view. The member itself is not
+			// allowed to own roles now, so release the role.
 			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
 		m.proposal.inFlight = false
@@ -247,7 +250,7 @@ func (m *transition) settle() {
 		m.spend(causeDeclined, m.declined)
 	}
 	if m.phase == GuardRevoked && !m.taken {
-		m.forgetInstance() // The actor system never learned of it, so it will not report TreeEnded.
+		m.forgetInstance() // The actor system never learned of this instance, so it will not report that the instance has stopped.
 	}
 	fresh := m.view.ours && m.view.epoch > m.highestEpoch
 	switch {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestExplorerFindsInjectedBugs(t *testing.T) {
+func TestLifecycleModelCheckerFindsInjectedBugs(t *testing.T) {
 	dropping := func(kind outputKind) stepFunc {
 		return func(s lifecycle, e event) (lifecycle, []output) {
 			next, out := step(s, e)

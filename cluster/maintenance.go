@@ -81,8 +81,8 @@ func (g MaintenanceGuard) Act() Destructive { return g.act }
 // Node returns the member to remove for RemoveVoter, and zero for other operations.
 func (g MaintenanceGuard) Node() fsm.NodeID { return g.node }
 
-// Epoch returns the epoch that the permission depends on, which is the maintenance epoch or the epoch of the exclusive
-// operation. It returns 0 for the removal of a member that is Leaving.
+// Epoch returns the epoch of the maintenance state or exclusive operation that permits the destructive operation. It
+// returns 0 for the removal of a member that is Leaving.
 func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 
 // Check returns nil while the state that permitted the operation still holds. It returns ErrFenced once that state has

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestMaintenanceGuard(t *testing.T) {
+func TestDestructiveOperationIsPermittedOnlyInItsRequiredClusterState(t *testing.T) {
 	maintain := func(r *rig, s fsm.Maintenance) {
 		r.propose(fsm.SetMaintenance{ExpectedEpoch: r.engine.View().MaintenanceEpoch, State: s})
 	}
@@ -89,7 +89,7 @@ func TestMaintenanceGuard(t *testing.T) {
 	require.ErrorIs(t, cluster.MaintenanceGuard{}.Check(), cluster.ErrFenced, "the zero guard")
 }
 
-func TestExclusiveScopePermitsOnlyItsHolder(t *testing.T) {
+func TestCARotationIsRefusedWhileAnotherNodeHoldsItsLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		m := fsm.Member{Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: "other", Role: fsm.Learner,

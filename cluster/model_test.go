@@ -17,7 +17,7 @@ import (
 )
 
 // This test applies random events to both processes, and checks every guard after each step.
-func TestGuardsStaySafeUnderRandomEvents(t *testing.T) {
+func TestGuardInvariantsHoldUnderRandomEvents(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
 		sample.Reaching(noDeadline{t}, func(t *rapid.T) { guardMachine(t, done) },

@@ -1,4 +1,5 @@
-// This file proposes the renewal or release of a spent epoch, and retries until the view shows a later epoch.
+// This file proposes to renew or release a role whose current epoch this process may no longer use, and retries until
+// the view shows the change.
 
 package cluster
 
@@ -21,8 +22,8 @@ const (
 	maxRefusals = 5
 )
 
-// retryingProposal proposes one command for one spent epoch. All attempts share a request id, so the
-// command applies at most once.
+// retryingProposal proposes the renewal or release of one epoch that this process may no longer use. All attempts share
+// a request id, so the command applies at most once.
 type retryingProposal struct {
 	epoch    fsm.Epoch
 	kind     commandKind

@@ -23,7 +23,7 @@ type roleState struct {
 
 	mu         sync.Mutex
 	state      lifecycle
-	cell       *guardCell // the newest guard that was minted for the role
+	cell       *guardCell // the shared state of the newest guard that was created for the role
 	stop       deadline
 	retry      deadline
 	proposal   retryingProposal
@@ -45,7 +45,7 @@ func newRoleState(s *Service, role fsm.Role, runnable []fsm.Role) *roleState {
 	return rs
 }
 
-// feed handles an event that did not come from a guard.
+// feed passes an event to the role's lifecycle. Failures that are reported through a guard go to lost instead.
 func (s *roleState) feed(e event) { s.handle(e, nil, nil) }
 
 // lost handles a failure that was reported through a guard. The guard is revoked by the time lost returns.
@@ -61,7 +61,7 @@ func (s *roleState) lost(c *guardCell, why error) {
 }
 
 // handle processes one event and sends the resulting notifications. If the event was reported through a guard, from is
-// that guard's cell and why is the reported error. Otherwise both are nil.
+// that guard's shared state and why is the reported error. Otherwise both are nil.
 func (s *roleState) handle(e event, from *guardCell, why error) {
 	exit, moved := s.advance(e, from, why)
 	if moved {
@@ -96,8 +96,8 @@ func (s *roleState) advance(e event, from *guardCell, why error) (exit string, m
 	return exit, next.wanted() != before
 }
 
-// execute performs one output. If it revokes a guard, why becomes the cause of the guard's context. It is nil unless
-// the event was reported through a guard.
+// execute performs one action that step has returned. If the action revokes a guard, the guard's context is cancelled
+// with the error why, which is nil unless the event was reported through a guard.
 func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
@@ -114,7 +114,8 @@ func (s *roleState) execute(o output, e event, why error) {
 		}
 		s.revoke(o.cause, why)
 	case outPoison:
-		// There is nothing to do here: Desired is derived from the state, and handle notifies the actor system.
+		// The instance is stopped elsewhere: Desired no longer returns its epoch, and handle notifies the actor system
+		// of that.
 	case outArmStop:
 		s.stop = deadline{o.epoch, s.service.now().Add(s.service.stopTimeout)}
 		signal(s.service.wake)
@@ -148,8 +149,8 @@ func (s *roleState) mint() {
 
 // revoke invalidates all copies of the guard in three steps: it marks the guard inactive, cancels its context and
 // invalidates its epoch. Marking comes first, so that code which the cancellation wakes can never pass a check. The
-// cell is read back after each step, and those observations are traced only at the end, so that a slow disk cannot
-// delay a step.
+// guard's state is read back after each step. Those observations are written to the trace only at the end, so that a
+// slow disk cannot delay a step.
 func (s *roleState) revoke(c cause, why error) {
 	cell := s.cell
 	seen := revocation{cell: cell, now: s.service.now}
@@ -166,7 +167,7 @@ func (s *roleState) revoke(c cause, why error) {
 	s.service.log.Info("role revoked", "role", s.role, "epoch", cell.epoch, "cause", c, "err", why)
 }
 
-// revocation records the order in which the steps of revoke became visible in a cell.
+// revocation records, for the trace, the order in which the three steps of revoke took effect on a guard.
 type revocation struct {
 	cell  *guardCell
 	now   func() time.Time
@@ -178,9 +179,9 @@ type observedStep struct {
 	at   time.Time
 }
 
-// observe records the steps that have taken effect since its last call. It checks the last step first on purpose. If
-// two steps have no observation between them, they are then recorded in the wrong order, so a test cannot pass on an
-// order that was never observed.
+// observe records the steps that have taken effect since its last call. It checks them in reverse order on purpose. If
+// two steps took effect with no call in between, their true order is unknown; recording them reversed makes a test of
+// the order fail instead of passing by luck.
 func (r *revocation) observe() {
 	at := r.now()
 	record := func(kind trace.Kind, done bool) {
@@ -258,7 +259,7 @@ func (s *roleState) status() (RoleStatus, bool) {
 		st.Epoch, st.State = s.state.instance.epoch, s.state.phase
 	case s.state.spent():
 		st.Epoch, st.State = s.state.view.epoch, GuardRevoked
-	case s.state.view.ours: // The grant waits for a confirmation, or for the previous instance to stop.
+	case s.state.view.ours: // The role is assigned here, but gets no guard until the view is confirmed and the previous instance has stopped.
 		st.Epoch, st.State = s.state.view.epoch, GuardNone
 	case s.state.instance.epoch != 0:
 		st.Epoch, st.State = s.state.instance.epoch, GuardRevoked

@@ -18,7 +18,7 @@ import (
 // These are the intervals and limits of the Service.
 const (
 	// reloadInterval is the longest time until the Service sees a view whose notification was lost. The delay is safe,
-	// because the fence refuses the writes of a role that was reassigned meanwhile.
+	// because PostgreSQL refuses the former owner's writes for a role that was reassigned meanwhile.
 	reloadInterval = 500 * time.Millisecond
 	// unconfirmedPoll is how often the Service checks for a confirmation while the view is unconfirmed and a role is
 	// waiting for it.
@@ -186,10 +186,11 @@ func (p *seenView) newer(v View) bool {
 	return true
 }
 
-// refresh applies the current confirmation and view, and returns the time until the next deadline.
+// refresh tells every role's lifecycle about the newest view and whether it is still confirmed, and returns the time
+// until the next deadline.
 func (s *Service) refresh(seen *seenView) time.Duration {
-	// Read the confirmation before the view, so that the view is at least as new as the one that was confirmed. An
-	// expired confirmation revokes the guards before anything else happens.
+	// Read the time of the last confirmation before reading the view, so that the view is at least as new as the one
+	// that was confirmed. An expired confirmation revokes the guards before anything else happens.
 	now, confirmed := s.now(), s.backend.Confirmed()
 	age := now.Sub(confirmed)
 	view := s.backend.View()
@@ -210,7 +211,7 @@ func (s *Service) refresh(seen *seenView) time.Duration {
 		next = min(next, rs.fire(now))
 	}
 	switch {
-	case len(s.Status()) == 0: // No role here needs confirmations, and a new grant causes a notification.
+	case len(s.Status()) == 0: // This node owns no role, so it need not poll; a new grant will send a notification.
 	case age > bound:
 		next = min(next, unconfirmedPoll)
 	default:

@@ -22,7 +22,7 @@ var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", 
 
 // Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its instance stops.
 // Exactly one command is committed for each spent epoch.
-func TestStopOrderForEveryCause(t *testing.T) {
+func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 	const (
 		nothing = iota
 		bump
@@ -132,7 +132,7 @@ func count(kinds []trace.Kind, k trace.Kind) (n int) {
 	return n
 }
 
-func TestUnconfirmedGuardIsRevokedWithoutACheck(t *testing.T) {
+func TestIdleGuardIsRevokedWhenTheNodeLosesContactWithTheQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -148,7 +148,7 @@ func TestUnconfirmedGuardIsRevokedWithoutACheck(t *testing.T) {
 	})
 }
 
-func TestGrantWaitsForAConfirmedView(t *testing.T) {
+func TestAssignedRoleDoesNotStartUntilAQuorumConfirmsTheView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.cut()
@@ -172,7 +172,7 @@ func (r *rig) cut() {
 }
 
 // The proposal is lost before the commit, its reply is lost after the commit, or it is refused.
-func TestRetriedRenewalIsCommittedOnce(t *testing.T) {
+func TestRetriedRoleRenewalIsCommittedOnlyOnce(t *testing.T) {
 	timeout := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-005", Message: "no answer", OutcomeUnknown: true}
 	for name, disturb := range map[string]func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error){
 		"never sent": func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) {
@@ -220,7 +220,7 @@ func TestRetriedRenewalIsCommittedOnce(t *testing.T) {
 }
 
 // The command is committed, but this node learns of it late.
-func TestRenewalWaitsForALaggingView(t *testing.T) {
+func TestRoleRenewalIsNotRepeatedWhileTheLocalViewLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -264,7 +264,7 @@ func TestRoleIsReleasedWhenItsRenewalIsRefused(t *testing.T) {
 	})
 }
 
-func TestRoleIsReleasedWhenItsFenceCannotBeRaised(t *testing.T) {
+func TestRoleIsReleasedWhenTheDatabaseRejectsItsNewEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.raise = func(g cluster.RoleGuard) error {
@@ -280,7 +280,7 @@ func TestRoleIsReleasedWhenItsFenceCannotBeRaised(t *testing.T) {
 	})
 }
 
-func TestServiceFollowsTheViewWithoutNotifications(t *testing.T) {
+func TestServicePollsForRoleChangesWhenNotificationsAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(e *engine, _ *cluster.ServiceConfig) { e.deaf = true })
 		for range 5 {
@@ -294,7 +294,7 @@ func TestServiceFollowsTheViewWithoutNotifications(t *testing.T) {
 }
 
 // The leader then learns of it immediately, and does not have to wait for a timeout.
-func TestRoleThatIsNotRunHereIsReleased(t *testing.T) {
+func TestRoleThatThisProcessCannotRunIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })
 		r.active(scheduler)

@@ -45,7 +45,7 @@ func TestNextEpochWaitsForThePreviousInstanceToStop(t *testing.T) {
 }
 
 // After the stop timeout, the Service logs an error and calls Exit once.
-func TestHungInstanceExitsTheProcess(t *testing.T) {
+func TestProcessExitsWhenARoleInstanceDoesNotStopInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -63,7 +63,7 @@ func TestHungInstanceExitsTheProcess(t *testing.T) {
 	})
 }
 
-func TestInstanceThatDiesGetsANewEpoch(t *testing.T) {
+func TestRoleGetsANewEpochWhenItsInstanceDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		g := r.active(scheduler)
@@ -76,7 +76,7 @@ func TestInstanceThatDiesGetsANewEpoch(t *testing.T) {
 	})
 }
 
-func TestInstanceThatWasNeverRequestedNeedsNoReport(t *testing.T) {
+func TestServiceDoesNotWaitForARoleInstanceThatNeverStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.stop() // Nothing calls Desired from now on.

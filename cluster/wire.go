@@ -41,7 +41,7 @@ var permanentRejections = map[string]bool{
 // the transport, and unknown codes do not prove that.
 func Settles(err error, c fsm.Command) bool {
 	if _, begins := c.(fsm.StartExclusiveOperation); begins {
-		return false // This command names no expected epoch, so a later attempt may be accepted.
+		return false // The command expects no particular epoch, so a later attempt may still be accepted.
 	}
 	var e *Error
 	return errors.As(err, &e) && permanentRejections[e.Code]

@@ -56,15 +56,15 @@ func Catalog() []Case {
 		},
 		{
 			mutant.GuardOutlivesLease, "an owner that is cut off goes on",
-			Test{"cluster", "^TestStopOrderForEveryCause$/^link_cut_for_a_second$"},
+			Test{"cluster", "^TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause$/^link_cut_for_a_second$"},
 		},
 		{
 			mutant.CancelBeforeInactive, "work that a revocation wakes still passes the guard's check",
-			Test{"cluster", "^TestStopOrderForEveryCause$/^vacated$"},
+			Test{"cluster", "^TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause$/^vacated$"},
 		},
 		{
 			mutant.InvalidateBeforeCancel, "an epoch is invalid while its work has not been told to stop",
-			Test{"cluster", "^TestStopOrderForEveryCause$/^vacated$"},
+			Test{"cluster", "^TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause$/^vacated$"},
 		},
 		{
 			mutant.LoopNotJoined, "loops of two epochs of a role run at a time",
