@@ -1,5 +1,5 @@
-// This file announces this process to the cluster. It founds the cluster on bootstrap, and commits a new incarnation
-// after each start.
+// This file announces this process to the cluster. It creates the cluster on bootstrap, and after each start commits
+// the id of the new process (its incarnation).
 
 package raftnode
 
@@ -45,7 +45,7 @@ func (c *contact) announceLoop() {
 					c.cfg.Logger.Warn("the cluster does not accept this process as a member", "command", command.Kind(), "error", err)
 				}
 				retry.Reset()
-				continue // Check the view that includes this entry.
+				continue // Start over with the view that includes the entry that was just committed.
 			}
 			c.cfg.Logger.Debug("announcement not committed yet", "error", err)
 			wait = retry.Next()
@@ -62,9 +62,9 @@ func (c *contact) announceLoop() {
 	}
 }
 
-// loggedAnnouncement slows down the retries of an announcement that reached the log but had no effect. A rejected
-// command is also a log entry, so it changes the view and wakes announceLoop, which would otherwise propose it again
-// immediately.
+// loggedAnnouncement slows down the retries of a proposal of this node's member entry that reached the Raft log but had
+// no effect. A rejected command is also a log entry, so it changes the view and wakes announceLoop, which would
+// otherwise propose it again immediately.
 type loggedAnnouncement struct {
 	command fsm.Command
 	count   int
@@ -94,8 +94,8 @@ func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 	want := c.cfg.Member
 	if !v.Initialised() {
-		// A node can lead an uninitialised cluster only if it was bootstrapped. That includes a node that crashed
-		// between the bootstrap and InitCluster.
+		// A node can lead an uninitialised cluster only if it was bootstrapped. So the leader may propose InitCluster
+		// even without Config.Bootstrap, which covers a crash between the bootstrap and InitCluster.
 		if _, leads := c.leadership.established(); !leads {
 			return nil
 		}
@@ -124,7 +124,7 @@ func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Comman
 // just founded activates versions automatically, up to the latest one that it supports. An upgraded cluster never does,
 // because activation makes a downgrade impossible.
 func (c *contact) activation(v fsm.View) fsm.Command {
-	next := max(v.Feature+1, fsm.Feature2) // A founder that supports only version 1 activates nothing.
+	next := max(v.Feature+1, fsm.Feature2) // Start at version 2, so that a build that supports only version 1 activates nothing.
 	if _, leads := c.leadership.established(); !leads || !c.founded || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}

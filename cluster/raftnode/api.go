@@ -16,7 +16,8 @@ func (n *Node) Self() cluster.Identity { return n.cfg.Self }
 
 func (n *Node) String() string { return fmt.Sprintf("raft node %s", n.cfg.Self.Node) }
 
-// Failure is why this node gave up coordination; nil while it has not.
+// Failure returns the fatal error after which this node stopped leading and confirming its view, or nil if there has
+// been none.
 func (n *Node) Failure() error {
 	if e := n.life.failure.Load(); e != nil {
 		return e
@@ -24,8 +25,8 @@ func (n *Node) Failure() error {
 	return nil
 }
 
-// Fresh reports whether this node belongs to no cluster yet. It then has no entry and no snapshot, and must be
-// bootstrapped or join.
+// Fresh reports whether this node belongs to no cluster yet. Such a node has no log entry and no snapshot, and must
+// either be bootstrapped or join a cluster.
 func (n *Node) Fresh() bool {
 	return n.lib.lastIndex() == 0 && !n.replica.view().Initialised()
 }
@@ -53,8 +54,8 @@ func (n *Node) LinearizableView(ctx context.Context) (cluster.View, error) {
 // Changes implements [cluster.Backend]. A change of leadership also sends a notification.
 func (n *Node) Changes() (<-chan struct{}, func()) { return n.life.changes.Subscribe() }
 
-// Observe makes v this node's view. From then on the node proposes nothing. Only an observer calls it: Raft never
-// contacts an observer, so its own state stays empty.
+// Observe makes v this node's view. From then on the node proposes nothing. It is meant for an observer, a member that
+// fetches views from the leader because it does not receive the Raft log.
 func (n *Node) Observe(v cluster.View) { n.life.observe(v) }
 
 // Confirmed implements [cluster.Backend].
@@ -87,7 +88,7 @@ func (n *Node) SetReporter(f func() cluster.HealthReport) { n.contact.reporter.S
 // Reports implements [cluster.Backend].
 func (n *Node) Reports() []cluster.NodeReport { return n.contact.allReports() }
 
-// Suffrage returns the newest configuration in this node's log. It does not block.
+// Suffrage returns the voters and nonvoters of the newest Raft configuration in this node's log. It does not block.
 func (n *Node) Suffrage() Suffrage { return n.lib.suffrage() }
 
 // CommittedSuffrage returns the newest configuration that this node knows to be committed, or an empty one if it knows
@@ -125,12 +126,12 @@ func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.se
 // State returns a copy of the newest committed state. It is empty on an observer.
 func (n *Node) State() *fsm.State { return n.replica.machine.shared.Load().Clone() }
 
-// Opened is the position that the store had when this process opened it.
+// Opened returns the Raft position that the store had when this process opened it.
 func (n *Node) Opened() Position {
 	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
 }
 
-// Durable is a position that the store has reached on disk and can never fall behind.
+// Durable returns a Raft position that is safely on disk, so the store will have at least that position after a crash.
 func (n *Node) Durable() Position {
 	return Position{Term: n.lib.term(), Index: n.replica.view().Index}
 }
@@ -138,8 +139,8 @@ func (n *Node) Durable() Position {
 // LastIndex returns the index of the newest entry in this node's log.
 func (n *Node) LastIndex() uint64 { return n.lib.lastIndex() }
 
-// CommitIndex is the last entry that this node knows to be committed.
+// CommitIndex returns the index of the last entry that this node knows to be committed.
 func (n *Node) CommitIndex() uint64 { return n.lib.commitIndex() }
 
-// SnapshotFailures is how many snapshots this process began, to take or to install, and did not complete.
+// SnapshotFailures returns how many snapshots this process has failed to take or to install.
 func (n *Node) SnapshotFailures() uint64 { return n.replica.snapshotFailures.Load() }

@@ -33,8 +33,8 @@ func (p SnapshotPolicy) withDefaults() SnapshotPolicy {
 	return p
 }
 
-// volume counts the log bytes written since the last snapshot. The library
-// counts entries only, and entries differ in size by two orders of magnitude.
+// logGrowth counts the log bytes written since the last snapshot. That is needed because the Raft library counts
+// entries only, and entries differ in size by two orders of magnitude.
 type logGrowth struct {
 	limit uint64
 	bytes atomic.Uint64
@@ -58,7 +58,7 @@ func (v *logGrowth) wrote(entries []*raft.Log) {
 func (v *logGrowth) reset() { v.bytes.Store(0) }
 
 // compaction takes the snapshots that are due by time or by the size of the log. The library itself takes those that
-// are due by the number of entries. No other part refers to it.
+// are due by the number of entries. No other component of the node refers to compaction.
 type compaction struct {
 	replica *replica
 	lib     *library

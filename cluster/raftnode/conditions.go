@@ -1,4 +1,5 @@
-// This file defines the conditions that the monitor publishes, and derives the operator's messages from them.
+// This file defines the summary of a node's health that the monitor publishes, and derives the operator's messages from
+// it.
 
 package raftnode
 
@@ -12,26 +13,29 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/vitals"
 )
 
-// conditions is the result of one evaluation by the monitor. It is immutable once published. The parts of a node base
-// their decisions on its typed fields, and never on the messages in public.
+// conditions is a summary of the node's health, which the monitor computes periodically. It is immutable once
+// published. Decisions must be based on its typed fields, and never on the human-readable messages in the field public.
 type conditions struct {
-	// measurements are this node's own, which it sends to the leader with each ping.
+	// measurements are this node's own health measurements, which it sends to the leader with each ping.
 	measurements reports.Measurements
-	// timers are the adapted timers, and trouble is the evidence from which they were computed.
+	// timers are the Raft timeouts after adjustment for slow disks and pauses, and trouble holds the measurements from
+	// which they were computed.
 	timers  adaptive.Timers
 	trouble adaptive.Trouble
-	// grace is how much older than cluster.ConfirmationBound the confirmation of the view may be.
+	// grace is added to cluster.ConfirmationBound, which is how long this node trusts its view after a quorum last
+	// confirmed it.
 	grace time.Duration
 	disk  vitals.DiskHealth
-	// sick names the daemon that the leader has found to be sick, if there is one.
+	// sick names the daemon, if any, that the leader has found to be much slower than the others.
 	sick vitals.Diagnosis
 
-	// public is the same information in the form that views carry. It is set by conditionBoard.publish.
+	// public holds the same information as a cluster.Condition, for inclusion in views. It is set by
+	// conditionBoard.publish.
 	public cluster.Condition
 }
 
-// conditionBoard holds the current conditions. The monitor writes it and the other parts read it, so they need no
-// reference to the monitor.
+// conditionBoard holds the latest summary of the node's health. The monitor writes it and the other parts read it, so
+// they need no reference to the monitor.
 type conditionBoard struct{ latest atomic.Pointer[conditions] }
 
 func newConditionBoard(configured Timers) *conditionBoard {
@@ -42,7 +46,8 @@ func newConditionBoard(configured Timers) *conditionBoard {
 
 func (b *conditionBoard) current() *conditions { return b.latest.Load() }
 
-// publish derives the messages of c, makes it the current conditions, and returns the result.
+// publish fills in the human-readable messages of c, stores c for other goroutines to read, and returns the stored
+// value.
 func (b *conditionBoard) publish(c conditions) *conditions {
 	c.public = cluster.Condition{
 		Grace:     c.grace,

@@ -41,7 +41,8 @@ type adaptiveTransport interface {
 
 var _ adaptiveTransport = (*rafttransport.Transport)(nil)
 
-// Control sends and serves calls of the control family. transport.Endpoint implements it.
+// Control sends and serves the RPCs between nodes that are not Raft's own, such as pings and forwarded proposals.
+// transport.Endpoint implements it.
 type Control interface {
 	Call(ctx context.Context, to fsm.NodeID, family transport.Family, method string, req, resp any) error
 	Handle(family transport.Family, method string, h transport.Handler)
@@ -53,7 +54,7 @@ type Config struct {
 	// Member is this node's description of itself. Role and State are ignored.
 	Member      fsm.Member
 	Dir         string // holds only the log, the stable store and the snapshots
-	IdentityDir string // holds the identity marker and the high-water mark
+	IdentityDir string // holds the files that record which node owns the store and how far its log had advanced
 	Transport   RaftTransport
 	Control     Control
 	Timers      Timers // the zero value means DefaultTimers
@@ -80,7 +81,8 @@ type Config struct {
 	// every entry and every restored snapshot. It is nil in production.
 	Applied func(index uint64, hash [32]byte)
 
-	// These test hooks can block an apply or a write of the high-water mark. They are nil in production.
+	// These test hooks can block an apply, or a write of the file that records the applied index (the high-water mark).
+	// They are nil in production.
 	beforeApply, beforeMark func()
 }
 
@@ -102,7 +104,8 @@ func (c *Config) setDefaults() error {
 	if c.Timers == (Timers{}) {
 		c.Timers = DefaultTimers()
 	}
-	// The default lease must not exceed a shortened heartbeat timeout.
+	// The leader's lease must not exceed the heartbeat timeout, so shorten the default lease if only the heartbeat
+	// timeout was lowered.
 	if c.Timers.LeaderLeaseTimeout == DefaultTimers().LeaderLeaseTimeout {
 		c.Timers.LeaderLeaseTimeout = min(c.Timers.LeaderLeaseTimeout, c.Timers.HeartbeatTimeout)
 	}

@@ -27,8 +27,8 @@ type answer struct {
 	index uint64
 }
 
-// at returns the time of the newest proof, or the zero time if there is none. It takes no lock, because guards call it
-// on every use.
+// at returns the latest time at which the view is known to have been current, or the zero time if there is none. It
+// takes no lock, because guards call it on every use.
 func (c *confirmation) at() time.Time {
 	if t := c.newest.Load(); t != nil {
 		return *t
@@ -36,7 +36,7 @@ func (c *confirmation) at() time.Time {
 	return time.Time{}
 }
 
-// raise records a proof for time t, unless there is a newer one.
+// raise records that the view was current at time t, unless a later time is already recorded.
 func (c *confirmation) raise(t time.Time) {
 	for {
 		old := c.newest.Load()
@@ -49,9 +49,10 @@ func (c *confirmation) raise(t time.Time) {
 	}
 }
 
-// answered records an answer. The applied argument is the applied index that the caller read before the call. When the
-// queue is full, only its last slot is replaced. The oldest answers are kept because their index is applied first;
-// otherwise a steady load could evict every answer before it became a proof.
+// answered records a reply that will confirm the view once this node has applied the log up to the reply's index. The
+// applied argument is the applied index that the caller read before the call. When the queue is full, only its last
+// slot is replaced. The oldest answers are kept because their index is applied first; otherwise a steady load could
+// evict every answer before its index was applied.
 func (c *confirmation) answered(a answer, applied uint64) {
 	if a.index <= applied || a.at.IsZero() {
 		c.raise(a.at)
@@ -74,7 +75,8 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.waiting = append(c.waiting, a)
 }
 
-// appliedTo turns the queued answers up to index into proofs.
+// appliedTo records that the log has been applied up to index, and confirms the view for each queued reply that was
+// waiting for that.
 func (c *confirmation) appliedTo(index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,6 +9,6 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/conformance"
 )
 
-func TestBackendConformance(t *testing.T) {
+func TestNodePassesTheBackendConformanceSuite(t *testing.T) {
 	conformance.Backend(t, func(t *testing.T) cluster.Backend { return newFleet(t).add().start(bootstrap, alone) })
 }

@@ -31,7 +31,8 @@ type contact struct {
 	reports *reports.Store
 	// reporter is the function that was passed to Node.SetReporter.
 	reporter atomic.Pointer[func() cluster.HealthReport]
-	// assessed is this node's own assessment while it leads, and otherwise the one from the leader's last reply.
+	// assessed is the leader's latest assessment of the members' health. A leader computes it, and a follower takes it
+	// from the reply to its last ping.
 	assessed atomic.Pointer[datedAssessment]
 	// founded is set once this process has proposed InitCluster. Only announceLoop uses it.
 	founded bool
@@ -73,7 +74,8 @@ func (c *contact) confirmedAt() time.Time {
 		if soleVoter := len(voters) == 1 && voters[0] == c.cfg.Self.Node; !soleVoter {
 			at = c.cfg.Transport.Confirmed(l.Term, voters)
 		}
-		// Only this leader commits in its term, so its current commit index covers everything committed at that time.
+		// Use the current commit index. Only this leader commits in its term, so that index covers everything that was
+		// committed when the majority acknowledged.
 		c.confirmation.answered(answer{at: at, index: c.lib.commitIndex()}, c.replica.machine.passed.Load())
 	}
 	return c.confirmation.at()
@@ -97,7 +99,8 @@ func (c *contact) report() cluster.HealthReport {
 	r.AppliedIndex = view.Index
 	r.DiskFault = c.conditions.current().public.DiskFault
 	if view.Feature < fsm.LatestFeature() {
-		// An older build cannot decode the roles of later feature versions.
+		// Leave out roles whose feature version is not active yet, because a leader with an older build could not
+		// decode them.
 		inactive := func(role fsm.Role) bool { return role.Feature() > view.Feature }
 		r.RunnableRoles = slices.DeleteFunc(slices.Clone(r.RunnableRoles), inactive)
 		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(s cluster.RoleStatus) bool { return inactive(s.Role) })
@@ -117,7 +120,8 @@ func (c *contact) allReports() []cluster.NodeReport {
 	return append(all, cluster.NodeReport{HealthReport: c.report(), Received: c.cfg.Now()})
 }
 
-// assess computes the leader's assessment from the members' reports and this node's own measurements.
+// assess decides which daemon, if any, is too slow or has paused recently, from the members' reports and this node's
+// own measurements.
 func (c *contact) assess(own reports.Measurements, now time.Time) {
 	self := reports.Report{NodeReport: cluster.NodeReport{HealthReport: c.report(), Received: now}, Measurements: own}
 	c.setAssessment(reports.Assess(c.replica.view(), append(c.reports.List(), self), now), now)
@@ -127,7 +131,7 @@ func (c *contact) setAssessment(a reports.Assessment, at time.Time) {
 	c.assessed.Store(&datedAssessment{a, at})
 }
 
-// assessment returns the leader's newest assessment, or a zero one if that has expired.
+// assessment returns the leader's newest assessment of the members' health, or a zero one if that has expired.
 func (c *contact) assessment(now time.Time) reports.Assessment {
 	if a := c.assessed.Load(); a != nil && now.Sub(a.at) <= reports.AssessmentLife {
 		return a.Assessment

@@ -193,6 +193,6 @@ func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...s
 	})
 }
 
-func TestDamagedFiles(t *testing.T) {
+func TestNodeDetectsOrToleratesDamagedRaftFiles(t *testing.T) {
 	runDamage(t, 3, 2, 1, 5, slices.Sorted(maps.Keys(fileClasses))...)
 }

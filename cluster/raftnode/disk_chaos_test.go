@@ -40,7 +40,7 @@ func recordSuite(t *testing.T) *record.Suite {
 	return record.Begin(t, "disk")
 }
 
-func TestChaosPowerCut(t *testing.T) {
+func TestChaosPowerCutLosesNoAcknowledgedWrite(t *testing.T) {
 	const records, points = 4, 50
 	counts := recordSuite(t)
 	seed := chaosSeed(t)
@@ -56,7 +56,7 @@ func TestChaosPowerCut(t *testing.T) {
 	counts.Add("power cut", records*points)
 }
 
-func TestChaosDamagedFiles(t *testing.T) {
+func TestChaosDamagedFilesAreDetectedOrTolerated(t *testing.T) {
 	const flips, cuts, rejoins = 100, 50, 1
 	counts := recordSuite(t)
 	seed := chaosSeed(t)
@@ -69,7 +69,7 @@ func TestChaosDamagedFiles(t *testing.T) {
 	}
 }
 
-func TestChaosDiskFails(t *testing.T) {
+func TestChaosDiskFailsWithoutLosingAcknowledgedWrites(t *testing.T) {
 	const positions = 3
 	counts := recordSuite(t)
 	rng := rand.New(rand.NewPCG(chaosSeed(t), 1))
@@ -85,7 +85,7 @@ func TestChaosDiskFails(t *testing.T) {
 
 // A disk is slow or hangs for a random time. Leadership must either stay or move within the watchdog's limit, no other
 // node may start an election, and the replicas must stay equal.
-func TestChaosSlowDisks(t *testing.T) {
+func TestChaosSlowDisksCauseNoNeedlessElection(t *testing.T) {
 	const times = 20
 	counts := recordSuite(t)
 	rng := rand.New(rand.NewPCG(chaosSeed(t), 2))
@@ -109,7 +109,7 @@ func TestChaosSlowDisks(t *testing.T) {
 
 // The node's file system fills up and later has space again. The node must continue without a restart, and keep
 // everything that was acknowledged before, during and after.
-func TestChaosFileSystemFull(t *testing.T) {
+func TestChaosFileSystemFullLosesNoAcknowledgedWrite(t *testing.T) {
 	counts := recordSuite(t)
 	dir := t.TempDir()
 	raftDir := driverConfig(dir).Dir
@@ -118,7 +118,7 @@ func TestChaosFileSystemFull(t *testing.T) {
 	n.awaitAcks(t, 50)
 	ballast := filepath.Join(raftDir, "ballast")
 	if !mounted {
-		t.Log("no file system of its own: mounting is not allowed here; TestChaosDiskFails has the fault")
+		t.Log("no file system of its own: mounting is not allowed here; TestChaosDiskFailsWithoutLosingAcknowledgedWrites has the fault")
 	} else {
 		f, err := os.Create(ballast)
 		require.NoError(t, err)

@@ -187,7 +187,7 @@ func slowLeader(t *testing.T, each time.Duration) {
 	})
 }
 
-func TestStorageStallMovesLeadershipWithinTheBound(t *testing.T) { hungLeader(t, 2*time.Second) }
+func TestLeaderWithAHungDiskIsReplacedInTime(t *testing.T) { hungLeader(t, 2*time.Second) }
 
 // hungLeader makes the leader's disk hang for far longer than the watchdog's limit.
 func hungLeader(t *testing.T, limit time.Duration) {
@@ -217,7 +217,7 @@ func hungLeader(t *testing.T, limit time.Duration) {
 
 // A leader whose disk hangs must refuse to transfer leadership. The library would start the transfer only after the
 // write, and would never answer if it was stopped before then.
-func TestLeaderWithAHungDiskRefusesToTransfer(t *testing.T) {
+func TestLeaderWithAHungDiskRefusesToTransferLeadership(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
 		disks[leader.id].hangOnce(t, leader.node)
@@ -335,7 +335,7 @@ func TestFailureToGrowTheLogIsAStorageFailure(t *testing.T) {
 	}
 }
 
-func TestOnlyUnsyncedFullDiskErrorsAreRetried(t *testing.T) {
+func TestDiskFullErrorIsRetriedOnlyIfNothingWasSynced(t *testing.T) {
 	require.True(t, spaceMayReturn(diskFull))
 	require.True(t, spaceMayReturn(errors.Join(&fs.PathError{Op: "write", Err: syscall.EDQUOT})))
 	require.False(t, spaceMayReturn(diskFailed))

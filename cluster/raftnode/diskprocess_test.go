@@ -228,7 +228,7 @@ func (c diskCase) run(t *testing.T, later int) {
 
 func acksIn(events []disk.Event) int { k, _ := acksOf(events); return k }
 
-func TestNodeProcessHandlesEachDiskFault(t *testing.T) {
+func TestNodeProcessExitsOrRecoversAfterInjectedDiskErrors(t *testing.T) {
 	for _, name := range []string{"store: it cannot be made", "log: a sync fails once", "log: no space for a while", "snapshot: its directory fails"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

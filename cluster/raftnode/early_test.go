@@ -18,7 +18,7 @@ import (
 // required silence, the suspicion votes and one election.
 const earlyBound = 350 * time.Millisecond
 
-func TestLeaderCrashCausesAnEarlyElection(t *testing.T) {
+func TestLeaderCrashTriggersAnElectionBeforeTheTimeout(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		learner := w.join()
 		old, term := w.leader(), w.term()
@@ -126,7 +126,7 @@ func requireOnlyVotersTestify(t *testing.T, w *wires, leader, follower, learner 
 }
 
 // An append that arrives after the last check shows that the leader is alive, and must cancel the campaign.
-func TestLateAppendCancelsAnEarlyElection(t *testing.T) {
+func TestAppendFromTheLeaderCancelsAnEarlyElection(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		follower := f.others(f.leader())[0]
 		engine := follower.node.election

@@ -59,8 +59,9 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// An older build never waits long enough for a slow vote, and each vote for it postpones this node's own
-		// campaign. That campaign begins within three heartbeat timeouts.
+		// A candidate with an older build times out before a slow disk has stored the vote, so it cannot win, yet each
+		// vote for it postpones this node's own campaign. Refuse for three heartbeat timeouts, within which that
+		// campaign begins.
 		return age < 3*current.timers.Heartbeat
 	}
 	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
@@ -79,7 +80,8 @@ func (e *election) Standing() early.Standing {
 		}
 		s.Appended = later(e.cfg.Transport.Heard(leader), e.lib.lastContact())
 		if e.replica.log.logWrite.since.Load() != nil {
-			// An append is being written. It will change the log position, and with it the choice of the candidate.
+			// Entries from the leader are being written, so report an append as of now. The write will change this
+			// node's log position, which decides which voter should be the candidate.
 			s.Appended = e.cfg.Now()
 		}
 	}

@@ -9,10 +9,10 @@ import (
 
 // These errors are returned by Open, Propose and the methods that change the membership.
 var (
-	// ErrStoreBackwards means that the log store is older than this node's marks say it was, as after restoring a
-	// backup.
+	// ErrStoreBackwards means that the log store is older than the position that this node last recorded in its
+	// identity directory, as after restoring a backup.
 	ErrStoreBackwards = storage.ErrStoreBackwards
-	// ErrStoreUnmarked means that the log store holds state, but the identity marker is missing.
+	// ErrStoreUnmarked means that the log store holds state, but the file that names its node and cluster is missing.
 	ErrStoreUnmarked = storage.ErrStoreUnmarked
 	// ErrStoreStalled means that a log write has taken too long.
 	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a log write hangs",

@@ -82,7 +82,7 @@ func TestFollowerForwardsProposalsToTheLeader(t *testing.T) {
 	})
 }
 
-func TestForwardIsAuthorisedByCertificate(t *testing.T) {
+func TestForwardedProposalIsAuthorisedByTheSendersCertificate(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m, o := f.others(leader)[0], f.others(leader)[1]
@@ -150,7 +150,7 @@ func TestLeaderOnlyCommandsAreNeverForwarded(t *testing.T) {
 	})
 }
 
-func TestIsolatedLeaderReportsAnUnknownOutcome(t *testing.T) {
+func TestProposalOnAnIsolatedLeaderHasAnUnknownOutcome(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		leader.connect(false)
@@ -189,7 +189,7 @@ func TestProposalFailsWithoutAQuorum(t *testing.T) {
 }
 
 // A node counts as the leader only after it has applied everything that was committed before its election.
-func TestBarrierBeforeLeadership(t *testing.T) {
+func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		commit := f.propose(leader.node, fsm.SetMaintenance{State: fsm.NoScheduling})
@@ -241,7 +241,7 @@ func TestBarrierBeforeLeadership(t *testing.T) {
 
 // A leader whose state machine hangs is still acknowledged by its followers, but its view is out of date. Until it
 // catches up, it must confirm neither its own view nor theirs.
-func TestLeaderThatDoesNotApplyGoesStale(t *testing.T) {
+func TestViewsBecomeStaleWhileTheLeadersStateMachineHangs(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		bubble(t, 0, func(t *testing.T, f *fleet) {
 			let := make(chan struct{})
@@ -291,7 +291,7 @@ func TestLeaderThatDoesNotApplyGoesStale(t *testing.T) {
 
 // When a node meets an entry that its build does not know, it must stop applying permanently, give up its roles and
 // transfer leadership. It must not skip the entry.
-func TestUnknownEntryStopsApplying(t *testing.T) {
+func TestNodeStopsApplyingAtALogEntryThatItCannotDecode(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap)

@@ -14,14 +14,14 @@ import (
 
 // If the uncommitted entries reach beyond the snapshot, the library gets stuck. The node must exit, and catch up after
 // a restart.
-func TestFieldFaultReplicationSnapshotBeyond(t *testing.T) {
+func TestFollowerRecoversFromUncommittedEntriesBeyondASnapshot(t *testing.T) {
 	t.Run("uncommitted entries", func(t *testing.T) { divergedTail(t, 2*trailingLogs) })
 }
 
 // A leader that is back on its port before the others can be sure of its death is replaced by the ordinary timers. Each
 // death must cost exactly one leader change. The test runs for ten minutes of virtual time, in which a restart is
 // instant.
-func TestChaosElectionsLeaderBackAtOnce(t *testing.T) {
+func TestChaosElectionsHappenOncePerInstantLeaderRestart(t *testing.T) {
 	const deaths = 50
 	counts := recordSuite(t)
 	split := uint64(0)

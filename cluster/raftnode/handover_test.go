@@ -53,7 +53,7 @@ func (f *fleet) raftLeader() *member {
 	return nil
 }
 
-func TestLeaderStuckInATransferExits(t *testing.T) {
+func TestLeaderExitsWhenALeadershipTransferHangs(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		wedge(t, f, leader)
@@ -88,7 +88,7 @@ func (w warnings) WithAttrs(a []slog.Attr) slog.Handler {
 
 // A failed leader does not attempt a transfer if it has no possible successor. If its successors refuse, it retries at
 // growing intervals.
-func TestFailedTransferIsRetriedWithBackoff(t *testing.T) {
+func TestFailedLeadershipTransferIsRetriedWithBackoff(t *testing.T) {
 	const during = 10 * time.Second
 	for name, c := range map[string]struct {
 		voters       int

@@ -90,7 +90,7 @@ func TestLeaderWithAHungApplyAndNoSuccessorExits(t *testing.T) {
 
 // The library's main loop blocks once the state machine's queue is full. After that, only exiting the process can end
 // the leadership.
-func TestNodeExitsWhenAHungApplyBlocksTheLibrary(t *testing.T) {
+func TestNodeExitsWhenAHungStateMachineBlocksTheRaftLoop(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
 		leader := f.add()
@@ -121,7 +121,7 @@ func TestNodeExitsWhenAHungApplyBlocksTheLibrary(t *testing.T) {
 }
 
 // Time during which the process was paused must not count as a stall.
-func TestProcessPauseDoesNotCountAsAStall(t *testing.T) {
+func TestProcessPauseIsNotMistakenForAHungOperation(t *testing.T) {
 	const gap = time.Second
 	var op timer
 	s := stall{timer: &op}

@@ -132,7 +132,7 @@ func TestCloseReturnsWhileAHighWaterMarkWriteHangs(t *testing.T) {
 
 // A node that restarts without a leader replays its log only up to the mark. It must therefore not act on a revocation
 // that the mark does not cover yet.
-func TestRevocationIsDurableBeforeItIsPublished(t *testing.T) {
+func TestTokenRevocationIsOnDiskBeforeItBecomesVisible(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m, h := f.add(), newHungMark()
 		defer h.end()

@@ -20,10 +20,10 @@ type installedLog struct {
 	snapshots *storage.Snapshots
 	stuck     func(*cluster.Error)
 
-	// before holds the index and term of the entry that precedes the log's first entry, taken from an installed
-	// snapshot. It is nil if there is no such snapshot on disk.
+	// before holds the index and term of the last entry of an installed snapshot, if the log begins right after that
+	// entry. It is nil if there is no such snapshot on disk.
 	before atomic.Pointer[raft.Log]
-	empty  atomic.Bool // whether the log is empty, in which case the next append sets before
+	empty  atomic.Bool // whether the log is empty; the next append then updates the field before
 
 	// undeleted is a range of entries that a snapshot replaced, but that could not be deleted because the disk was
 	// full. It is nil if there is no such range.
@@ -49,10 +49,11 @@ func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cl
 	return l, l.begin(first)
 }
 
-// begin sets l.before from the snapshot that ends just before the index first, if there is one.
+// begin looks for a snapshot whose last entry has the index first-1, and stores that entry's index and term in
+// l.before.
 func (l *installedLog) begin(first uint64) error {
 	if first <= 2 {
-		return nil // No snapshot ends at entry 1.
+		return nil // No snapshot ends at entry 1, so none can precede this log.
 	}
 	all, err := l.snapshots.All()
 	if err != nil {
@@ -128,8 +129,9 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 			return err
 		}
 		if same.Term == snapshot.Term {
-			// An entry after the snapshot may change the voters, and only a restart rereads that. Exit at the next
-			// GetLog and not now: the leader must first get the reply, or it would send the snapshot again.
+			// The entries that were kept after the snapshot may change the voters, and the library rereads them only on
+			// a restart. So make the process exit, but at the next GetLog and not now: the leader must first get the
+			// reply, or it would send the snapshot again.
 			l.kept.Store(high > snapshot.Index)
 			return nil
 		}

@@ -20,7 +20,7 @@ import (
 // The library's notifications only wake the leadership loop, which then reads the library's state. The loop also polls,
 // in case it misses a notification.
 const (
-	// leadershipPoll is the polling interval while this node is the Raft leader but is not in the leading phase.
+	// leadershipPoll is the polling interval while this node is the Raft leader but may not act as the leader yet.
 	leadershipPoll = 100 * time.Millisecond
 	// leadershipIdlePoll is the polling interval at all other times. It can be long, because leadership.established
 	// checks the library's state itself.
@@ -39,7 +39,7 @@ type leadership struct {
 	conditions *conditionBoard
 	reports    *reports.Store
 
-	// state is written only by run.
+	// state is the current phase of leadership. Only the method run writes it.
 	state atomic.Pointer[leadershipState]
 	// changed wakes run when the library reports a change of leadership.
 	changed chan struct{}
@@ -58,13 +58,15 @@ func (l *leadership) start() {
 	l.life.loops.Go(l.run)
 }
 
-// established returns the term that this node leads, if it has applied that term's barrier. It does not block.
+// established returns the term that this node leads, provided that it has applied every entry of the earlier terms. It
+// does not block.
 func (l *leadership) established() (term uint64, leads bool) {
 	s := l.state.Load()
 	return s.term, s.phase == leading && l.life.active() && l.lib.leadsIn(s.term)
 }
 
-// current is like established, but also requires that the cluster has been founded.
+// current reports whether this node leads and has applied all earlier entries, as established does. It also requires
+// that InitCluster has been applied.
 func (l *leadership) current() (cluster.Leadership, bool) {
 	term, leads := l.established()
 	if !leads || !l.replica.view().Initialised() {
@@ -73,7 +75,7 @@ func (l *leadership) current() (cluster.Leadership, bool) {
 	return cluster.Leadership{Term: term}, true
 }
 
-// leads reports whether this node leads a cluster that has been founded.
+// leads reports whether this node leads a cluster that has been initialised by InitCluster.
 func (l *leadership) leads() bool {
 	_, leads := l.current()
 	return leads
@@ -107,7 +109,8 @@ func (l *leadership) relayTransitions() {
 			return
 		case elected := <-l.lib.transitions:
 			if !elected {
-				// Release the appends that were held back. If they were sent later, they would delay the next election.
+				// This node no longer leads, so let the transport send the AppendEntries requests that it has been
+				// delaying. If they were sent later, they would delay the next election.
 				noteAppending(l.cfg.Transport, 0)
 			}
 			l.life.changes.Notify()
@@ -163,7 +166,7 @@ func (l *leadership) advance(facts leadershipFacts) leadershipState {
 		return after
 	}
 	if after.phase == leading {
-		l.reports.Clear() // They were received in an earlier term.
+		l.reports.Clear() // These health reports were received in an earlier term.
 	}
 	l.state.Store(&after)
 	if after.phase == leading {
@@ -182,8 +185,9 @@ func (l *leadership) pollInterval() time.Duration {
 	return tasks.Aligned(leadershipIdlePoll)
 }
 
-// establish waits for a barrier and then enters the leading phase. The wait has no timeout, because the state machine
-// may have many entries to apply. It is aborted if leadership is lost or the node fails.
+// establish waits until a Raft barrier shows that all earlier entries are applied, and then lets this node act as the
+// leader. The wait has no timeout, because the state machine may have many entries to apply. It is aborted if
+// leadership is lost or the node fails.
 func (l *leadership) establish(term uint64) {
 	if err := l.lib.await(l.life.healthy, l.lib.barrier); err != nil {
 		l.cfg.Logger.Info("leadership not established", "term", term, "error", err)
@@ -229,9 +233,9 @@ func (l *leadership) transferTo(ctx context.Context, target fsm.NodeID) error {
 
 func (l *leadership) hasOtherVoter() bool { return len(l.lib.suffrage().Voters) > 1 }
 
-// transferTarget returns the voter with the longest log among those that can work and are not sick. If there is none,
-// it returns zero, which leaves the choice to the library. The library compares only the logs, and those are equal in
-// an idle fleet even if a disk hangs.
+// transferTarget returns the voter with the longest log among those that are healthy enough to lead. If there is none,
+// it returns zero, which leaves the choice to the library. The library's choice is only a fallback, because it compares
+// only the logs, and those are equal in an idle fleet even if a disk hangs.
 func (l *leadership) transferTarget() fsm.NodeID {
 	view, sick := l.replica.view(), l.conditions.current().sick.Node
 	suitable := map[fsm.NodeID]bool{}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLeadershipTransitions(t *testing.T) {
+func TestLeadershipStateFollowsItsTransitionTable(t *testing.T) {
 	type state = leadershipState
 	type facts = leadershipFacts
 	for name, c := range map[string]struct {

@@ -30,8 +30,8 @@ type library struct {
 	stopped chan struct{}
 	// refusals times how long the library has been refusing entries because of a leadership transfer.
 	refusals timer
-	// campaignTimeout is the longest election timeout with which the current campaign may have started its timer. Only
-	// setTimers uses it.
+	// campaignTimeout is an upper bound on the election timeout that was in effect when this candidate's election timer
+	// started. Only setTimers uses it.
 	campaignTimeout time.Duration
 }
 
@@ -90,8 +90,9 @@ func serverID(n fsm.NodeID) raft.ServerID { return raft.ServerID(n.String()) }
 
 func serverAddress(n fsm.NodeID) raft.ServerAddress { return raft.ServerAddress(n.String()) }
 
-// noteAppending tells the transport the log's last index. Until the log grows, the transport may hold back appends
-// that only repeat the commit index. An index of 0 releases those appends and stops holding them back.
+// noteAppending tells the transport the log's last index. Until the log grows, the transport may delay AppendEntries
+// requests that carry no entries and only repeat the commit index. An index of 0 sends the delayed requests and turns
+// the delay off.
 func noteAppending(t RaftTransport, last uint64) {
 	if t, ok := t.(interface{ Appending(uint64) }); ok {
 		t.Appending(last)
@@ -280,7 +281,7 @@ func (l *library) drain() { l.calls.drain(drainBound) }
 // shutdown stops the library. It blocks for as long as the disk hangs.
 func (l *library) shutdown() error {
 	future := l.raft.Shutdown()
-	noteAppending(l.cfg.Transport, 0) // The library waits for the appends that the transport holds back.
+	noteAppending(l.cfg.Transport, 0) // Send the delayed AppendEntries requests, or the library's shutdown would wait for them.
 	err := future.Error()
 	close(l.stopped)
 	l.drain()

@@ -34,7 +34,7 @@ type logStore struct {
 	wrote   func([]*raft.Log)
 
 	logWrite, stableWrite timer
-	otherWrites           multiTimer // times deletions, snapshots and the high-water mark
+	otherWrites           multiTimer // times log deletions, snapshots and writes of the high-water mark file
 
 	stableStored atomic.Pointer[time.Time] // the time at which the last write of a term or vote finished
 }
@@ -102,8 +102,8 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	return s.write(func() error { return s.LogStore.DeleteRange(low, high) })
 }
 
-// stableStore holds the term and the vote. It raises the high-water mark after saving a term, so the mark never exceeds
-// what the store holds.
+// stableStore holds the term and the vote. After saving a term, it also records the term in the high-water mark, a
+// separate file that reveals a store that was rolled back. In this order the mark never exceeds what the store holds.
 //
 // The library panics if it cannot save a term or a vote. A write is therefore retried here while the disk is full, and
 // never returns after any other error. Meanwhile this node neither votes nor leads, and the watchdog treats the wait as
@@ -127,7 +127,7 @@ func (s stableStore) Set(key, value []byte) error {
 func (s stableStore) SetUint64(key []byte, value uint64) error {
 	if was, err := s.GetUint64(key); was == value && (err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound)) {
 		if string(key) == storage.KeyCurrentTerm {
-			_ = s.high.RaiseTerm(value) // A crash may have left the mark lower. If this fails, markLoop retries.
+			_ = s.high.RaiseTerm(value) // A crash may have left an older term in the high-water mark file. If this fails, watermarkLoop retries.
 		}
 		return nil
 	}

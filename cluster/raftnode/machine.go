@@ -22,10 +22,10 @@ import (
 type machine struct {
 	state      *fsm.State
 	stopped    error  // set at the first entry that cannot be applied, after which nothing is applied
-	restoredAt uint64 // the value of passed after the last snapshot was restored
+	restoredAt uint64 // the applied index just after the last snapshot was restored
 
 	view       atomic.Pointer[fsm.View]
-	shared     atomic.Pointer[fsm.State]     // an immutable copy of the state that view shows
+	shared     atomic.Pointer[fsm.State]     // an immutable copy of the state from which the current view was made
 	configured atomic.Pointer[configuration] // the newest committed configuration, or nil while it is unknown
 	passed     atomic.Uint64                 // every entry up to this index has been applied; it never decreases
 	busy       timer                         // times the current call of Apply
@@ -34,7 +34,7 @@ type machine struct {
 	// These callbacks must be set before the library starts.
 	published func(fsm.View)
 	fail      func(*cluster.Error)
-	caughtUp  func(index uint64)                // called when passed has increased to index
+	caughtUp  func(index uint64)                // called whenever the applied index has increased
 	revoking  func(index uint64)                // called before publishing a view in which a credential is revoked; may be nil
 	before    func()                            // called at the start of Apply
 	hashed    func(index uint64, hash [32]byte) // called after every change of the state; may be nil
@@ -52,8 +52,8 @@ type applied struct {
 	err    error
 }
 
-// newMachine returns a machine whose first view is that of restored, which is known to be committed. The library itself
-// learns the commit index only from the next leader.
+// newMachine returns a machine whose first view is that of restored, which is known to be committed. Without it the
+// view would be out of date after a restart, because the library learns the commit index only from the next leader.
 func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()
@@ -66,7 +66,8 @@ func newMachine(restored *fsm.State, now func() time.Time) *machine {
 // current returns the newest committed view.
 func (m *machine) current() fsm.View { return *m.view.Load() }
 
-// publish makes the state visible to readers, unless the restored view is still ahead of the entries replayed so far.
+// publish makes the state visible to readers. While the log is replayed after a restart, it does nothing until the
+// state has caught up with the view that was restored from disk.
 func (m *machine) publish() {
 	v := m.state.View()
 	if v.Index < m.view.Load().Index {

@@ -149,7 +149,8 @@ func (m *membership) awaitSettled(ctx context.Context) {
 func (m *membership) settled(leaving fsm.NodeID) error {
 	previous := m.replica.machine.configuredAt()
 	if previous == 0 {
-		// The library would treat a previous index of 0 as "do not check".
+		// The index of the committed configuration is still unknown (0). Refuse the change, because the library would
+		// take 0 to mean that it need not check for concurrent changes.
 		return ErrConfigurationMoved.Because("the committed configuration is not known here yet")
 	}
 	match := map[fsm.NodeID]uint64{m.cfg.Self.Node: m.lib.lastIndex()}

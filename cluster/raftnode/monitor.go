@@ -1,4 +1,5 @@
-// This file turns a node's measurements, and the leader's assessment of the fleet, into its timers and conditions.
+// This file adjusts a node's Raft timeouts and publishes its health, based on its own measurements and the leader's
+// assessment of the other nodes.
 
 package raftnode
 
@@ -16,8 +17,8 @@ import (
 // monitorInterval equals the interval of an idle follower's pings, so that one wake-up serves both.
 const monitorInterval = idlePing
 
-// monitor watches this node's health. It adapts the Raft timers, publishes the node's conditions, and runs the disk
-// probe and the watchdog. No other part refers to it.
+// monitor watches this node's health. It adapts the Raft timers, publishes a summary of the node's health, and runs the
+// disk probe and the watchdog. No other component of the node refers to the monitor.
 type monitor struct {
 	cfg        *Config
 	life       *lifecycle
@@ -55,7 +56,7 @@ func (m *monitor) start() {
 	m.life.loops.Go(newWatchdog(m.leadership).run)
 }
 
-// run updates the conditions on every tick and after every change of the view, until the node is closed.
+// run re-evaluates the node's health on every tick and after every change of the view, until the node is closed.
 func (m *monitor) run() {
 	changed, unsubscribe := m.life.changes.Subscribe()
 	defer unsubscribe()
@@ -84,7 +85,8 @@ func (m *monitor) sample() {
 	m.loss.Add(m.leastPacketLoss())
 }
 
-// lossMeter is a Control that knows how many packets are lost between this node and another.
+// lossMeter is an optional interface of Config.Control. It reports how many packets are lost between this node and
+// another.
 type lossMeter interface {
 	PacketLoss(fsm.NodeID) (share float64, known bool)
 }
@@ -106,7 +108,8 @@ func (m *monitor) leastPacketLoss() (least float64, known bool) {
 	return least, known
 }
 
-// update evaluates the measurements, installs the resulting timers and publishes the resulting conditions.
+// update evaluates the measurements, applies the resulting Raft timeouts and publishes a new summary of the node's
+// health.
 func (m *monitor) update() {
 	now := m.cfg.Now()
 	before := m.conditions.current()
@@ -146,8 +149,9 @@ func (m *monitor) update() {
 	}
 }
 
-// relayGrace returns the extra time that lets a follower's roles survive the same pause of the leader as the leader's
-// own roles do. A follower learns of each confirmation up to one ping late, both before and after the pause.
+// relayGrace returns how much longer than the leader a follower may trust its view. A follower learns of each
+// confirmation up to one ping late, both before and after a pause of the leader. Without the extra time, it would lose
+// its roles in a pause that the leader's own roles survive.
 func (m *monitor) relayGrace() time.Duration {
 	if m.replica.view().Leader == m.cfg.Self.Node || !m.contact.ownsRole() {
 		return 0
@@ -155,8 +159,8 @@ func (m *monitor) relayGrace() time.Duration {
 	return 2 * cluster.PingInterval
 }
 
-// assessIfLeading renews the assessment of the fleet. A new leader keeps its predecessor's assessment until the
-// followers have had time to report.
+// assessIfLeading re-evaluates the members' health if this node leads. A new leader keeps its predecessor's assessment
+// until the followers have had time to report.
 func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 	if !m.leadership.leads() || m.replica.view().Feature < fsm.Feature8 {
 		m.leadingSince = time.Time{}
@@ -173,7 +177,8 @@ func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 // install passes the timers to the library and the transport, if they have changed.
 func (m *monitor) install(timers adaptive.Timers) {
 	if m.lib.inLeaderState() {
-		// A leader uses this timeout only to space its heartbeats, and a follower may still use the configured one.
+		// Keep the configured heartbeat timeout on the leader. There it only sets the interval between heartbeats, and
+		// a longer interval could make a follower that still uses the configured timeout start an election.
 		timers.Heartbeat = m.cfg.Timers.HeartbeatTimeout
 	}
 	if timers == m.installed {

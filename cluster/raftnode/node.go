@@ -57,7 +57,8 @@ func Open(cfg Config) (*Node, error) {
 
 // start builds the parts from the bottom up, and then starts their goroutines. If it fails, none has been started.
 func (n *Node) start(store *storage.Store) error {
-	// Two parts share each of these values, so that the lower one needs no reference to the higher one.
+	// Each of these values is shared by two components of the node, so that the one that is built first needs no
+	// reference to the other.
 	confirmed := new(confirmation)
 	growth := newLogGrowth(n.cfg.Snapshots.Bytes)
 	memberReports := reports.NewStore()

@@ -36,7 +36,7 @@ func TestThreeNodesElectOneLeader(t *testing.T) {
 	})
 }
 
-func TestEveryStartCommitsItsIncarnation(t *testing.T) {
+func TestRestartedNodeCommitsItsNewProcessID(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -98,7 +98,7 @@ func TestRaftDirectoryHoldsOnlyTheLogAndSnapshots(t *testing.T) {
 	})
 }
 
-func TestConfirmationFollowsTheMajority(t *testing.T) {
+func TestLeadersViewIsConfirmedOnlyWhileItReachesAMajority(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		for _, m := range f.nodes {
@@ -119,7 +119,7 @@ func TestConfirmationFollowsTheMajority(t *testing.T) {
 	})
 }
 
-func TestFollowerCutFromItsLeaderGoesStale(t *testing.T) {
+func TestFollowersViewBecomesStaleWhenItCannotReachTheLeader(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -133,7 +133,7 @@ func TestFollowerCutFromItsLeaderGoesStale(t *testing.T) {
 	})
 }
 
-func TestSingleVoterConfirmsItself(t *testing.T) {
+func TestSingleVotersViewIsAlwaysCurrent(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		f.add().start(bootstrap)
 		leader := f.leader()
@@ -142,7 +142,7 @@ func TestSingleVoterConfirmsItself(t *testing.T) {
 	})
 }
 
-func TestLinearizableView(t *testing.T) {
+func TestLinearizableViewSucceedsOnlyOnALeaderWithAQuorum(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		commit := f.propose(leader.node, fsm.SetMaintenance{State: fsm.NoScheduling})
@@ -161,7 +161,7 @@ func TestLinearizableView(t *testing.T) {
 	})
 }
 
-func TestNeverFoundsAClusterByItself(t *testing.T) {
+func TestNodeDoesNotCreateAClusterWithoutBootstrap(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		n := m.start()
@@ -196,7 +196,7 @@ func TestViewSurvivesACrash(t *testing.T) {
 
 // The committed configuration is the one that a majority has stored, and it must be known immediately after a restart.
 // The log may also hold a change that was never committed.
-func TestCommittedSuffrageExcludesUncommittedChanges(t *testing.T) {
+func TestCommittedVoterListExcludesUncommittedMembershipChanges(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		three := leader.node.Suffrage().Voters
@@ -220,7 +220,7 @@ func TestCommittedSuffrageExcludesUncommittedChanges(t *testing.T) {
 }
 
 // A follower that is slow to apply must announce itself once, and not repeatedly until its view has caught up.
-func TestSlowFollowerAnnouncesItselfOnlyOnce(t *testing.T) {
+func TestSlowFollowerProposesItsMemberUpdateOnlyOnce(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]

@@ -94,8 +94,8 @@ const bootsFile = "raft-boots.json"
 // Boots records how many times a node has started from a data directory.
 type Boots struct {
 	Count uint64 `json:"count"`
-	// Outdated describes the evidence that this directory is an old copy. Once it is set, the directory is never used
-	// again.
+	// Outdated says how the node found out that its data directory was restored from an old copy. Once it is set, the
+	// directory is never used again.
 	Outdated string `json:"outdated,omitempty"`
 }
 

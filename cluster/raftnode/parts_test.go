@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPartsReferOnlyToLowerParts(t *testing.T) {
+func TestNodeComponentsDependOnlyOnLowerLayers(t *testing.T) {
 	bottomUp := []reflect.Type{
 		reflect.TypeFor[*lifecycle](), reflect.TypeFor[*conditionBoard](), reflect.TypeFor[*replica](), reflect.TypeFor[*raft.Raft](),
 		reflect.TypeFor[*library](), reflect.TypeFor[*leadership](), reflect.TypeFor[*membership](), reflect.TypeFor[*proposer](),

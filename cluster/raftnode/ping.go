@@ -19,7 +19,7 @@ const methodPing = "ping"
 
 type pingRequest struct {
 	Report cluster.HealthReport `cbor:"1,keyasint"`
-	// Measurements is sent only from feature version 8 on.
+	// Measurements holds the sender's health measurements. It is sent only once feature version 8 is active.
 	Measurements reports.Measurements `cbor:"2,keyasint,omitzero"`
 }
 
@@ -28,12 +28,14 @@ type pingReply struct {
 	Age time.Duration `cbor:"1,keyasint"`
 	// Index is the leader's applied index.
 	Index uint64 `cbor:"2,keyasint"`
-	// Assessment is zero if no daemon is sick and none has paused recently, and before feature version 8.
+	// Assessment is the leader's judgement of the members' health. It is zero if no daemon is too slow and none has
+	// paused recently, and always before feature version 8.
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
-// proof returns what this reply proves about a ping that was sent at the given time. A negative Age is ignored, so the
-// proof is never later than the ping, and no guard outlives this node's last contact with the leader.
+// proof returns the time at which the reply shows the leader's view to have been current, given when the ping was sent.
+// A negative Age is ignored, so that time is never later than the ping, and no guard outlives this node's last contact
+// with the leader.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
 }

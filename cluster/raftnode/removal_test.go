@@ -37,7 +37,7 @@ func TestDeadVoterCanBeRemoved(t *testing.T) {
 	})
 }
 
-func TestRemovalNeedsTheRemainingVoters(t *testing.T) {
+func TestVoterRemovalIsRefusedWhileARemainingVoterIsDown(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		others := f.others(leader)

@@ -1,4 +1,5 @@
-// This file connects a node's files to its state machine, and keeps the high-water mark up to date.
+// This file connects a node's files to its state machine, and keeps the high-water mark, a file that records the
+// applied index, up to date.
 
 package raftnode
 
@@ -114,8 +115,9 @@ func (r *replica) writeFailed(err error) {
 	r.life.exit(ExitStorage, e)
 }
 
-// watermarkLoop flushes the high-water mark once per markInterval, and immediately after a membership change. A restart
-// replays the log up to the mark, and the node can dial and admit only the members that it finds there.
+// watermarkLoop writes the applied index to disk (the high-water mark) once per markInterval, and immediately after a
+// membership change. A restart replays the log up to the mark, and the node can dial and admit only the members that it
+// finds there.
 func (r *replica) watermarkLoop() {
 	tick := tasks.NewTicker(markInterval)
 	defer tick.Stop()
@@ -135,16 +137,17 @@ func (r *replica) watermarkLoop() {
 	}
 }
 
-// persistRevocation flushes the high-water mark before a revocation becomes visible. It is the only write of the mark
-// that an apply waits for. A restart replays the log only up to the mark, so a node that has refused a credential would
-// otherwise accept it again if it were killed and then started without a leader.
+// persistRevocation writes the applied index to disk (the high-water mark) before the revocation of a credential
+// becomes visible. It is the only write of the mark that an apply waits for. A restart replays the log only up to the
+// mark, so a node that has refused a credential would otherwise accept it again if it were killed and then started
+// without a leader.
 func (r *replica) persistRevocation(index uint64) {
 	r.store.High.RaiseApplied(index)
 	r.flushWatermark()
 }
 
-// flushWatermark writes the high-water mark under the watchdog's timer. A disk that hangs here would also hang when a
-// term is saved, and an idle node may have no append that would reveal it.
+// flushWatermark writes the applied index to disk (the high-water mark), and lets the watchdog time the write. A disk
+// that hangs here would also hang when a term is saved, and an idle node may have no append that would reveal it.
 func (r *replica) flushWatermark() {
 	finished := r.log.otherWrites.start(r.cfg.Now())
 	err := r.store.High.Flush()

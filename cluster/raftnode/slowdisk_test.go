@@ -43,7 +43,7 @@ func (w *wires) restartWithSlowTerms(m *member) *slowTerms {
 	return slow
 }
 
-func TestSlowCandidateIsNotJoinedByASecondOne(t *testing.T) {
+func TestSlowDisksDoNotCauseASplitVote(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		leader := w.leader()
 		followers := w.others(leader)
@@ -82,7 +82,7 @@ func TestLateHeartbeatDoesNotLowerTheStoredTerm(t *testing.T) {
 	})
 }
 
-func TestDefaultLeaseFollowsAShorterHeartbeatTimeout(t *testing.T) {
+func TestShortHeartbeatTimeoutIsAcceptedWithTheDefaultLeaderLease(t *testing.T) {
 	c := Config{Timers: DefaultTimers()}
 	c.Timers.HeartbeatTimeout = 300 * time.Millisecond
 	require.NoError(t, c.setDefaults())

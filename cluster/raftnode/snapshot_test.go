@@ -29,7 +29,7 @@ func TestDefaultsMatchTheDaemonConfiguration(t *testing.T) {
 	require.Equal(t, timers, Timers{HeartbeatTimeout: heartbeat, ElectionTimeout: election, LeaderLeaseTimeout: lease, CommitTimeout: timers.CommitTimeout})
 }
 
-func TestRestartFromSnapshot(t *testing.T) {
+func TestNodeRestoresItsStateFromASnapshotAndTheLog(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
 		m.start(bootstrap)
@@ -78,7 +78,7 @@ func TestLogSizeStaysBounded(t *testing.T) {
 	})
 }
 
-func TestSnapshotTriggers(t *testing.T) {
+func TestSnapshotIsTakenWhenTheEntryOrByteLimitIsReached(t *testing.T) {
 	const many, each = 40, 100 // a number of entries, and a lower bound on the size of each in bytes
 	for name, c := range map[string]struct {
 		policy SnapshotPolicy
@@ -120,7 +120,7 @@ func snapshots(t *testing.T, m *member) []*raft.SnapshotMeta {
 
 // A follower that catches up from a snapshot must learn the configuration index from it, so that it can change the
 // membership when it leads.
-func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
+func TestFollowerLearnsTheRaftConfigurationFromAnInstalledSnapshot(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -160,7 +160,7 @@ func TestInstalledSnapshotCarriesTheConfiguration(t *testing.T) {
 }
 
 // An installed snapshot counts as applied only when the state machine has restored it, and then up to its last index.
-func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
+func TestInstalledSnapshotCountsAsAppliedOnlyOnceRestored(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		m := f.others(leader)[0]
@@ -212,7 +212,7 @@ func TestInstalledSnapshotCountsOnceRestored(t *testing.T) {
 
 // The index of the newest snapshot must be known even while its state cannot be read, because it determines how much of
 // the log is deleted.
-func TestNewestSnapshotIsKnownWithoutItsState(t *testing.T) {
+func TestNewestSnapshotsIndexIsKnownEvenIfItsStateFileIsUnreadable(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, f *fleet) {
 		m := f.leader()
 		for range 2 {

@@ -22,7 +22,8 @@ func (s countedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c r
 	return &countedSink{SnapshotSink: sink, failures: s.failures}, nil
 }
 
-// countedSink counts a failure only once, although both the state machine and the library close or cancel a sink.
+// countedSink wraps a snapshot sink to count failed snapshots. It counts each only once, although both the state
+// machine and the library close or cancel a sink.
 type countedSink struct {
 	raft.SnapshotSink
 	failures *atomic.Uint64

@@ -57,7 +57,7 @@ func stoppedNode(t *testing.T) *member {
 	return m
 }
 
-func TestSuspectStoreIsRefusedAndLeftUnchanged(t *testing.T) {
+func TestOpenRejectsADamagedOrForeignStoreAndLeavesItUnchanged(t *testing.T) {
 	db := func(m *member) string { return filepath.Join(m.dir, "raft", storage.LogFile) }
 	edit := func(t *testing.T, path string, at int64, with []byte) {
 		t.Helper()
@@ -143,7 +143,7 @@ func TestSuspectStoreIsRefusedAndLeftUnchanged(t *testing.T) {
 	}
 }
 
-func TestDamagedSnapshots(t *testing.T) {
+func TestOpenFailsAndChangesNothingIfAllSnapshotsAreDamaged(t *testing.T) {
 	m := stoppedNode(t)
 	n := m.start(alone)
 	m.f.leader()
@@ -197,7 +197,7 @@ func TestStoreLockedByAnotherProcessIsRefused(t *testing.T) {
 	require.ErrorIs(t, err, cluster.ErrStoreInUse)
 }
 
-func TestBootstrapOverStateIsRefused(t *testing.T) {
+func TestBootstrapIsRefusedIfTheNodeAlreadyHasState(t *testing.T) {
 	m := stoppedNode(t)
 	before := files(t, m.dir)
 	cfg := m.config()
@@ -213,7 +213,7 @@ func TestBootstrapOverStateIsRefused(t *testing.T) {
 
 // The node crashes between the library's bootstrap and the InitCluster command. The next start must finish the
 // bootstrap that the operator asked for, even without the flag.
-func TestBootstrapFinishedAfterCrash(t *testing.T) {
+func TestInterruptedBootstrapIsFinishedAtTheNextStart(t *testing.T) {
 	f := newFleet(t)
 	m := f.add()
 	cfg := m.config()
@@ -228,7 +228,7 @@ func TestBootstrapFinishedAfterCrash(t *testing.T) {
 	f.eventually(func() bool { return m.node.View().ClusterID == f.cluster })
 }
 
-func TestUnworkableTimersAreRefused(t *testing.T) {
+func TestOpenRejectsInconsistentRaftTimeouts(t *testing.T) {
 	ms := time.Millisecond
 	for name, timers := range map[string]Timers{
 		"lease far below heartbeat": {30 * time.Second, 30 * time.Second, time.Second, 20 * ms},

@@ -49,7 +49,7 @@ const (
 
 	// defaultStallLimit is how long one log write or one apply may take before the node stops leading.
 	defaultStallLimit = 10 * time.Second
-	// markInterval is how often the high-water mark is raised to the applied index.
+	// markInterval is how often the applied index is written to the high-water mark file.
 	markInterval = time.Second
 
 	// idlePing is the ping interval of a node that owns no role. It is short enough to keep the node's view confirmed
@@ -71,8 +71,8 @@ const (
 	settlePoll  = 5 * time.Millisecond
 	// drainBound is how long Close waits for proposals in flight.
 	drainBound = 2 * time.Second
-	// closeBound is how long Close waits after that for the library to stop, for a second drain and for the store's
-	// last writes. A hung disk could block these forever.
+	// closeBound is how long Close waits, after drainBound, for the library to stop, for any remaining calls and for
+	// the store's last writes. A hung disk could block these forever.
 	closeBound = 10 * time.Second
 )
 

@@ -55,7 +55,7 @@ func (w *watchdog) run() {
 		}
 		if code, e := w.check(w.cfg.Now()); e != nil {
 			w.life.exit(code, e)
-			w.lib.closeTransport() // Config.Exit has returned, so the heartbeats must be stopped in another way.
+			w.lib.closeTransport() // Config.Exit has returned, as it may in tests, so stop the heartbeats by closing the transport.
 			return
 		}
 	}

@@ -111,8 +111,8 @@ func (l *library) lastPosition() early.Position {
 	return log
 }
 
-// noteRefusal starts the refusals timer when an entry is refused because of a leadership transfer, and stops it on any
-// other result.
+// noteRefusal tracks how long a leadership transfer has been blocking new entries. It starts the timer l.refusals when
+// the library refuses an entry for that reason, and stops it on any other result.
 func (l *library) noteRefusal(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		l.refusals.startIfStopped(l.cfg.Now())
@@ -135,7 +135,8 @@ func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) 
 		return 0
 	}
 	if d > maxStep {
-		// An idle leader proposes nothing, so without this probe it would never learn that the transfer is over.
+		// Submit a barrier to see whether entries are still refused. An idle leader proposes nothing, so it would
+		// otherwise never learn that the transfer is over.
 		l.calls.start(func() { _ = l.barrier() })
 	}
 	return d

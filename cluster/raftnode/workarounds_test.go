@@ -29,7 +29,7 @@ func TestLongerLeaseKeepsAPartitionedLeaderLonger(t *testing.T) {
 	})
 }
 
-func TestChangeOfAStaleConfigurationIsAConflict(t *testing.T) {
+func TestMembershipChangeBasedOnAnOutdatedConfigurationIsRejected(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, f *fleet) {
 		lib, newcomer := f.leader().node.lib, cluster.NewNodeID()
 		current := lib.machine.configuredAt()
@@ -39,7 +39,7 @@ func TestChangeOfAStaleConfigurationIsAConflict(t *testing.T) {
 	})
 }
 
-func TestLastPositionCoversTheLogAndAnInstalledSnapshot(t *testing.T) {
+func TestLastPositionComesFromTheLogOrAnInstalledSnapshot(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		follower := f.others(leader)[0]
@@ -57,7 +57,7 @@ func TestLastPositionCoversTheLogAndAnInstalledSnapshot(t *testing.T) {
 
 // Each kind of request that the library takes has the field by which answer gives it
 // an end: an update of the library that renamed it would bring back a wait for ever.
-func TestEveryRequestHasAnEnd(t *testing.T) {
+func TestEveryRaftFutureIsUnblockedByShutdown(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, f *fleet) {
 		n := f.others(f.leader())[0].node // which refuses most of them, and answers at once
 		for name, asked := range map[string]raft.Future{

@@ -44,7 +44,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.NoBarrier, "a leader decides by a state that lacks committed entries",
-			Test{"cluster/raftnode", "^TestBarrierBeforeLeadership$"},
+			Test{"cluster/raftnode", "^TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads$"},
 		},
 		{
 			mutant.TimersNeverGrow, "on slow disks no election ends within its timeout",
