@@ -1,5 +1,5 @@
-// This file applies backpressure to the socket's reader, so that a distant peer's packets are not dropped after they
-// have arrived.
+// This file applies backpressure to the socket's reader, so that a high-latency peer's packets are not dropped after
+// they have arrived.
 //
 // quic-go queues at most 256 packets for a connection, which a fast transfer fills in a few milliseconds. The sender
 // mistakes each overflow for congestion, and shrinks its window. The reader therefore pauses, and leaves further
@@ -44,7 +44,7 @@ type peerBacklog struct {
 	consumers []*consumer
 }
 
-// consumer is one connection of a peer.
+// consumer is one QUIC connection that processes the packets of a peer.
 type consumer struct {
 	processed func() uint64
 	counted   uint64
@@ -123,8 +123,8 @@ func (b *backlog) drain(peer *peerBacklog) bool {
 	return true
 }
 
-// pending updates and returns the estimate for a peer. It is always 0 for a nearby peer, whose congestion window
-// recovers from a loss immediately.
+// pending updates and returns the estimated number of a peer's unprocessed packets. It is always 0 for a low-latency
+// peer, whose congestion window recovers from a loss immediately.
 func (b *backlog) pending(peer *peerBacklog) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

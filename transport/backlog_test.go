@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReaderPausesOnlyForTheBacklogOfADistantPeer(t *testing.T) {
+func TestSocketReaderAppliesBackpressureOnlyToHighLatencyPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b backlog
 		var processed atomic.Uint64

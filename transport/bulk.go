@@ -1,4 +1,4 @@
-// This file implements bulk connections. Files for a distant peer are sent on a second, short-lived connection.
+// This file implements bulk connections. Files for a high-latency peer are sent on a second, short-lived connection.
 //
 // quic-go permanently leaves slow start at a connection's first loss or rise in delay. Its window then grows by at most
 // one packet per round trip, which over a long distance takes minutes. A new connection begins with slow start again.
@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// distantRoundTrip is the round-trip time from which a peer counts as distant.
+	// distantRoundTrip is the round-trip time from which a peer counts as having high latency, so that files are sent
+	// to it on a separate connection.
 	distantRoundTrip = 3 * time.Millisecond
-	// bulkLinger is how long an unused bulk connection stays open, to deliver its last bytes and to carry the next file.
+	// bulkLinger is how long an idle connection for file transfers stays open, to deliver its last bytes and to carry
+	// the next file.
 	bulkLinger = 2 * time.Second
 )
 
@@ -29,13 +31,14 @@ func (e *Endpoint) OpenBulkStreamAddr(ctx context.Context, addr string, fam Fami
 		if bulk, err := e.dial(ctx, dialKey{addr: addr, bulk: true}); err == nil {
 			return bulk, nil
 		}
-		return ordinary, nil // The peer may have reached its limit of connections.
+		return ordinary, nil // Fall back to the ordinary connection, because the peer may have reached its limit of connections.
 	})
 }
 
 func (c *conn) distant() bool { return c.qc.ConnectionStats().SmoothedRTT >= distantRoundTrip }
 
-// bulkUse counts the streams of a bulk connection, and closes the connection when it has had none for bulkLinger.
+// bulkUse counts the streams of a connection that was opened for file transfers, and closes the connection when it has
+// had none for bulkLinger.
 type bulkUse struct {
 	mu      sync.Mutex
 	streams int

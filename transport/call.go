@@ -77,8 +77,8 @@ func (e *Endpoint) openStream(ctx context.Context, fam Family, connect func(cont
 }
 
 func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, error) {
-	// Including the timeout makes the first packet large enough for a restarted peer to reply with a stateless reset.
-	// It ignores smaller packets.
+	// Including the timeout makes the first packet large enough for a restarted peer to reply with a stateless reset. A
+	// restarted peer ignores smaller packets, so the dead connection would be noticed later.
 	deadline, _ := ctx.Deadline()
 	out, err := e.encodeOpening(c, fam, opening{Timeout: time.Until(deadline)})
 	if err != nil {
@@ -173,7 +173,7 @@ func (e *Endpoint) exchange(ctx context.Context, s *Stream, request []byte) (ans
 // another call on the stream.
 func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, again bool, err error) {
 	b, err := s.ReadFrame(ctx)
-	if err == io.EOF || err == nil && len(b) == 0 { //nolint:errorlint // the bare end of the stream
+	if err == io.EOF || err == nil && len(b) == 0 { //nolint:errorlint // only an unwrapped io.EOF means the end of the stream
 		return nil, false, CodeMalformed.Because("no answer")
 	}
 	if err != nil {

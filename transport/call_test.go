@@ -24,7 +24,7 @@ func (codedError) WireFields() (uint8, string, string, string, bool) {
 	return 4, "FY-TEST-001", "said so", "do that", true
 }
 
-func TestCallCarriesAnswersAndErrors(t *testing.T) {
+func TestCallReturnsTheHandlersReplyOrError(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
 	knows(a, b)

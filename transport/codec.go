@@ -1,4 +1,4 @@
-// This file encodes messages as CBOR with strict limits. Only the Raft family uses its own encoding.
+// This file encodes messages as CBOR with strict limits. Only Raft's messages use another encoding.
 
 package transport
 

@@ -137,7 +137,7 @@ func (c Code) fact() codeFact {
 	return codeFact{"FY-NET-027", fmt.Sprintf("unknown reason %#x", uint32(c)), "upgrade the older build", kindIncompatibleVersion, true}
 }
 
-// closes reports whether an admission refusal for this reason also closes the connection.
+// closes reports whether the whole connection is closed when Config.Admit refuses a request with this code.
 func (c Code) closes() bool { return c == CodeRemoved }
 
 // certCode returns the Code for a verification error from package pki.

@@ -22,10 +22,10 @@ type conn struct {
 	dialled     string    // the address that was dialled; empty for an incoming connection
 	notAfter    time.Time // when the peer's certificate expires
 	idleStreams idleStreams
-	verified    pki.Revision // the revision at which the peer was last verified; only recheckLoop uses it after registration
+	verified    pki.Revision // the version of the trust settings that last verified the peer; only recheckLoop uses it after registration
 
-	bulk          *bulkUse    // nil unless this side dialled it as a bulk connection
-	probeAnswered atomic.Bool // set when a probe of checkPath has come back
+	bulk          *bulkUse    // nil unless this side dialled the connection for file transfers
+	probeAnswered atomic.Bool // set when the peer has echoed a full-size probe packet; see checkPath
 	loss          lossMeter
 }
 
@@ -132,7 +132,8 @@ func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, 
 		return c, preferRefusal(refused, asError(e.closeReason(ctx, qc, err)))
 	}
 	if refused != nil {
-		// The peer closes the connection when it has read the refusal. Any reply from it is ignored.
+		// Wait for the peer to close the connection, which it does once it has read our refusal. Any reply from it is
+		// ignored.
 		select {
 		case <-qc.Context().Done():
 		case <-ctx.Done():
@@ -162,7 +163,7 @@ func (e *Endpoint) greet(ctx context.Context, qc *quic.Conn, k dialKey) (*conn, 
 // may arrive a moment earlier.
 func (e *Endpoint) closeReason(ctx context.Context, qc *quic.Conn, err error) error {
 	var own *Error
-	if err != io.EOF && !(errors.As(err, &own) && own.Remote) { //nolint:errorlint // the bare end of the stream
+	if err != io.EOF && !(errors.As(err, &own) && own.Remote) { //nolint:errorlint // only an unwrapped io.EOF means the end of the stream
 		return err
 	}
 	select {
@@ -217,7 +218,7 @@ func (e *Endpoint) run(c *conn) {
 			e.tasks.Go(c.checkPath)
 		}
 	}
-	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // The reader of Raft's socket must never pause.
+	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // Backpressure pauses the socket's reader, so it is never used on the socket that carries Raft.
 		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
 		defer untrack()
 	}

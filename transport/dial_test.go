@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEveryAddressOfANameIsTried(t *testing.T) {
+func TestDialTriesEachAddressOfAHostNameInTurn(t *testing.T) {
 	ips := []netip.Addr{netip.MustParseAddr("::1"), netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")}
 	var d dialer
 	d.init(Limits{BackoffMax: time.Millisecond})
@@ -29,7 +29,7 @@ func TestEveryAddressOfANameIsTried(t *testing.T) {
 }
 
 // A lookup that takes longer than a handshake may must not use up the handshake's time.
-func TestSlowLookupDoesNotFailTheDial(t *testing.T) {
+func TestSlowDNSLookupDoesNotUseUpTheHandshakeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &Endpoint{ctx: t.Context(), limits: Limits{Handshake: 2 * time.Second}}
 		failure := errors.New("the second name server has answered")

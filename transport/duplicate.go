@@ -12,8 +12,8 @@ import (
 // incumbentTimeout is how long the earlier process has to respond.
 const incumbentTimeout = 300 * time.Millisecond
 
-// methodAlive has no handler in any build. The resulting refusal proves that the process is alive just as well as a
-// reply would.
+// methodAlive is the RPC method that is called to check whether a process still responds. No build has a handler for
+// it. The resulting refusal proves that the process is alive just as well as a reply would.
 const methodAlive = "alive"
 
 // checkDuplicate refuses an incoming connection if the node's current process still responds on another connection.
@@ -27,7 +27,7 @@ func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	case earlier == nil, earlier.peer.Hello.Incarnation == c.peer.Hello.Incarnation:
 		return nil
 	case earlier.peer.Remote.String() == c.peer.Remote.String():
-		return nil // This is a restart, because two processes cannot share a socket.
+		return nil // The same address means a restart, because two processes cannot share a socket.
 	case earlier.peer.Hello.Incarnation != e.cfg.Incumbent(node):
 		return nil
 	}

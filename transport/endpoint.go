@@ -42,7 +42,8 @@ type Config struct {
 	Identity *pki.Identity
 	// Accept is the only kind of peer that may connect to this socket. It is empty for a socket that only dials.
 	Accept pki.Kind
-	// AcceptHosts lets hosts connect as well. Each kind can still use only its own family.
+	// AcceptHosts also lets hosts, the machines that run services, connect to this socket. Each kind of peer can still
+	// use only its own message family.
 	AcceptHosts bool
 	// Hello returns this side's current description of itself.
 	Hello func() Hello
@@ -129,8 +130,9 @@ func Listen(cfg Config) (*Endpoint, error) {
 	e.peers.init(limits)
 	e.dials.init(limits)
 	e.routes.init()
-	// The key stays the same across restarts, so that a peer of the previous process is reset immediately. Each socket
-	// has its own key, because one socket must not reset the other's connections.
+	// The stateless reset key stays the same across restarts, so that the new process can immediately reset connections
+	// that peers still have to the previous one. Each socket has its own key, because one socket must not reset the
+	// other's connections.
 	key := quic.StatelessResetKey(cfg.Identity.ResetKey("accept " + string(cfg.Accept)))
 	e.tr = &quic.Transport{
 		Conn:               quiet(cfg.Conn, &e.backlog),

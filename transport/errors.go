@@ -119,7 +119,7 @@ func clip(s string) string {
 
 // classify converts an error from the network stack into an *Error. It returns nil and io.EOF unchanged.
 func classify(err error) error {
-	if err == nil || err == io.EOF { //nolint:errorlint // only the bare end of a stream passes
+	if err == nil || err == io.EOF { //nolint:errorlint // only an unwrapped io.EOF means the end of the stream
 		return err
 	}
 	var (

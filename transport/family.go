@@ -36,7 +36,8 @@ func (f Family) rule() (familyRule, bool) {
 	case familyHello:
 		return familyRule{"hello", 4 << 10}, true
 	case FamilyRaft:
-		// This fits 1024 entries, which is the library's maximum, with commands of 8 KiB and their headers.
+		// A frame fits 1024 log entries, which is the most that the Raft library sends at once, with commands of 8 KiB
+		// and their headers.
 		return familyRule{"raft", 9 << 20}, true
 	case FamilyControl:
 		return familyRule{"control", 1 << 20}, true
@@ -45,7 +46,7 @@ func (f Family) rule() (familyRule, bool) {
 	case FamilyAgent:
 		return familyRule{"agent", 1 << 20}, true
 	case FamilyHost:
-		// An order for a host has two revisions of up to 1,000 files each.
+		// The largest message to a host describes two revisions of a service, with up to 1,000 files each.
 		return familyRule{"host", 4 << 20}, true
 	}
 	return familyRule{}, false

@@ -17,7 +17,8 @@ type gate struct{ waiting atomic.Int64 }
 
 func (g *gate) count() int { return int(g.waiting.Load()) }
 
-// visit is the slot that one incoming connection occupies in the gate. It is released exactly once.
+// visit is the slot that one incoming connection takes from the limit on unauthenticated connections. It is released
+// exactly once.
 type visit struct {
 	gate *gate
 	gone atomic.Bool

@@ -11,8 +11,8 @@ import (
 // Hello is the description of itself that each side sends before anything else.
 type Hello struct {
 	Cluster fsm.ClusterID `cbor:"1,keyasint"`
-	// Generation is the generation at which the Raft history was founded. It is 0 for a peer that does not know it,
-	// such as a joining node or an agent.
+	// Generation is the recovery generation in which the sender's Raft log was created, which only a recovery from a
+	// lost quorum raises. It is 0 for a peer that does not know it, such as a joining node or an agent.
 	Generation  fsm.Generation    `cbor:"2,keyasint"`
 	ID          string            `cbor:"3,keyasint"` // must match the certificate
 	Incarnation fsm.IncarnationID `cbor:"4,keyasint"`

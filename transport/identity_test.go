@@ -66,7 +66,7 @@ func TestInvalidCertificateIsRefusedWithAReason(t *testing.T) {
 	}
 }
 
-func TestMTLSMandatory(t *testing.T) {
+func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	f := newForger(t)
 	server := node(t, f.Authority)
 	raw, err := dialRaw(t, server.Addr(), nil)
@@ -92,7 +92,7 @@ func TestClientWithAnotherProtocolCannotConnect(t *testing.T) {
 }
 
 // The dialling side reports why it refuses the server, and the server receives the same reason.
-func TestClientRefusesTheServer(t *testing.T) {
+func TestClientRefusesAServerWithAnInvalidCertificate(t *testing.T) {
 	ca, other := authority(t), authority(t)
 	expired := func() *pki.Identity {
 		i, err := ca.Issue(pki.Node(ca.Cluster(), nodeID()), pki.Validity{NotBefore: time.Unix(0, 0), NotAfter: time.Unix(1000, 0)})
@@ -157,7 +157,7 @@ func TestIncompatibleHelloIsRefused(t *testing.T) {
 	}
 }
 
-func TestJoinerWithoutAGenerationIsAccepted(t *testing.T) {
+func TestJoiningNodeMayConnectWithoutKnowingTheClusterGeneration(t *testing.T) {
 	ca := authority(t)
 	server := node(t, ca)
 	server.Handle(transport.FamilyControl, "echo", echo)
@@ -167,7 +167,7 @@ func TestJoinerWithoutAGenerationIsAccepted(t *testing.T) {
 	require.Equal(t, server.id, peer.Node())
 }
 
-func TestAgentMayUseOnlyTheAgentFamily(t *testing.T) {
+func TestAgentMaySendOnlyAgentMessages(t *testing.T) {
 	f := newForger(t)
 	subject := pki.Subject{Cluster: f.Cluster(), Kind: pki.KindAgent, ID: "agent-1"}
 	cert := f.honest(t, subject)
@@ -211,7 +211,7 @@ func TestAgentMayUseOnlyTheAgentFamily(t *testing.T) {
 }
 
 // The policy decides for each method, its reason reaches the caller, and a removed node loses its connection.
-func TestAdmission(t *testing.T) {
+func TestAdmissionPolicyDecidesPerMethodAndDisconnectsRemovedNodes(t *testing.T) {
 	ca := authority(t)
 	removed := make(chan struct{})
 	server := listen(t, options{
@@ -253,7 +253,7 @@ func TestAdmission(t *testing.T) {
 	require.Equal(t, transport.CodeRemoved, client.refused.next(t).Code)
 }
 
-func TestCloseNodeTellsThePeer(t *testing.T) {
+func TestCloseNodeSendsItsReasonToThePeer(t *testing.T) {
 	ca := authority(t)
 	server, client := node(t, ca), node(t, ca)
 	knows(client, server)
@@ -278,7 +278,7 @@ func TestCloseNodeTellsThePeer(t *testing.T) {
 	require.Equal(t, transport.CodeRemoved, client.refused.next(t).Code)
 }
 
-func TestListenNeedsAPolicy(t *testing.T) {
+func TestListenFailsWithoutAnAdmissionPolicy(t *testing.T) {
 	ca := authority(t)
 	conn := loopback(t)
 	defer func() { require.NoError(t, conn.(*net.UDPConn).Close()) }()

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStreamCarriesCallAfterCall(t *testing.T) {
+func TestStreamIsReusedForConsecutiveCalls(t *testing.T) {
 	f := newForger(t)
 	who := pki.Node(f.Cluster(), nodeID())
 	server := node(t, f.Authority)
@@ -48,7 +48,7 @@ func TestStreamCarriesCallAfterCall(t *testing.T) {
 }
 
 // A call must never receive the reply to a concurrent call, or to one that was abandoned.
-func TestAnswersBelongToTheirCalls(t *testing.T) {
+func TestCallNeverReceivesTheReplyToAnotherCall(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
 	knows(a, b)

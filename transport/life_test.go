@@ -125,7 +125,7 @@ func await(t *testing.T, r *refusals, d time.Duration) *transport.Error {
 }
 
 // Every network failure is a TransportFailure, and says whether the request may have arrived.
-func TestTransportFailureMapping(t *testing.T) {
+func TestNetworkErrorsReportWhetherTheRequestMayHaveArrived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(2)
 		ca := authority(t)
@@ -278,7 +278,7 @@ func TestStreamsCarryFramesBothWays(t *testing.T) {
 	require.ErrorIs(t, err, &transport.Error{Code: transport.CodeNoHandler})
 }
 
-func TestPeerIsDialledAtTheAddressFromItsLastHello(t *testing.T) {
+func TestUnresolvablePeerIsDialledAtItsLastAdvertisedAddress(t *testing.T) {
 	ca := authority(t)
 	server, client := node(t, ca), node(t, ca)
 	knows(client, server)
@@ -292,7 +292,7 @@ func TestPeerIsDialledAtTheAddressFromItsLastHello(t *testing.T) {
 }
 
 // If another caller establishes a connection between a caller's lookup and its dial, that connection is reused.
-func TestLateCallerSharesTheConnection(t *testing.T) {
+func TestCallerReusesAConnectionMadeDuringItsAddressLookup(t *testing.T) {
 	ca := authority(t)
 	var hellos atomic.Int64
 	server := listen(t, options{

@@ -16,11 +16,14 @@ import (
 )
 
 const (
-	// lossSamples is the number of exchanges that a connection remembers. They span about 20 seconds.
+	// lossSamples is the number of samples of both ends' packet counts that a connection keeps. They span about 20
+	// seconds.
 	lossSamples = 5
-	// lossSampleLife is how long after its last exchange a connection still counts.
+	// lossSampleLife is how long after its last sample a connection is still included in the measurement of packet
+	// loss.
 	lossSampleLife = 3 * pathProbeEvery * time.Second
-	// minLossPackets is the number of packets below which the share of lost ones is mostly chance.
+	// minLossPackets is the fewest packets from which a loss rate is computed. With fewer, the rate would be mostly
+	// chance.
 	minLossPackets = 50
 )
 
@@ -43,7 +46,8 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 	return packetCounts{p.sent + q.sent, p.received + q.received}
 }
 
-// connectionEnd says whose counts a probe carries. An earlier release echoes the dialler's counts, and sends none of its own.
+// connectionEnd says whether the packet counts in a probe are those of the dialling or the accepting end. The
+// distinction is needed because an earlier release echoes the dialler's counts, and sends none of its own.
 type connectionEnd byte
 
 const (
@@ -71,7 +75,7 @@ func countsIn(probe []byte, of connectionEnd) (packetCounts, bool) {
 	return packetCounts{binary.BigEndian.Uint64(probe[1:]), binary.BigEndian.Uint64(probe[9:])}, true
 }
 
-// lossMeter remembers the sum of both ends' counts at the last exchanges of one connection.
+// lossMeter keeps the recent samples of one connection's packet counts. Each sample is the sum of both ends' counts.
 type lossMeter struct {
 	mu      sync.Mutex
 	samples []packetCounts // oldest first
@@ -82,7 +86,7 @@ func (m *lossMeter) add(both packetCounts, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if n := len(m.samples); n > 0 && (both.sent < m.samples[n-1].sent || both.received < m.samples[n-1].received) {
-		return // A later probe has overtaken this one.
+		return // This probe arrived out of order, so its counts are outdated.
 	}
 	if len(m.samples) == lossSamples {
 		m.samples = slices.Delete(m.samples, 0, 1)
@@ -90,7 +94,7 @@ func (m *lossMeter) add(both packetCounts, now time.Time) {
 	m.samples, m.updated = append(m.samples, both), now
 }
 
-// recent returns the packets between the oldest exchange and the newest one.
+// recent returns how many packets were sent and received between the oldest sample and the newest one.
 func (m *lossMeter) recent(now time.Time) packetCounts {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-func TestHandlersThatPanic(t *testing.T) {
+func TestPanickingHandlerFailsOnlyItsOwnCallOrStream(t *testing.T) {
 	ca := authority(t)
 	a, b := node(t, ca), node(t, ca)
 	knows(a, b)

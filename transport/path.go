@@ -85,8 +85,8 @@ type pathCheck struct {
 
 func (p *pathCheck) probing() bool { return p.seconds >= pathProbeEvery }
 
-// advance accounts for one second. A second in which no packet arrived does not count as a loss, because the idle
-// timeout handles total silence.
+// advance updates the count of lost probes, and is called once a second. A second in which no packet arrived does not
+// count as a loss, because the idle timeout handles total silence.
 func (p *pathCheck) advance(answered bool, packets uint64) {
 	if answered {
 		*p = pathCheck{}

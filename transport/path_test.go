@@ -81,7 +81,7 @@ func TestEveryPacketFitsTheSmallestMTU(t *testing.T) {
 	})
 }
 
-func TestConnectionThatCarriesOnlySmallPacketsIsReplaced(t *testing.T) {
+func TestConnectionIsReplacedWhenThePathDropsFullSizePackets(t *testing.T) {
 	for _, direction := range []string{"up", "down"} {
 		t.Run(direction, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestConnectionThatCarriesOnlySmallPacketsIsReplaced(t *testing.T) {
 	}
 }
 
-func TestDistantTransferDoesNotInheritASmallWindow(t *testing.T) {
+func TestHighLatencyTransferStartsWithAFreshCongestionWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 50 * time.Millisecond
 		n := newTunnel(t, transport.Limits{})
@@ -127,7 +127,7 @@ func TestDistantTransferDoesNotInheritASmallWindow(t *testing.T) {
 	})
 }
 
-func TestBulkStreamWorksWithoutRoomForASecondConnection(t *testing.T) {
+func TestFileTransferUsesTheExistingConnectionAtTheConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTunnel(t, transport.Limits{Connections: 1})
 		n.Delay(25*time.Millisecond, 25*time.Millisecond)
@@ -136,7 +136,7 @@ func TestBulkStreamWorksWithoutRoomForASecondConnection(t *testing.T) {
 	})
 }
 
-func TestDaemonThatDoesNotReportItsConditionCountsAsFit(t *testing.T) {
+func TestDaemonThatDoesNotReportItsHealthCountsAsHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTunnel(t, transport.Limits{})
 		sick := transport.Condition{Fitness: transport.Sick, Cause: "its disk is slow"}

@@ -83,7 +83,7 @@ func (r *registry) remove(c *conn) {
 	}
 }
 
-// get returns the newest live ordinary connection of a peer, or nil.
+// get returns the newest live connection of a peer, other than those for file transfers, or nil.
 func (r *registry) get(k peerKey) *conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,7 +95,8 @@ func (r *registry) get(k peerKey) *conn {
 	return nil
 }
 
-// dialled returns a live ordinary or bulk connection that was made to this address, or nil.
+// dialled returns a live connection that was made to this address, or nil. The argument bulk selects one for file
+// transfers instead of an ordinary one.
 func (r *registry) dialled(addr string, bulk bool) *conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()

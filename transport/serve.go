@@ -29,7 +29,7 @@ type route struct {
 	method string
 }
 
-// served is a handler with the size limit of its request body, in bytes.
+// served holds a registered handler and the size limit of its request body, in bytes.
 type served struct {
 	handle Handler
 	max    int

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestQuietSocket(t *testing.T) {
+func TestRawSyscallSocketDeliversPacketsWithTheirAddresses(t *testing.T) {
 	// The second socket is IPv6, if the machine supports it.
 	for _, c := range []struct{ listen, ip string }{{"127.0.0.1:0", "127.0.0.1"}, {":0", "127.0.0.1"}} {
 		conn, err := net.ListenPacket("udp", c.listen)

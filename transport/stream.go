@@ -17,8 +17,8 @@ type Stream struct {
 	qs  *quic.Stream
 	fam Family
 
-	// release tells a bulk connection that this stream no longer needs it. It is nil on other connections. The pointer
-	// keeps Stream comparable.
+	// release tells a connection for file transfers, which closes when idle, that this stream no longer needs it. It is
+	// nil on other connections. The pointer keeps Stream comparable.
 	release *func()
 }
 
@@ -110,12 +110,12 @@ func (s *Stream) bounded(ctx context.Context, setDeadline func(time.Time) error,
 		})
 		defer func() {
 			if !stop() {
-				<-expired // Otherwise the expired deadline could be set during the next operation.
+				<-expired // Wait for the cancellation callback, or it could set its past deadline during the next operation.
 			}
 		}()
 	}
 	err := op()
-	if err == io.EOF { //nolint:errorlint // the bare end of the stream
+	if err == io.EOF { //nolint:errorlint // only an unwrapped io.EOF means the end of the stream
 		return err
 	}
 	return classify(err)
