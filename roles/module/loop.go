@@ -13,8 +13,8 @@ import (
 )
 
 // A Step does a limited amount of a role's work, and returns the longest time to wait before the next step. 0 means
-// that the next step runs immediately. A step must pass the guard to Store.Fenced for every write. Its context is
-// cancelled when this daemon loses the role.
+// that the next step runs immediately. A step must make every write through Store.Fenced, which checks with the guard
+// that this daemon still owns the role. Its context is cancelled when this daemon loses the role.
 type Step func(ctx context.Context, guard cluster.RoleGuard) (next time.Duration, err error)
 
 // A Wake makes a loop run its next step early. Its Notify method never blocks, and several calls may result in a single

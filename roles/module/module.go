@@ -25,7 +25,8 @@ import (
 type Module struct {
 	// Name consists of lower-case letters, digits and underscores.
 	Name string
-	// Role runs on the one node that owns the role. For an embedder's module, its Raise defaults to Store.RaiseFence.
+	// Role describes work that runs on only one node of the fleet at a time. In an embedder's module, Role.Raise may be
+	// nil; Store.RaiseFence is then used to shut out the role's earlier owners.
 	Role *actors.RoleSpec
 	// RoleName is the display name of an embedder's role, such as "Counter". It appears in tables and in role_name
 	// fields.
@@ -49,9 +50,9 @@ type Module struct {
 	// Permissions lists the permissions that the module defines, such as "counter.read". Its routes can require them,
 	// and tokens can hold them.
 	Permissions []access.Permission
-	// Migrations holds goose files, which may only expand the schema. The role starts once they are applied.
-	// Forgeyard's own modules leave this nil, because their files are in package migrations and are applied before Raft
-	// starts.
+	// Migrations holds SQL migrations in the format of goose, which may only add to the schema. The role starts once
+	// they are applied. Forgeyard's own modules leave this nil, because their files are in package migrations and are
+	// applied before Raft starts.
 	Migrations fs.FS
 	// Findings returns the module's contribution to the doctor command. It must return by the context's deadline.
 	Findings func(context.Context) []health.Finding
