@@ -11,11 +11,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// advanceSQL advances the lease clock by setting its tick to the current time. A gap of more than $1 since the last
-// tick means that no scheduler was active, and every active lease is extended by exactly that gap. Heartbeats may not
-// have been deliverable then, so a dead agent cannot be told from a live one. The tick and the leases change in one
-// statement, so no gap is added twice. Leases are locked in id order, as everywhere else. Reconciliation ($1 = 0)
-// always locks them, because it next waits for locks on their dispatches.
+// advanceSQL records the current time as the scheduler's latest tick, which shows that a scheduler was active. A gap of
+// more than $1 since the last tick means that no scheduler was active, and every active lease is extended by exactly
+// that gap. Heartbeats may not have been deliverable then, so a dead agent cannot be told from a live one. The tick and
+// the leases change in one statement, so no gap is added twice. Leases are locked in id order, as everywhere else.
+// Reconciliation ($1 = 0) always locks them, because it next waits for locks on their dispatches.
 //
 // If PostgreSQL's clock went back by more than a second, existing leases would last longer by that much. In that case
 // no lease is extended, and each is capped at the lifetime of a new lease ($2). aheadSQL corrects the other timestamps.
@@ -61,7 +61,8 @@ type clock struct {
 // 0 instead, because no scheduler is active between two epochs.
 func (s *Scheduler) outage() time.Duration { return 3 * s.cfg.Tick }
 
-// queueClock adds advanceSQL to the batch. It must be the first statement of its transaction that locks rows.
+// queueClock adds advanceSQL, which extends the leases after a time without a scheduler, to the batch. That statement
+// must be the first statement of its transaction that locks rows.
 func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 	b.Queue(advanceSQL, longer, s.cfg.LeaseTTL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.lost, &c.back) })
 }
@@ -119,7 +120,8 @@ WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now), over AS MATERI
   RETURNING a.id, a.unaccepted)` + updateDependentsSQL + `
 SELECT (SELECT count(*) FROM ended), (SELECT count(*) FROM lapsed), (SELECT coalesce(array_agg(id ORDER BY id), '{}') FROM counted WHERE unaccepted = $3::int)`
 
-// unacceptedLimit is the number of consecutive rounds of unaccepted leases after which an agent is quarantined.
+// unacceptedLimit is how many times in a row an agent may let all of its offered leases expire unaccepted before it is
+// quarantined, which means that it gets no more jobs.
 const unacceptedLimit = 3
 
 // expired is the result of expireSQL.
@@ -129,9 +131,9 @@ type expired struct {
 	quarantined []string // the ids of the agents that were quarantined
 }
 
-// queueExpiry adds a statement to the batch that expires up to BatchSize leases. The lease clock must be advanced
-// earlier in the same transaction. Otherwise the first round after an outage would expire every lease that could not be
-// extended during it.
+// queueExpiry adds a statement to the batch that expires up to BatchSize leases. advanceSQL, which extends the leases
+// by the length of an outage, must run earlier in the same transaction. Otherwise the first round after an outage would
+// expire every lease that could not be extended during it.
 func (s *Scheduler) queueExpiry(b *pgx.Batch, e *expired) {
 	b.Queue(expireSQL, s.cfg.BatchSize, s.cfg.AgentTTL, unacceptedLimit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&e.requeued, &e.leases, &e.quarantined)

@@ -13,7 +13,7 @@ import (
 
 // Another session holds an old snapshot, so finished rows cannot be vacuumed. Leasing must stay as fast as before,
 // because its statements read no finished rows.
-func TestOldSnapshotDoesNotSlowLeasing(t *testing.T) {
+func TestLongRunningTransactionDoesNotSlowLeasing(t *testing.T) {
 	t.Run("old snapshot", func(t *testing.T) {
 		p := newPlane(t, Config{})
 		g := p.lead()

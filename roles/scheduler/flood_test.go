@@ -21,7 +21,7 @@ func (p *plane) flood(run, queue string, n int, labels string) {
 }
 
 // Queues and label sets beyond the listed ones are counted together, and every job is included in the sums.
-func TestSurveySumsTheQueuesBeyondItsLimit(t *testing.T) {
+func TestQueueStatisticsSumTheQueuesThatAreTooManyToList(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 4, "l7", "x")
@@ -62,7 +62,7 @@ func TestSurveySumsTheQueuesBeyondItsLimit(t *testing.T) {
 }
 
 // The count of jobs ahead covers all kinds in the queue, follows the queue's order, and says when it may be incomplete.
-func TestWhyCountsTheJobsAheadInTheQueue(t *testing.T) {
+func TestWaitExplanationCountsTheJobsAheadInTheQueue(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 4, "other")
 	ahead := func(job int) (int, bool) {

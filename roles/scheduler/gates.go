@@ -1,5 +1,5 @@
-// This file handles the gates, which are conditions other than needs that hold a job back: concurrency groups, results
-// that a rerun reuses, and jobs that run only after a failure.
+// This file handles the gates, which are conditions other than its dependencies that hold a job back: concurrency
+// groups, results that a rerun reuses, and jobs that run only after a failure.
 //
 // Like those of housekeeping, these statements skip locked rows and retry them in a later round.
 
@@ -13,11 +13,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// gatedSQL is true if any gate has work. A fleet that uses no gates runs only this check.
+// gatedSQL is true if any job or run is held back by a concurrency group, a result to reuse or a condition on failure.
+// A fleet that uses none of these runs only this check.
 const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure'))`
 
-// leaveGateSQL removes finished runs from gated_runs. A run keeps its turn in its concurrency group until its last job
-// has finished, even if it was cancelled.
+// leaveGateSQL removes finished runs from gated_runs, the table of runs that are in a concurrency group or reuse
+// results. Even a cancelled run blocks the others in its group until its last job has finished.
 const leaveGateSQL = `
 DELETE FROM forge.gated_runs g WHERE (SELECT j.id FROM forge.jobs j WHERE j.run_id = g.run_id AND j.finished_at IS NULL LIMIT 1) IS NULL`
 
@@ -43,7 +44,7 @@ UPDATE forge.leases l SET cancel_requested_at = coordination.clock(),
        expires_at = CASE WHEN l.accepted_at IS NULL THEN least(l.expires_at, coordination.clock()) ELSE l.expires_at END
   FROM due WHERE l.id = due.id`
 
-// giveTurnSQL marks the run that may execute next in each concurrency group. The turn has to be stored because
+// giveTurnSQL marks the run that may execute next in each concurrency group. The choice has to be stored because
 // submissions can commit out of order, so the first row of a group may not be the run that is executing.
 const giveTurnSQL = `
 UPDATE forge.gated_runs g SET has_turn = true
@@ -88,9 +89,9 @@ WITH cause AS MATERIALIZED (
   RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
-// afterFailureSQL handles the jobs that run only after a failure, once all of their needs have finished. Such a job is
-// queued if a direct or indirect need has failed without allow_failure. Otherwise it gets unmet = -1, and housekeeping
-// marks it as skipped.
+// afterFailureSQL handles the jobs that run only after a failure, once all of their dependencies have finished. Such a
+// job is queued if a direct or indirect dependency has failed without allow_failure. Otherwise its column unmet is set
+// to -1, which means that it can never run, and housekeeping marks it as skipped.
 const afterFailureSQL = `
 WITH due AS MATERIALIZED (
   SELECT id, run_id, needs FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure' AND cancel_requested_at IS NULL
@@ -105,7 +106,8 @@ UPDATE forge.jobs j SET state = CASE WHEN judged.runs THEN 'queued' ELSE j.state
        queued_at = coordination.clock()
   FROM judged WHERE j.id = judged.id`
 
-// openGates advances every gate by one step, in one fenced transaction, and reports whether a job has changed.
+// openGates processes the jobs that are held back by a concurrency group, a result to reuse or a condition on failure.
+// It uses one transaction, and reports whether a job has changed.
 func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed bool, err error) {
 	var superseded, moved, reused int64
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {

@@ -1,4 +1,5 @@
-// This file creates leases. Each fenced round trip writes the planned batch, and reads the input for the next plan.
+// This file creates leases. Each round trip to the database writes the planned batch, and reads the input for the next
+// plan.
 
 package scheduler
 
@@ -48,18 +49,18 @@ SELECT n FROM taken ORDER BY n`
 // later statements must not join the result of such a limit to a large table.
 const planOnceSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-// epochState is the scheduler's in-memory state for one epoch, kept between round trips. It holds at most one window.
-// It is not authoritative, because the next round trip verifies it.
+// epochState is the scheduler's in-memory state for one epoch, kept between round trips. It holds at most one plan's
+// worth of queued jobs and free agents. It is not authoritative, because the next round trip verifies it.
 type epochState struct {
 	generation, epoch uint64
 
 	mu     sync.Mutex // held for the duration of a batch
-	known  bool       // whether turns has been loaded from the database
+	known  bool       // whether the round-robin order of the queues has been loaded from the database
 	turns  turns
 	warmth warmth
-	wants  map[string][]want // the assets that the last window's jobs can use, by job id
+	wants  map[string][]want // the caches and repository copies that each recently read job can use, by job id
 	picks  []pick            // the plan for the next batch
-	from   windowCursor      // where the next window starts
+	from   windowCursor      // the position in the queues from which the next read of jobs starts
 	lastID uint64            // the number of lease ids that were generated in this epoch
 }
 
@@ -81,12 +82,12 @@ func (s *Scheduler) stateOf(g cluster.RoleGuard) *epochState {
 }
 
 // LeaseBatch leases up to BatchSize queued jobs to agents with free capacity, in the order that plan defines, and
-// returns the number of leases. It is the only way to create a lease. Its transactions are fenced by the guard and
-// involve only PostgreSQL; no job needs a Raft proposal.
+// returns the number of leases. It is the only way to create a lease. Its transactions succeed only while the guard's
+// epoch is current, and involve only PostgreSQL; no job needs a Raft proposal.
 //
-// One batch takes one fenced round trip, which also reads the input for the next plan. An extra read is needed first
-// only if there is no plan yet. After an error, either no lease was created, or the outcome is unknown and the guard is
-// revoked.
+// One batch takes one round trip to the database, which also reads the input for the next plan. An extra read is needed
+// first only if there is no plan yet. After an error, either no lease was created, or the outcome is unknown and the
+// guard is revoked.
 func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, error) {
 	if s.cfg.Hold() != "" {
 		return 0, nil
@@ -116,8 +117,8 @@ func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, e
 	return 0, nil
 }
 
-// roundTrip runs one fenced transaction that writes the planned leases, queues the jobs that have become ready, and
-// reads the next window. It then plans the next batch, and returns the number of leases that it created.
+// roundTrip runs one transaction that writes the planned leases, queues the jobs that have become ready, and reads the
+// next queued jobs and free agents. It then plans the next batch, and returns the number of leases that it created.
 func (s *Scheduler) roundTrip(ctx context.Context, g cluster.RoleGuard, l *epochState) (int, error) {
 	picks := l.picks
 	l.picks = nil // A plan is used only once, even if the transaction fails.
@@ -203,7 +204,7 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 		return 0, err
 	}
 	if n > 0 {
-		s.cfg.Dispatched() // Nothing may act on the leases before the commit is confirmed.
+		s.cfg.Dispatched() // Notify only now, because no lease may be sent to an agent before its commit is confirmed.
 		s.cfg.Logger.Debug("leased", "leases", n, "epoch", g.Epoch(), "took", time.Since(began))
 	}
 	l := s.stateOf(g)

@@ -17,7 +17,7 @@ import (
 )
 
 // A batch leases jobs in queue order, within the agents' capacity and labels, and nothing else creates a lease.
-func TestLeaseBatch(t *testing.T) {
+func TestLeaseBatchRespectsQueueOrderCapacityAndLabels(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 4})
 	g := p.lead()
 	require.Zero(t, p.batch(g), "nothing is queued and nobody is there")
@@ -131,7 +131,7 @@ func TestLeasingMakesNoRaftProposal(t *testing.T) {
 }
 
 // An epoch that has been superseded cannot create, restamp or expire anything, and the refusal revokes its guard.
-func TestSupersededEpochCannotWrite(t *testing.T) {
+func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 	acts := map[string]func(*plane, cluster.RoleGuard) error{
 		"lease":   func(p *plane, g cluster.RoleGuard) error { _, err := p.LeaseBatch(p.Context(), g); return err },
 		"upkeep":  func(p *plane, g cluster.RoleGuard) error { _, err := p.maintain(p.Context(), g); return err },
@@ -222,7 +222,7 @@ func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pg
 
 // Eight schedulers without fences lease from the same queue at once. No job may get two active leases, which the unique
 // index alone guarantees.
-func TestUnfencedSchedulersCannotLeaseAJobTwice(t *testing.T) {
+func TestConcurrentSchedulersCannotLeaseAJobTwiceEvenWithoutEpochChecks(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.removeFence()
 	const jobs = 400
@@ -269,7 +269,7 @@ func (p *plane) removeFence() {
 }
 
 // A loop does nothing without an active guard, and returns when its guard is revoked.
-func TestLoopNeedsGuard(t *testing.T) {
+func TestSchedulerLoopsRunOnlyWhileTheRoleIsOwned(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Millisecond})
 	spec := p.Spec()
 	require.Equal(t, fsm.SchedulerLeader, spec.Role)

@@ -34,7 +34,7 @@ func (c counting) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pg
 
 // Each batch costs one fenced round trip, including the first batch of an epoch. Only after an idle period is an extra
 // read needed.
-func TestBatchIsOneRoundTrip(t *testing.T) {
+func TestLeaseBatchTakesOneDatabaseRoundTrip(t *testing.T) {
 	p := newPlane(t, Config{})
 	trips := 0
 	p.Scheduler = New(Config{Store: counting{p, &trips}, BatchSize: 10})
@@ -83,7 +83,7 @@ func TestBatchIsOneRoundTrip(t *testing.T) {
 	require.EqualValues(t, -1, value("forgeyard_scheduler_queue_depth"), "the figures are those of the epoch")
 }
 
-func TestStalePlanCreatesNoWrongLease(t *testing.T) {
+func TestPlannedLeaseIsSkippedIfItsJobOrAgentHasChanged(t *testing.T) {
 	p := newPlane(t, Config{BatchSize: 1})
 	g := p.lead()
 	for name, change := range map[string]string{
@@ -198,7 +198,7 @@ func TestMaintenanceStopsLeasing(t *testing.T) {
 }
 
 // Lease ids increase in creation order, both within an epoch and across epochs.
-func TestLeaseIDsRise(t *testing.T) {
+func TestLeaseIDsIncreaseWithinAndAcrossEpochs(t *testing.T) {
 	last := ""
 	for _, epoch := range []uint64{1, 2, 255, 256, 1 << 40} {
 		l := &epochState{epoch: epoch}
@@ -216,7 +216,7 @@ func TestLeaseIDsRise(t *testing.T) {
 
 // A new epoch starts with no state from the previous one, even on the same node, and an old epoch cannot change the
 // state of the current one.
-func TestEpochsDoNotShareState(t *testing.T) {
+func TestSchedulerStartsEachEpochWithEmptyInMemoryState(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.agent("a", 2)
 	p.submit(2, nil)

@@ -11,7 +11,8 @@ import (
 
 // ModuleConfig holds the module's settings, and the dependencies that module.Host does not provide.
 type ModuleConfig struct {
-	// Tuning sets durations and limits. Module overwrites its Store, Logger, Dispatched and Hold.
+	// Tuning sets the scheduler's durations and limits. Its fields Store, Logger, Dispatched and Hold are ignored,
+	// because the function Module sets them.
 	Tuning    Config
 	Retention config.Retention
 	Authority Authority

@@ -90,7 +90,7 @@ type class struct {
 // option is a group of agents that the jobs of a class can run on.
 type option struct {
 	kind    *kind
-	surplus int // how many of the agents' other labels queued jobs need; lower is better
+	surplus int // how many labels these agents have that other queued jobs need and this class does not; lower is better
 }
 
 func lines(jobs []job, p *pool) []*line {
@@ -124,8 +124,8 @@ func compareJobs(a, b job) int {
 	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.seq, b.seq), strings.Compare(a.id, b.id))
 }
 
-// place assigns the first job of the queue that fits a free agent. Capacity only shrinks during a plan, so a class that
-// fits no agent is dropped.
+// place assigns the first job of the queue that fits a free agent. Capacity only shrinks during a plan, so if a job
+// fits no agent, all jobs with the same labels are dropped from this plan.
 func (l *line) place(p *pool) (job, agent string, ok bool) {
 	for {
 		first := -1
@@ -207,8 +207,8 @@ func newPool(w window) *pool {
 	return p
 }
 
-// doubtedPenalty is added to the surplus of an agent that let its last lease expire unaccepted. It exceeds any real
-// surplus of labels.
+// doubtedPenalty ranks an agent last if it let its previous lease expire unaccepted. Agents are ranked by their number
+// of surplus labels, and this value exceeds any real number of them.
 const doubtedPenalty = 1 << 20
 
 func (p *pool) options(labels []string) []option {

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestPlan(t *testing.T) {
+func TestPlanAssignsJobsByPriorityLabelsAndFreeCapacity(t *testing.T) {
 	for name, c := range map[string]struct {
 		jobs   []job
 		agents []agent
@@ -85,7 +85,7 @@ func world(t *rapid.T) (window, turns) {
 // This test replays a plan one pick at a time. No job is picked twice, no agent exceeds its capacity, and labels are
 // respected. Each pick is the first job of its queue that could be placed, and no other queue with such a job was
 // served less recently. At the end, no remaining job fits a free agent.
-func TestPlanProperties(t *testing.T) {
+func TestRandomPlansRespectCapacityLabelsAndQueueOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w, u := world(t)
 		limit := rapid.IntRange(1, 20).Draw(t, "limit")
@@ -142,7 +142,7 @@ func TestPlanProperties(t *testing.T) {
 
 // While a queue has a job that could be placed, each other queue gets at most one lease before it is served. This holds
 // however many jobs the others have, and even if some jobs fit no agent.
-func TestFairness(t *testing.T) {
+func TestFloodedQueueDoesNotStarveOtherQueues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		flood := rapid.IntRange(1, 300).Draw(t, "flood")
 		queues := rapid.IntRange(1, 5).Draw(t, "other queues")

@@ -14,13 +14,13 @@ import (
 
 // These clauses select how voidSQL and restampSQL treat a dispatch that another transaction has locked.
 const (
-	waitForLocks = ``             // reconciliation waits, because no dispatch of an older epoch may remain
+	waitForLocks = ``             // reconciliation waits, because it must update every dispatch of an older epoch
 	skipLocked   = ` SKIP LOCKED` // housekeeping already holds locks on agents, so it skips the row and retries later
 )
 
-// restampSQL gives undelivered dispatches the current epoch, because an agent that has seen this epoch refuses older
-// ones. Rows are locked in the order of their lease ids. A daemon that reads a row during the change sends it again
-// afterwards.
+// restampSQL sets the current epoch on undelivered dispatches (requests to send a lease to its agent), because an agent
+// that has seen this epoch refuses older ones. Rows are locked in the order of their lease ids. A daemon that reads a
+// row during the change sends it again afterwards.
 func restampSQL(held string) string {
 	return `
 WITH stale AS (
@@ -31,7 +31,8 @@ UPDATE forge.dispatch d SET epoch = coordination.fenced_epoch(), generation = co
   FROM stale WHERE d.lease_id = stale.lease_id`
 }
 
-// voidSQL voids the open dispatches whose lease is no longer active, so that no daemon delivers them.
+// voidSQL cancels the undelivered dispatches (requests to send a lease to its agent) whose lease is no longer active,
+// so that no daemon delivers them.
 func voidSQL(held string) string {
 	return `
 WITH dead AS (
@@ -41,8 +42,9 @@ WITH dead AS (
 UPDATE forge.dispatch d SET state = 'void' FROM dead WHERE d.lease_id = dead.lease_id`
 }
 
-// scanSQL counts the work that a new leader finds. It counts at most $2 queued jobs of each kind, because a million
-// queued jobs must not delay the first lease, even if PostgreSQL has no statistics for the table yet.
+// scanSQL counts the work that a new leader finds. It counts at most $2 queued jobs for each combination of queue and
+// labels, because a million queued jobs must not delay the first lease, even if PostgreSQL has no statistics for the
+// table yet.
 const scanSQL = `
 WITH RECURSIVE kind AS (
   (SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > ('', '{}'::text[])
@@ -68,11 +70,11 @@ type Scan struct {
 	Orders   int           // dispatches that have not been delivered yet
 	Agents   int           // agents that can take work now
 	Outage   time.Duration // the time without a scheduler, which was added to every active lease
-	Restamp  int           // dispatches that were given this epoch
+	Restamp  int           // undelivered dispatches whose epoch was updated to this one
 	Void     int           // dispatches that were voided because their lease was no longer active
 }
 
-// scanned is how many queued jobs of each kind reconciliation counts.
+// scanned is the most queued jobs that reconciliation counts for each combination of queue and labels.
 const scanned = 256
 
 func (s Scan) String() string {
@@ -84,8 +86,8 @@ func (s Scan) String() string {
 		s.Eligible, more, s.Active, s.Reserved, s.Outage.Round(time.Millisecond), s.Orders, s.Restamp, s.Void, s.Agents)
 }
 
-// Reconcile calls Recover, wakes the loops and returns a summary. The actor system calls it after the fence is raised
-// and before any loop starts.
+// Reconcile calls Recover, wakes the loops and returns a summary. The actor system calls it after the database has
+// accepted the new epoch and before any loop starts.
 func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	found, err := s.Recover(ctx, g)
 	if err != nil {
@@ -96,10 +98,10 @@ func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string,
 	return found.String(), nil
 }
 
-// Recover extends the active leases by the time without a scheduler, voids or restamps the open dispatches, and counts
-// eligible jobs, active leases, open dispatches and agents. It is one fenced transaction, so a leader that dies here
-// changes either everything or nothing. It also reads the round-robin state and the first window, so the first batch is
-// planned when it returns.
+// Recover extends the active leases by the time without a scheduler, cancels the undelivered dispatches or updates
+// their epoch, and counts eligible jobs, active leases, open dispatches and agents. It is one transaction, so a leader
+// that dies here changes either everything or nothing. It also reads the round-robin state and the first queued jobs
+// and free agents, so the first batch is planned when it returns.
 func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, error) {
 	l := s.stateOf(g)
 	l.mu.Lock()

@@ -17,7 +17,7 @@ import (
 
 // Every statement of the first transaction and the first batch can be prepared in advance, with the current schema and
 // by the scheduler's database user.
-func TestWarmStatementsCanBePrepared(t *testing.T) {
+func TestSchedulerStartupStatementsCanBePreparedInAdvance(t *testing.T) {
 	p := newPlane(t, Config{})
 	c, err := pgx.Connect(t.Context(), p.database.App)
 	require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestRecoverCountsJobsLeasesDispatchesAndAgents(t *testing.T) {
 
 // A new epoch adds exactly the time since the last tick to every active lease. It does so once, and never adds a
 // negative amount.
-func TestLeasesAreExtendedByExactlyTheOutage(t *testing.T) {
+func TestLeasesAreExtendedByExactlyTheTimeWithoutAScheduler(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 3)
@@ -178,7 +178,7 @@ func utc(at []time.Time) []time.Time {
 }
 
 // A job whose cancellation was requested must not run again just because its agent was lost first.
-func TestExpiryOfACancelledLeaseQueuesNothing(t *testing.T) {
+func TestCancelledJobIsNotRequeuedWhenItsLeaseExpires(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 1)
@@ -198,7 +198,7 @@ func TestExpiryOfACancelledLeaseQueuesNothing(t *testing.T) {
 
 // When a lease expires, its job returns to its old place in the queue for the next attempt. It fails when the last
 // attempt expires.
-func TestExpiryRequeuesUntilTheLimit(t *testing.T) {
+func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour}) // With this tick, a slow test machine is never taken for an outage.
 	g := p.lead()
 	p.agent("a", 1)
@@ -234,7 +234,7 @@ func TestExpiryRequeuesUntilTheLimit(t *testing.T) {
 
 // A new epoch leaves delivered dispatches alone, restamps the open ones before its first lease, and voids those whose
 // lease is no longer active.
-func TestStaleDispatchReconciled(t *testing.T) {
+func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	p := newPlane(t, Config{})
 	old := p.lead()
 	p.agent("a", 3)
@@ -264,7 +264,7 @@ func TestStaleDispatchReconciled(t *testing.T) {
 }
 
 // A leader that takes over halfway must lease the remaining jobs in the same order as a leader that never failed.
-func TestNewLeaderContinuesInTheSameOrder(t *testing.T) {
+func TestNewLeaderLeasesTheRemainingJobsInTheSameOrder(t *testing.T) {
 	orders := make([][]string, 2)
 	for i, failovers := range []bool{false, true} {
 		p := newPlane(t, Config{BatchSize: 1, Tick: time.Hour})

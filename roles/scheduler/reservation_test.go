@@ -13,7 +13,7 @@ import (
 
 // A slot can be reserved and freed only under the current fence. A reservation counts against the agent's capacity
 // immediately, whichever node leads.
-func TestReservationsRequireTheCurrentFence(t *testing.T) {
+func TestOnlyTheCurrentSchedulerCanReserveOrFreeAgentSlots(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 2)

@@ -11,7 +11,7 @@ import (
 
 // Runs that finished long ago are deleted with all of their rows, in limited batches. A run that has an unfinished job
 // or finished recently keeps everything. Dispatches and events have their own retention periods.
-func TestRetention(t *testing.T) {
+func TestRetentionDeletesOnlyOldFinishedRunsInBatches(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour, Retention: Retention{Batch: 2, Artifacts: time.Hour}})
 	g := p.lead()
 	p.agent("a", 100)
@@ -77,7 +77,7 @@ func TestRetention(t *testing.T) {
 
 // A log that is stored entirely in its lease's row is deleted as early as any other log, however many leases precede
 // it.
-func TestRetentionOfSmallLogs(t *testing.T) {
+func TestRetentionDeletesOldLogsThatAreStoredInTheLeaseRow(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour, Retention: Retention{Batch: 2, Logs: time.Hour}})
 	g := p.lead()
 	p.agent("a", 100)

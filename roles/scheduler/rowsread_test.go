@@ -32,7 +32,7 @@ func (c *countingStore) Fenced(ctx context.Context, g cluster.RoleGuard, fill fu
 	return err
 }
 
-func TestFinishedJobsAreNotReadAgain(t *testing.T) {
+func TestPeriodicQueriesDoNotScanFinishedJobs(t *testing.T) {
 	const jobs = 5000
 	p := newPlane(t, Config{BatchSize: 1000})
 	p.exec(`ALTER TABLE forge.leases SET (autovacuum_enabled = off)`)

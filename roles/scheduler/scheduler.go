@@ -18,20 +18,20 @@ import (
 )
 
 // Store is the part of roles/store that the scheduler needs. Every statement that writes or that leads to a decision
-// goes through Fenced.
+// goes through its method Fenced, which fails unless this daemon still owns the role.
 type Store interface {
 	RaiseFence(ctx context.Context, g cluster.RoleGuard) error
 	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
 	// Writable reports whether this node can write to PostgreSQL, and for how long that has been so.
 	Writable() (ok bool, since time.Duration)
-	// Database serves the unfenced reads, on which no decision depends.
+	// Database serves the reads that need no check of the role's ownership, because no decision depends on them.
 	Database
 }
 
 // Config holds the scheduler's dependencies and tuning. Zero durations and sizes take the defaults.
 type Config struct {
 	Store Store
-	// Dispatched is called after a commit that created or restamped dispatches. It may be nil.
+	// Dispatched is called after a commit that has left leases ready to be sent to their agents. It may be nil.
 	Dispatched func()
 	// Hold returns the reason why leasing is suspended, such as maintenance, or "" if it is not. It may be nil.
 	Hold   func() string
@@ -41,7 +41,8 @@ type Config struct {
 	LeaseTTL time.Duration
 	// AgentTTL is how long an agent may be silent and still get leases. The default is 30 s.
 	AgentTTL time.Duration
-	// Tick is how often the lease clock advances and housekeeping runs without a wake-up. The default is 1 s.
+	// Tick is how often the scheduler records that it is active, and runs housekeeping even without a wake-up. The
+	// default is 1 s.
 	Tick time.Duration
 	// Survey is how often the queues are counted for the metrics. The default is 15 s.
 	Survey time.Duration

@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// readySQL queues the jobs whose needs have all succeeded, and dueSQL queues those whose retry backoff has elapsed.
-// Neither waits for a lock, so they can share a transaction with leaseSQL.
+// readySQL queues the jobs whose dependencies have all succeeded, and dueSQL queues those whose retry backoff has
+// elapsed. Neither waits for a lock, so they can share a transaction with leaseSQL.
 const readySQL = `
 UPDATE forge.jobs j SET state = 'queued', queued_at = coordination.clock()
  WHERE j.state IS NOT DISTINCT FROM 'blocked' AND j.id = ANY (ARRAY(
@@ -38,9 +38,9 @@ const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id FROM cause c
    WHERE NOT EXISTS (SELECT FROM hit LEFT JOIN held ON held.id = hit.id WHERE hit.cause = c.id AND held.id IS NULL))`
 
-// updateDependentsSQL continues a statement that has the CTEs of dependentsSQL, and a CTE "ended" with the new states of the free
-// jobs. It updates their dependents. A dependent never runs (unmet = -1) if a need did not succeed, unless the need
-// was allowed to fail or the dependent has a condition.
+// updateDependentsSQL continues a statement that has the CTEs of dependentsSQL, and a CTE "ended" with the new states
+// of the free jobs. It updates their dependents. A dependent never runs (unmet = -1) if a job that it needs did not
+// succeed, unless that job was allowed to fail or the dependent has a condition.
 const updateDependentsSQL = `, doomed AS (
   UPDATE forge.jobs d SET unmet = CASE WHEN d.unmet < 0 OR NOT h.ok AND d.condition IS NULL THEN -1 ELSE d.unmet - h.n END
     FROM (SELECT hit.id, count(*)::integer AS n, bool_and(ended.state = 'succeeded' OR ended.state = 'failed' AND ended.allow_failure) AS ok

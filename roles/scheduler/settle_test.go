@@ -27,7 +27,7 @@ func (p *plane) leaseOf(name string) string {
 
 // A job is leased by the same batch that finds that its needs have succeeded. A job whose needs cannot succeed is
 // skipped, and so are its dependents.
-func TestJobIsLeasedOrSkippedOnceItsNeedsFinish(t *testing.T) {
+func TestJobIsLeasedOrSkippedOnceItsDependenciesFinish(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 9)
@@ -89,7 +89,7 @@ func (p *plane) fail(name string, wait time.Duration) {
 }
 
 // A failed attempt is retried when its backoff has elapsed, and housekeeping knows when that is.
-func TestBackoff(t *testing.T) {
+func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 1)
@@ -116,7 +116,7 @@ func TestBackoff(t *testing.T) {
 
 // For every state that a job can wait in, housekeeping must wake the lease loop exactly when a batch has something to
 // do. Otherwise a job in an idle fleet would wait for the loop's slow poll.
-func TestUpkeepWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
+func TestHousekeepingWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 9)
@@ -164,7 +164,7 @@ func TestUpkeepWakesTheLeaseLoopForEveryReadyJob(t *testing.T) {
 
 // An agent that sends heartbeats but accepts no leases gets one lease at a time, and is quarantined after three rounds.
 // This does not happen to an agent that is silent, or that accepts a lease in between.
-func TestQuarantine(t *testing.T) {
+func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("dead loop", 2, "x")

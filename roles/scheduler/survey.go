@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Listed limits how many queues and label sets a survey lists separately. Clients choose both freely, and the
-// response, the metrics and the leader's memory must not grow with their number.
+// Listed limits how many queues and label sets the queue statistics list separately. Clients choose both freely, and
+// the response, the metrics and the leader's memory must not grow with their number.
 const Listed = 200
 
 // surveySQL returns one row for each listed queue and label set, and one each for the remainder. Only listed label
@@ -78,17 +78,19 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 	b.Queue(activeSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&out.Active) })
 }
 
-// surveyShare limits the cost of surveys: the pause after one is at least this many times its duration.
+// surveyShare limits the cost of the query for queue statistics: the pause after it is at least this many times its
+// duration.
 const surveyShare = 50
 
-// guardedSurvey is a survey with the guard of its epoch. It is exported as metrics only while that guard is active.
+// guardedSurvey holds queue statistics and the guard under which they were read. They are exported as metrics only
+// while that guard is active.
 type guardedSurvey struct {
 	Survey
 	guard cluster.RoleGuard
 }
 
-// survey is the step of the survey loop. It is not fenced, and a failure only leaves the metrics stale, because the
-// role must not lose its epoch when a long queue is slow to count.
+// survey reads the queue statistics once. It does not check the role's epoch in the database, and a failure only leaves
+// the metrics stale, because the role must not lose its epoch when a long queue is slow to count.
 func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	began := time.Now()
 	var found Survey

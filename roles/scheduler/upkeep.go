@@ -1,4 +1,5 @@
-// This file contains housekeeping, which runs in the loop named "upkeep" and takes one fenced round trip per tick.
+// This file contains housekeeping, which runs in the loop named "upkeep" and makes one round trip to the database per
+// tick.
 
 package scheduler
 
@@ -13,7 +14,7 @@ import (
 )
 
 // outlookSQL is the last statement of housekeeping. It returns whether the lease loop has any job to lease or to queue,
-// the time until the next retry is due, and whether any gate has work.
+// the time until the next retry is due, and whether openGates has work to do.
 const outlookSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now) -- one for all: a time between two would be in neither
 SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0)
@@ -28,14 +29,15 @@ type upkeepResult struct {
 	cancelled, skipped int64 // numbers of jobs
 	void, restamped    int64 // numbers of dispatches
 	work               bool  // whether a job may be ready to lease
-	gated              bool  // whether a gate has work
+	gated              bool  // whether openGates has work to do, such as starting the next run of a concurrency group
 	due                time.Duration
 }
 
 // maintain runs one round of housekeeping. It advances the lease clock, finishes jobs that will not run, expires
-// leases, and voids or restamps dispatches. Restamping is needed here too: a daemon reopens a dispatch if its agent
-// never learned that it may start, and that dispatch may have an older epoch. The transaction is fenced, so it also
-// makes an idle scheduler notice that another epoch has taken over.
+// leases, and cancels undelivered dispatches or updates their epoch. That update is needed here and not only in
+// reconciliation: a daemon reopens a dispatch if its agent never learned that it may start, and that dispatch may have
+// an older epoch. The transaction checks the role's epoch, so it also makes an idle scheduler notice that another epoch
+// has taken over.
 //
 // The lock order everywhere is leases, jobs, dispatches, agents. Only the lease clock waits for locks, on leases,
 // before anything else is held. Every later statement skips locked rows and leaves them for the next round, so

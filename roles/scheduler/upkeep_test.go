@@ -15,7 +15,7 @@ import (
 
 // A daemon holds locks on dispatches while it waits for their agent's row. Housekeeping locks agents, so it must leave
 // such a dispatch for its next round. A new leader's reconciliation does wait for it.
-func TestUpkeepSkipsLockedDispatches(t *testing.T) {
+func TestHousekeepingSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 3)
@@ -61,7 +61,7 @@ func TestUpkeepSkipsLockedDispatches(t *testing.T) {
 // Completions lock the dependents of their jobs in id order, whereas housekeeping finishes jobs of several kinds and
 // runs in one transaction, in no such order. It must therefore skip a job if its row or a dependent's row is locked,
 // and finish it in a later round. It finishes the other jobs immediately.
-func TestUpkeepSkipsLockedJobs(t *testing.T) {
+func TestHousekeepingSkipsLockedJobRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 3)

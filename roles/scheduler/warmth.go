@@ -35,7 +35,7 @@ type want struct {
 	worth worth
 }
 
-// wantsOf converts the array from keepsSQL into the assets that the job can use.
+// wantsOf converts the array that keepsSQL returns into the caches and the repository copy that the job can use.
 func wantsOf(keeps []string) (wants []want) {
 	if len(keeps) == 0 {
 		return nil
@@ -55,12 +55,12 @@ func wantsOf(keeps []string) (wants []want) {
 }
 
 const (
-	holdersKept = 8    // the number of agents that are remembered for each asset
-	assetsKept  = 8192 // the minimum number of assets that are remembered; the maximum is twice that
+	holdersKept = 8    // how many agents are remembered as holding each cache or repository copy
+	assetsKept  = 8192 // the minimum number of caches and repository copies that are remembered; the maximum is twice that
 )
 
-// warmth records, for each asset, the agents that most recently used it, newest first. A new leader rebuilds it from
-// the latest leases.
+// warmth records, for each cache and repository copy, the agents that most recently used it, newest first. A new leader
+// rebuilds it from the latest leases.
 type warmth struct{ recent, older map[asset][]string }
 
 func (w *warmth) holders(a asset) []string {
@@ -70,10 +70,10 @@ func (w *warmth) holders(a asset) []string {
 	return w.older[a]
 }
 
-// leased records that an agent was given a job that uses these assets.
+// leased records that an agent was given a job that uses these caches and this repository copy.
 func (w *warmth) leased(agent string, wants []want) {
 	for _, x := range wants {
-		if x.worth == worthOfCopy { // The job only reads from that scope.
+		if x.worth == worthOfCopy { // The job only copies the default branch's cache, so it does not leave that cache on the agent.
 			continue
 		}
 		agents := slices.DeleteFunc(slices.Clone(w.holders(x.asset)), func(id string) bool { return id == agent })
@@ -84,15 +84,15 @@ func (w *warmth) leased(agent string, wants []want) {
 	}
 }
 
-// holding identifies the copy of an asset on one agent.
+// holding identifies a cache or repository copy on one agent.
 type holding struct {
 	asset
 	agent string
 }
 
-// takeWarm takes a slot for the job, and returns its agent. Among the agents whose label surplus equals that of best,
-// it picks the one that has most of the job's assets. If none has any, it picks the agent of best with the most free
-// slots.
+// takeWarm takes a slot for the job, and returns its agent. The argument best is the group of agents with the fewest
+// surplus labels. Among all agents with equally few, takeWarm picks the one that has most of the job's caches and its
+// repository. If none has any, it picks the agent in best with the most free slots.
 //
 // A running job has exclusive use of its cache, so a plan counts each cache once, and further jobs are spread over
 // other agents. A base copy alone is not a reason to pick an agent that has at most half as many free slots as another.

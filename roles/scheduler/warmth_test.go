@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestJobPrefersAnAgentWithItsCachesAndBase(t *testing.T) {
+func TestJobPrefersAnAgentThatHasItsCachesAndRepository(t *testing.T) {
 	of := func(scope, fallback, caches string) []want {
 		return wantsOf([]string{scope, fallback, "", caches, "shop"})
 	}

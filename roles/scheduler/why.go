@@ -1,5 +1,5 @@
-// This file explains why a job waits. The explanation is a pure function of the job, its needs, the agents and the
-// queue.
+// This file explains why a job waits. The explanation is a pure function of the job, its dependencies, the agents and
+// the queue.
 
 package scheduler
 
@@ -21,13 +21,13 @@ type Authority interface {
 // These constants limit the size and the cost of an explanation.
 const (
 	AheadShown  = 1000 // the maximum count of the jobs that are ahead in the queue
-	kindsAhead  = 64   // the maximum number of other kinds of job that this count covers
-	agentsShown = 5    // agents named in a reason
-	needsShown  = 8    // needs named in a message
-	jobsShown   = 200  // jobs explained; the rest wait for the same reasons, or for these jobs
+	kindsAhead  = 64   // the maximum number of other combinations of queue and labels whose jobs are counted as ahead
+	agentsShown = 5    // the maximum number of agents that one reason names
+	needsShown  = 8    // the maximum number of dependencies that one message names
+	jobsShown   = 200  // the maximum number of jobs that are explained; the rest wait for the same reasons, or for these jobs
 )
 
-// waiting holds the columns of an unfinished job.
+// waiting holds the database columns of an unfinished job that are needed to explain why it waits.
 type waiting struct {
 	name, state string
 	labels      []string
@@ -36,7 +36,7 @@ type waiting struct {
 	notBefore   *time.Time
 	cancel      bool
 	ahead       int
-	more        bool   // whether more jobs than ahead may come first
+	more        bool   // whether the count of jobs ahead of this one hit its limit
 	leasedTo    string // the agent of its active lease, if any
 	accepted    bool
 	held        bool   // whether its run's concurrency group holds it back
@@ -67,8 +67,8 @@ type situation struct {
 
 // groupPlace is a run's place in its concurrency group.
 type groupPlace struct {
-	name, holder string // holder is the run that has the turn, if any
-	ahead        int    // the number of runs that come first, including the holder
+	name, holder string // the group's name, and the run that currently occupies the group, if any
+	ahead        int    // the number of runs that come first, including the one that occupies the group
 }
 
 func (g groupPlace) message() string {
@@ -112,8 +112,8 @@ func (s situation) reasons(j waiting) []Reason {
 	case "backoff":
 		add(Reason{Code: WaitsForBackoff, Until: j.notBefore}, "its last attempt failed, and is repeated later")
 	}
-	// The reasons below also apply to a job that first waits for something else. They come last, because they matter
-	// only after that.
+	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
+	// last, because they matter only once that wait is over.
 	if !s.role.Active {
 		add(Reason{Code: WaitsForScheduler}, "nobody schedules: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
 	}

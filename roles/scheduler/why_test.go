@@ -13,7 +13,7 @@ import (
 )
 
 // This test covers each reason once, with the details that a user needs in order to act on it.
-func TestWhyGivesEachReasonForWaiting(t *testing.T) {
+func TestWaitExplanationNamesEachReasonWhyAJobIsNotRunning(t *testing.T) {
 	later := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	active := RoleState{Active: true, Owner: "node-a"}
 	free := agentRow{id: "free", labels: []string{"linux"}, slots: 2, held: 1}
@@ -84,7 +84,7 @@ type authority RoleState
 
 func (a authority) Scheduler() RoleState { return RoleState(a) }
 
-func TestWhyAndQueuesOverHTTP(t *testing.T) {
+func TestHTTPRoutesExplainWaitingJobsAndReportQueueDepths(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
 	p.agent("a", 1)

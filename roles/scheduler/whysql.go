@@ -14,8 +14,9 @@ import (
 )
 
 // whyJobsSQL reads a run's unfinished jobs and counts the jobs ahead of each. Like the lease loop, it skip-scans the
-// index from one kind of job to the next. It reads the first $3 jobs of a kind, and $4 kinds besides the run's own, so
-// its cost does not depend on the queue's length. It also reports when these limits cut the count short.
+// index from one kind of job (a combination of queue and labels) to the next. It reads the first $3 jobs of a kind, and
+// $4 kinds besides the run's own, so its cost does not depend on the queue's length. It also reports when these limits
+// cut the count short.
 const whyJobsSQL = `
 WITH RECURSIVE mine AS MATERIALIZED (
   SELECT j.seq, j.queue, j.labels FROM forge.jobs j WHERE j.run_id = $1 AND j.finished_at IS NULL AND j.state = 'queued' ORDER BY j.seq LIMIT $2), kind AS (

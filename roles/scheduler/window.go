@@ -7,10 +7,10 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// These constants limit one window, and with it the scheduler's memory.
+// These constants limit how many queued jobs are read for one plan, and so the scheduler's memory.
 const (
-	classesRead = 1024 // the maximum number of kinds of job; the next window continues after them
-	classDepth  = 64   // the number of jobs that are read of each kind when many kinds are waiting
+	classesRead = 1024 // the maximum number of combinations of queue and labels in one read; the next read continues after them
+	classDepth  = 64   // the number of jobs that are read for each combination of queue and labels when there are many
 )
 
 // takesSQL is true if the agent a accepts work: it is connected, was seen recently, and is not draining, stopping or
@@ -31,15 +31,16 @@ SELECT a.id, forge.placement_labels(a.labels, pool.pool, a.id IN (SELECT agent_i
    SELECT FROM forge.leases l WHERE l.agent_id BETWEEN a.id AND a.id AND l.state = 'active' ORDER BY l.agent_id, l.id) own) held
  WHERE ` + takesSQL + ` AND a.slots > held.n`
 
-// nextKindSQL is the recursive part of the CTE "kind": one step of a skip scan, to the next kind of queued jobs.
+// nextKindSQL is the recursive part of the CTE "kind": one step of a skip scan, to the next combination of queue and
+// labels that has queued jobs.
 const nextKindSQL = `  SELECT n.queue, n.labels FROM kind k CROSS JOIN LATERAL (
     SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > (k.queue, k.labels)
      ORDER BY j.queue, j.labels LIMIT 1) n`
 
-// windowSQL finds the kinds of queued jobs with a skip scan. So a million jobs of one kind cost no more than one job,
-// and a kind that no free agent can run costs one step. Of each other kind it reads no more jobs than could be placed.
-// It then interleaves the queues: the first job of each, then the second of each, up to $2 jobs. If no agent is free,
-// it reads no jobs.
+// windowSQL finds the kinds of queued jobs (the combinations of queue and labels) with a skip scan. So a million jobs
+// of one kind cost no more than one job, and a kind that no free agent can run costs one step. Of each other kind it
+// reads no more jobs than could be placed. It then interleaves the queues: the first job of each, then the second of
+// each, up to $2 jobs. If no agent is free, it reads no jobs.
 const windowSQL = `
 WITH RECURSIVE free AS MATERIALIZED (` + freeSQL + `), shape AS MATERIALIZED (
   SELECT labels, sum(free) AS free FROM free WHERE free > 0 GROUP BY labels), kind AS (
@@ -64,7 +65,8 @@ UNION ALL
 (SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint
   ORDER BY queue DESC, labels DESC LIMIT 1)`
 
-// windowCursor is the kind of job after which a window starts. The zero value is before all kinds.
+// windowCursor is the combination of queue and labels after which the next read of queued jobs starts. The zero value
+// starts at the beginning.
 type windowCursor struct {
 	queue  string
 	labels []string
@@ -86,7 +88,7 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from windowCursor, w *window, next
 		var seq int64
 		var doubted bool
 		for rows.Next() {
-			labels = nil // The previous row's slice is still in use.
+			labels = nil // Do not reuse the slice, because the job from the previous row still refers to it.
 			if err := rows.Scan(&kind, &id, &queue, &labels, &n, &seq, &doubted, &keeps); err != nil {
 				return err
 			}

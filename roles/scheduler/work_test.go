@@ -86,7 +86,7 @@ func (p *plane) daemon(net *runnertest.Network, addr string) *runner.Sessions {
 
 // This test runs 1,000 jobs on four agents and two daemons, while the scheduler's epoch changes twice and one daemon
 // stops. Every job must finish, and must be started exactly once.
-func TestEveryJobStartsOnce(t *testing.T) {
+func TestEveryJobStartsExactlyOnceDespiteFailovers(t *testing.T) {
 	p := newPlane(t, Config{Tick: 50 * time.Millisecond})
 	net := runnertest.NewNetwork()
 	t.Cleanup(net.Close)
@@ -120,7 +120,7 @@ func TestEveryJobStartsOnce(t *testing.T) {
 }
 
 // This test replays every dispatch after a failover. An attempt that has started must not be started again.
-func TestDispatchIdempotent(t *testing.T) {
+func TestRedeliveredLeaseDoesNotStartItsJobAgain(t *testing.T) {
 	p := newPlane(t, Config{Tick: 20 * time.Millisecond})
 	net := runnertest.NewNetwork()
 	t.Cleanup(net.Close)
