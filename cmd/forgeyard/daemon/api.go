@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// apiInputs are the parts that the API serves.
+// apiInputs holds the daemon's components whose routes, checks and metrics the API serves.
 type apiInputs struct {
 	*process
 	db        *database
@@ -98,7 +98,8 @@ func closeAPI(ctx context.Context, api *server.Server, log *slog.Logger) error {
 	return err
 }
 
-// bindExaminer gives doctor its references to the parts that were built after it.
+// bindExaminer gives the examiner, which runs the checks of `forgeyard doctor`, its references to the components that
+// were built after it.
 func (in *apiInputs) bindExaminer(checks *server.Checks) {
 	parts := doctor.Parts{
 		Observer: in.roles.status.observer, Actors: in.roles.system, ConfigWarnings: in.modules.configWarnings, LastBackup: in.modules.lastBackup,

@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// site ties the database to the data outside it: the artifact store and the published channels.
+// site holds the components that check whether this database, and not a restored copy of it, owns the artifact store
+// and the published release channels.
 type site struct {
 	keeper     *storesite.Keeper // decides whether this daemon may claim the artifact store and delete in it
 	publishers pointers.Publishers
@@ -24,7 +25,7 @@ type site struct {
 
 func newSite(p *process, db *database, c *consensus) site {
 	keeper := &storesite.Keeper{DB: db.store, Self: p.self, View: c.backend.View, URL: p.cfg.CAS.URL}
-	// The release module reports a misconfigured publisher.
+	// Ignore the error here, because the release module reports a misconfigured publisher.
 	publishers, _ := pointers.Open(p.cfg.Release.Publishers, p.out.Release.Publishers)
 	return site{keeper: keeper, publishers: publishers, recovery: dbrecovery.Recovery{
 		Store: db.store, Backend: c.backend, Migrate: db.migrate,
@@ -32,8 +33,8 @@ func newSite(p *process, db *database, c *consensus) site {
 	}}
 }
 
-// openArtifactStore opens the store that all daemons share. If the store is unreachable, each use tries again, and
-// coordination works without it.
+// openArtifactStore opens the store that all daemons share. If the store is unreachable, each use tries again, and Raft
+// and the roles keep working without it.
 func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) (artifact.Store, error) {
 	if site.URL == "" {
 		return nil, nil

@@ -127,7 +127,7 @@ func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 	return fmt.Sprint(resp.StatusCode)
 }
 
-func TestAuthorizationTable(t *testing.T) {
+func TestEveryRouteAdmitsOnlyTheCallersInTheAuthorizationTable(t *testing.T) {
 	s, v := mounted(t)
 	shared, private := s.Routes()
 	var got []string

@@ -59,12 +59,12 @@ type builtins struct {
 	console        *console.Console
 	operations     *operations.Node
 	deploys        *deploy.System
-	configWarnings []string // shown by doctor
+	configWarnings []string // shown by `forgeyard doctor`
 	lastBackup     func() time.Time
 }
 
-// moduleBuilder creates the built-in modules. Some of their names contain a hyphen, so that they cannot collide with
-// the name of an embedder's module.
+// moduleBuilder creates the built-in modules. Some of their names contain a hyphen, which an embedder may not use, so
+// that they cannot collide with the name of an embedder's module.
 type moduleBuilder struct {
 	moduleInputs
 	set      moduleSet
@@ -150,8 +150,8 @@ func (b *moduleBuilder) addRoles(
 ) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
-	// These closures break a cycle: runs and promotions are checked by deploy's policy modules, and deploy's hooks
-	// submit runs.
+	// These closures break a cycle: the policy modules of package deploy check runs and promotions, while the hooks of
+	// package deploy submit runs.
 	var deploys *deploy.System
 	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
 		return deploys.AdmitRun(ctx, spec, store)
@@ -238,7 +238,7 @@ func consoleURL(cfg config.Config) string {
 	return "https://" + net.JoinHostPort(host, port)
 }
 
-// addDoctor adds doctor and the routes of the audit log.
+// addDoctor adds the module behind `forgeyard doctor`, and the routes of the audit log.
 func (b *moduleBuilder) addDoctor(host Host) *doctor.Examiner {
 	cfg := doctor.Config{
 		Identity: b.out.Identity, AuthorityFile: b.cfg.Cluster.TLS.CA.Name, Site: b.site.keeper, Publishers: b.site.publishers,
@@ -291,7 +291,7 @@ func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
 	return lastBackup
 }
 
-// warnOfConfig logs a warning about the configuration, and keeps it for doctor.
+// warnOfConfig logs a warning about the configuration, and keeps it for `forgeyard doctor` to show.
 func (b *moduleBuilder) warnOfConfig(warning string) {
 	b.log.Warn(warning)
 	b.warnings = append(b.warnings, warning)

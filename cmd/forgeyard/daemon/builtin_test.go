@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-func TestLinksPointToThisDaemonWithoutAPublicURL(t *testing.T) {
+func TestConsoleLinksUseThisDaemonsAddressIfNoPublicURLIsSet(t *testing.T) {
 	var cfg config.Config
 	cfg.Cluster.Advertise = "one.example.org:7443"
 	require.Empty(t, consoleURL(cfg), "a browser could not verify this daemon")

@@ -13,9 +13,9 @@ const highDescriptor = 1000
 
 // closeFirst duplicates a socket's descriptor to a high number, and returns a function that closes the duplicate.
 //
-// Linux releases a dead process's files from the highest descriptor down, and early election waits for this port to
-// refuse packets. Without the duplicate, every PostgreSQL session and HTTP connection is closed first, which took 20 ms
-// on a busy machine. The order affects only speed, so errors are ignored.
+// Linux releases a dead process's files from the highest descriptor down, and the other voters start an early election
+// only once this port refuses packets. Without the duplicate, every PostgreSQL session and HTTP connection is closed
+// first, which took 20 ms on a busy machine. The order affects only speed, so errors are ignored.
 func closeFirst(conn net.PacketConn) (release func()) {
 	release = func() {}
 	udp, ok := conn.(*net.UDPConn)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCloseFirstReleasesThePort(t *testing.T) {
+func TestDuplicatedSocketHoldsItsPortUntilReleased(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	addr, release := conn.LocalAddr().String(), closeFirst(conn)

@@ -140,8 +140,8 @@ func givenFlags(cmd *cobra.Command) map[string]string {
 }
 
 // run opens the configured sockets and files, and runs the daemon until ctx is cancelled or the daemon fails. It then
-// calls requestStop, which starts the shutdown watchdog, and stops the daemon. The caller sets the Logger, Version,
-// Exit and Phase of out.
+// calls requestStop, which starts the shutdown watchdog, and stops the daemon. The caller must have set out.Logger,
+// out.Version, out.Exit and out.Phase.
 func run(ctx context.Context, requestStop func(), cfg config.Config, start Start, out Outside) (err error) {
 	var names lookup.Cache
 	out.Now, out.Tracer = time.Now, trace.Discard
@@ -225,7 +225,7 @@ func open(out *Outside, cfg config.Config) (err error) {
 		if out.Cluster, err = net.ListenPacket("udp", cfg.Cluster.Listen); err != nil {
 			return portError("cluster.listen", cfg.Cluster.Listen, err)
 		}
-		if cfg.Cluster.EarlyElection { // This comes after the API, which may use the same TCP port.
+		if cfg.Cluster.EarlyElection { // Bind this after the API's listener, so that the API gets the TCP port if both want the same one.
 			if out.Lifelines, err = net.Listen("tcp", cfg.Cluster.Listen); err != nil {
 				out.Logger.Warn("the TCP port of cluster.listen could not be opened; a crash of this node is noticed about 100 ms later", "error", err)
 			}

@@ -38,7 +38,7 @@ type consensus struct {
 	members   *membership.Registrar
 }
 
-// newConsensus takes ownership of an open backend, and makes its view available to the endpoints' handshakes.
+// newConsensus takes ownership of an open backend, and lets the QUIC endpoints consult its view when a peer connects.
 func newConsensus(p *process, db *database, e *endpoints, engine cluster.Backend) *consensus {
 	p.life.onStop("the coordination engine", func(context.Context) error { return engine.Close() })
 	backend := p.meters.proposals.Wrap(engine)
@@ -102,11 +102,13 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members
 
 	boots.Bind(node)
-	p.life.vital("boot witness", boots.Run) // This cannot be a service, because the first Raft message waits for the witness.
-	// This comes last, so that peers are told to retry until every handler above is registered.
+	p.life.vital("boot witness", boots.Run) // The check for a restored data directory cannot be a supervised service: Raft waits for it.
+	// Start admitting peers only now. Until this call they are told to retry, so none can call a handler above before
+	// it is registered.
 	admission.Bind(node, nodes)
 	if node.Fresh() && !start.Bootstrap {
-		// The members in a join reply may connect before this node's log lists them.
+		// Trust the members that the reply to the join request lists, because they may connect before this node's own
+		// log includes them.
 		join(p, joiner, node, start, func(v fsm.View) {
 			directory.Learn(v)
 			admission.Trust(v)

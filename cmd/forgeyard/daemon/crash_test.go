@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 )
 
-func TestCrashRoutesNeedPermission(t *testing.T) {
+func TestCrashRouteExistsOnlyIfCrashesAreAllowed(t *testing.T) {
 	require.Empty(t, crashRoutes(actors.Config{}, nil))
 	require.Len(t, crashRoutes(actors.Config{AllowCrash: true}, nil), 1)
 }

@@ -19,8 +19,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// laterConsensus resolves the cycle between the nodes' endpoint and consensus. Raft and the boot witness use the
-// endpoint, and the endpoint's handshakes consult both of them. A peer may connect while these fields are still nil.
+// laterConsensus resolves the cycle between the nodes' endpoint and consensus. Raft and the boot witness, which detects
+// a restored data directory, use the endpoint, and the endpoint's handshakes consult both of them. A peer may connect
+// while these fields are still nil.
 type laterConsensus struct {
 	backend atomic.Pointer[cluster.Backend]
 	boots   atomic.Pointer[bootwitness.Witness] // always nil in standalone mode
@@ -28,12 +29,13 @@ type laterConsensus struct {
 
 // laterParts resolves the two cycles between the modules and the parts that are built from them.
 type laterParts struct {
-	// The fleet's status includes the modules' roles, while modules use the status to explain why a run waits. This
-	// field is set before any role starts or any route is served.
+	// Authority breaks a cycle: the fleet's status is built from the modules' roles, but modules need the status to
+	// explain why a run waits. This field is set before any role starts or any route is served.
 	scheduler.Authority
 
-	// The API serves the modules' routes, while the console calls the API and a drain waits for its requests. This
-	// field is set before any route is served, but roles and peers may still find it nil.
+	// api breaks a cycle: the API is built from the modules' routes, but the console calls the API, and draining a node
+	// waits for the API's requests. This field is set before any route is served, but roles and peers may still find it
+	// nil.
 	api atomic.Pointer[apiServer]
 }
 

@@ -49,7 +49,7 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 	}
 	witness := commitwitness.Open(p.cfg.DataDir, p.self.Node, p.log)
 	var warm []string
-	if !p.out.Polling { // Planning takes no virtual time, so in such tests preparing would not shorten a failover.
+	if !p.out.Polling { // Tests in virtual time set Polling. Query planning takes no time there, so they skip preparing statements.
 		warm = scheduler.Statements()
 	}
 	pools, err := store.Open(ctx, store.Config{
@@ -75,10 +75,11 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 
 func (db *database) migrate(ctx context.Context) error {
 	if db.cfg.Postgres.Owner.IsZero() {
-		return nil // Someone else migrates. The pools check the schema's owner on every new connection.
+		return nil // This daemon is not the one that migrates. The pools check the schema's owner on every new connection.
 	}
 	err := db.store.Migrate(ctx)
-	// If the owner cannot log in, this daemon will never migrate, but another daemon may have done so.
+	// If the schema's owner cannot log in, this daemon will never migrate. Do not report a pending migration then,
+	// because another daemon may have applied it.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !isPermanent(err) {
 		db.log.Warn("PostgreSQL is not ready; roles stay off until it is", "error", err)

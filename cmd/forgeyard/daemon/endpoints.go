@@ -47,14 +47,15 @@ func (e *endpoints) hello() transport.Hello {
 		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: e.cfg.Cluster.Advertise,
 	}
 	if b := e.later.backend.Load(); b != nil {
-		// Use the founded generation, because a follower that missed a later raise must still be able to catch up.
+		// Send the generation in which the Raft log was created, and not the current one. Otherwise a follower that
+		// missed a later increase would be refused, and could never catch up.
 		h.Generation = (*b).View().FoundedGeneration()
 	}
 	return h
 }
 
 // serveAgents opens the agents' socket. Agents require a node certificate from their cluster, so a standalone daemon
-// without one only accepts submissions.
+// without one can queue runs but cannot serve agents.
 func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() string) error {
 	if e.out.Identity == nil {
 		e.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
@@ -93,7 +94,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 		if err := admission.Admit(peer, family, method); err != nil || family != transport.FamilyRaft {
 			return err
 		}
-		// The witness is not nil here, because admission refuses every peer until it exists.
+		// The pointer boots is not nil here, because admission refuses every peer until it has been set.
 		return e.later.boots.Load().Admit(e.life.ctx, peer.Node())
 	}
 	nodes, err := e.listen(e.out.Cluster, pki.KindNode, e.cfg.Cluster.Limits.Connections, admit)
@@ -110,7 +111,7 @@ func (e *endpoints) serveNodes(admission *membership.Admission, directory *membe
 	return nodes, nil
 }
 
-// incumbent returns the committed incarnation of a node.
+// incumbent returns the id of the process that the committed view lists for a node.
 func (e *endpoints) incumbent(node fsm.NodeID) (committed fsm.IncarnationID) {
 	if b := e.later.backend.Load(); b != nil {
 		m, _ := (*b).View().Member(node)

@@ -29,8 +29,9 @@ var errTicketUsed = &cluster.Error{
 	Hint: "if the cluster exists, add this machine as a new node; if a standalone daemon ran again, stop it and repeat forgeyard init --adopt",
 }
 
-// readTicket returns the first-start ticket, and the Start that is equivalent to it. If flags were given, they take
-// precedence and the ticket is ignored.
+// readTicket reads the ticket file in which `forgeyard init` has recorded whether to create or join a cluster. It
+// returns the ticket and the equivalent Start options. If flags were given, they take precedence and the ticket is
+// ignored.
 func readTicket(ctx context.Context, p *process, db *database, start Start) (firststart.Ticket, Start, error) {
 	if !p.distributed() || start != (Start{}) {
 		return firststart.Ticket{}, start, nil
@@ -59,9 +60,9 @@ func readTicket(ctx context.Context, p *process, db *database, start Start) (fir
 	return ticket, start, nil
 }
 
-// useTicket completes the steps that the ticket requires. The adoption of a standalone daemon's database finishes
-// before any role starts. The new Raft group counts its epochs from 1, so they must not share a generation with the
-// standalone daemon's epochs.
+// useTicket completes the first start as the ticket file from `forgeyard init` describes. If the node takes over a
+// standalone daemon's database, that finishes before any role starts. The new Raft group counts its epochs from 1, so
+// it needs a higher generation to outrank the epochs in that database.
 func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, ticket firststart.Ticket) error {
 	if join := ticket.Join; join != nil {
 		c.life.background("first-start", func(ctx context.Context) error {
@@ -111,7 +112,8 @@ func finishJoining(ctx context.Context, c *consensus, voter bool) error {
 	return err
 }
 
-// retryFirstStart repeats step until it succeeds. It waits longer after each refusal, since each is audited.
+// retryFirstStart repeats step until it succeeds. It waits longer after each refusal, because each one adds a record to
+// the audit log.
 func retryFirstStart(ctx context.Context, log *slog.Logger, step func() error) error {
 	for refusals := 0; ; {
 		err := step()

@@ -22,7 +22,7 @@ type lifetime struct {
 	work       sync.WaitGroup
 	failed     chan error
 	started    []startedPart
-	supervised *actors.Background // restarts background work, and shows its failures to doctor
+	supervised *actors.Background // restarts background work, and records its failures for `forgeyard doctor`
 }
 
 type startedPart struct {

@@ -1,4 +1,4 @@
-// This file holds the metrics of fenced writes, guards and proposals.
+// This file holds the metrics of the roles' database writes, their guards and Raft proposals.
 
 package daemon
 
@@ -22,7 +22,7 @@ func newMeters(out Outside) meters {
 	}
 }
 
-// fenced counts one fenced operation of the store.
+// fenced updates the metrics for one database operation that was checked against its role's epoch.
 func (f meters) fenced(ctx context.Context, op store.Operation) {
 	traceFence(ctx, op)
 	f.fences.Observe(ctx, obs.FencedOperation{

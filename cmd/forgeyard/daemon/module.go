@@ -31,7 +31,7 @@ type (
 // moduleSet collects the modules of a starting daemon.
 type moduleSet struct {
 	life     *lifetime
-	migrator *store.Store // nil without postgres.owner, in which case migrations are skipped
+	migrator *store.Store // nil if the setting postgres.owner is empty, in which case migrations are skipped
 	modules  []Module
 }
 

@@ -30,7 +30,7 @@ import (
 // Outside holds all of a daemon's external dependencies. From New on, the daemon owns the sockets and listeners, and it
 // closes them in Stop.
 type Outside struct {
-	// Cluster is the UDP socket for other daemons. It is nil in standalone mode.
+	// Cluster is the UDP socket on which this daemon talks to other daemons. It is nil in standalone mode.
 	Cluster net.PacketConn
 	// Agents is the UDP socket for agents and hosts. It is nil in standalone mode without a certificate, because agents
 	// require one.
@@ -41,13 +41,15 @@ type Outside struct {
 	Admin net.Listener
 	// Identity holds the node's certificate. It is nil in standalone mode without one.
 	Identity *pki.Identity
-	// Probe dials the ports of other nodes for early election. If it is nil, early election is off.
+	// Probe dials the ports of other nodes to find out whether the leader's process has died, so that an election can
+	// start before the timeout. If it is nil, elections start only on a timeout.
 	Probe echo.Dial
 
 	// Lifelines accepts TCP connections on the address of Cluster, by which other voters notice that this process has
 	// died. It may be nil.
 	Lifelines net.Listener
-	// Lifeline dials the leader's Lifelines listener. It may be nil.
+	// Lifeline opens an idle TCP connection to the leader, whose closing shows that the leader's process has died. It
+	// may be nil.
 	Lifeline echo.DialLifeline
 
 	Tracer trace.Tracer
@@ -58,12 +60,13 @@ type Outside struct {
 	Phase   func(part string)
 	Version server.Version
 
-	// ConfigWarnings are shown by doctor.
+	// ConfigWarnings are warnings about the configuration, which `forgeyard doctor` shows.
 	ConfigWarnings []string
 	// Modules are an embedder's modules, which are added after the built-in ones.
 	Modules []NewModule
 
-	// MigrationSteps are an embedder's backfills and contracting migrations, in order.
+	// MigrationSteps are an embedder's data backfills and migrations that remove parts of the schema, in the order in
+	// which they run.
 	MigrationSteps []migration.Step
 	// Release holds an embedder's publishers, in addition to the configured ones.
 	Release release.Destinations
@@ -79,13 +82,16 @@ type Outside struct {
 	Applied func(index uint64, hash [32]byte)
 	// Watch wraps the coordination backend, so that a test can observe its use. It is nil in production.
 	Watch func(cluster.Backend) cluster.Backend
-	// Scheduler sets the scheduler's durations. The daemon overwrites its Store, Dispatched and Logger.
+	// Scheduler sets the scheduler's durations. Its fields Store, Dispatched and Logger are ignored, because the daemon
+	// sets them.
 	Scheduler scheduler.Config
-	// Deploy holds an embedder's Loader, and the faults of a test harness. It is empty in production.
+	// Deploy holds an embedder's loader of WebAssembly modules, and the faults that a test harness injects into
+	// deployments. It is empty in production.
 	Deploy deploy.Options
-	// Source holds the forges and faults of a test harness. It is empty in production.
+	// Source holds the Git hosting services (forges) and the faults that a test harness injects. It is empty in
+	// production.
 	Source source.Options
-	// Service holds the faults of a test harness. It is empty in production.
+	// Service holds the faults that a test harness injects into the rollouts of services. It is empty in production.
 	Service service.Options
 	// Receivers replaces the HTTP transport for notifications in tests.
 	Receivers http.RoundTripper

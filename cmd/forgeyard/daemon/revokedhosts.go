@@ -1,4 +1,5 @@
-// This file produces doctor's finding about hosts that were removed from the fleet and still try to connect.
+// This file produces the warning of `forgeyard doctor` about hosts that were removed from the fleet and still try to
+// connect.
 
 package daemon
 

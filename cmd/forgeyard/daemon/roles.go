@@ -105,8 +105,8 @@ type healthReporter struct {
 	operations *operations.Node
 	roles      []fsm.Role
 	leaving    atomic.Bool // set when the daemon begins to release its roles for shutdown
-	// system is set late because of a cycle: the actors place roles according to the reports, and a report names the
-	// actors that fail. It is set before any role can become active.
+	// system is set only after the reporter is in use, because of a cycle: the actor system needs health reports to
+	// assign roles, and a report lists the actors that are failing. It is set before any role can become active.
 	system atomic.Pointer[actors.System]
 	// observer measures the latency to other nodes. It also reads this node's report, so it is set after the reporter
 	// is in use.

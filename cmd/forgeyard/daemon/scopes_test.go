@@ -34,7 +34,7 @@ func nameFixed(scope *access.Scope) *access.Scope {
 	})
 }
 
-func TestAuthorizationOfScopes(t *testing.T) {
+func TestScopedTokenIsAcceptedOnlyForResourcesInItsScope(t *testing.T) {
 	s, v := mounted(t)
 	shared, _ := s.Routes()
 	var got []string

@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// These are the control methods for the status. The facts are sent as JSON, which is the form in which the API shows
-// them.
+// These are the RPC methods with which daemons exchange their status. The data is sent as JSON, which is the form in
+// which the API shows them.
 const (
 	methodFacts = "facts"
 	methodEcho  = "echo"
@@ -47,7 +47,7 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 		})
 		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
-			if cbor.Unmarshal(body, &witness) == nil { // The first release sends "true" instead.
+			if cbor.Unmarshal(body, &witness) == nil { // The first release sends the value true instead, which fails to decode and is ignored.
 				commits.Learn(witness)
 			}
 			return true, nil
@@ -76,7 +76,7 @@ func (s *fleetStatus) Scheduler() scheduler.RoleState {
 	return scheduler.RoleState{Reason: "no node has ever been given the role"}
 }
 
-// statusCalls makes the observer's requests to other daemons.
+// statusCalls sends the RPCs with which health.Observer queries other daemons.
 type statusCalls struct {
 	nodes   *transport.Endpoint
 	commits *commitwitness.Witness

@@ -66,8 +66,8 @@ func startTracing(cfg config.Config, version string, log *slog.Logger) (stop fun
 	}, nil
 }
 
-// traceFence records a span for a fenced operation if it raises the fence, fails, or is part of an existing trace.
-// Tracing the scheduler's routine writes would produce hundreds of traces a second.
+// traceFence records a span for a role's database operation if it records a new epoch, fails, or is part of an existing
+// trace. Tracing the scheduler's routine writes would produce hundreds of traces a second.
 func traceFence(ctx context.Context, op store.Operation) {
 	if op.Kind != store.OperationRaise && op.Err == nil && !trace.SpanFromContext(ctx).IsRecording() {
 		return
