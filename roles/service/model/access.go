@@ -45,7 +45,7 @@ func (s Settings) checkAccess() error {
 		return errors.New("access: it would admit nobody; add password_secret, addresses or both")
 	case !s.Public():
 		return errors.New("access: the proxy enforces it, so the environment needs domains or listen")
-	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // it may be the password itself, so it is not quoted
+	case a.PasswordSecret != "" && !runs.ValidSecretName(a.PasswordSecret): // Do not quote it, because it may be the password itself.
 		return errors.New("access.password_secret: give the name of a stored secret, like SITE_PASSWORD, and not the password")
 	case a.User != "" && a.PasswordSecret == "":
 		return errors.New("access.user: it needs a password; add password_secret")

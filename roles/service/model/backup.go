@@ -20,9 +20,11 @@ type Backup struct {
 	Cron       string `json:"cron,omitempty"` // defaults to DefaultBackupCron
 	Zone       string `json:"zone,omitempty"` // the time zone of Cron; defaults to UTC
 	Keep       Keep   `json:"keep,omitzero"`
-	// Secrets names the secrets that restic gets as variables. A prefix BACKUP_ is removed from the name first.
+	// Secrets names the secrets that are passed to restic as environment variables. A prefix BACKUP_ is removed from
+	// the variable's name.
 	Secrets []string `json:"secrets"`
-	// Timeout limits a backup, and each step of a restore or a move. It defaults to DefaultBackupTimeout.
+	// Timeout limits the duration of a backup, and of each step of a restore or of a move to another host. It defaults
+	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
 }
 
@@ -39,9 +41,11 @@ type Keep struct {
 
 // BackupSteps is the `backup` section of service.yaml.
 type BackupSteps struct {
-	// Dump is a command that writes a consistent copy of the data into one of Volumes. It runs like a task.
+	// Dump is a command that writes a consistent copy of the data into one of Volumes. It runs in the same way as the
+	// service's scheduled tasks.
 	Dump []string `json:"dump,omitempty"`
-	// Load is a command that reads that copy into a new server, before the server's port is opened.
+	// Load is a command that imports the output of Dump into a newly started server, before the server's port is
+	// opened.
 	Load []string `json:"load,omitempty"`
 	// Volumes lists the volumes to copy. If it is empty, all volumes and the data folder are copied.
 	Volumes []string `json:"volumes,omitempty"`
@@ -60,8 +64,8 @@ const (
 	BackupTask      = "@backup"
 	BackupCheckTask = "@backup-check" // frees the space of deleted snapshots, and checks the repository
 	BackupInitTask  = "@backup-init"  // creates the repository, and runs only on request
-	// BackupAcceptTask allows old snapshots to be deleted again, after a much smaller snapshot or a failed check has
-	// suspended that. It runs only on request.
+	// BackupAcceptTask resumes the deletion of old snapshots, which is suspended after a failed check or a snapshot
+	// that is much smaller than the earlier ones. It runs only on request.
 	BackupAcceptTask = "@backup-accept"
 )
 
@@ -137,7 +141,7 @@ func (b Backup) check() error {
 	var variables []string
 	for i, name := range b.Secrets {
 		variable := ResticVariable(name)
-		// The error does not quote the name, because the user may have given the secret's value.
+		// The error does not quote the name, because the user may have pasted the secret's value in its place.
 		if !resticVariables.MatchString(variable) {
 			return fmt.Errorf("secrets[%d]: give the name of one of restic's credentials, such as RESTIC_PASSWORD or AWS_ACCESS_KEY_ID", i)
 		}

@@ -1,4 +1,5 @@
-// This file defines what a host's proxy offers to the balancers in front of it, and which of them it believes.
+// This file defines what a host's proxy offers to the load balancers in front of it, and whose forwarded client
+// addresses it trusts.
 
 package model
 
@@ -8,13 +9,14 @@ import (
 	"net/netip"
 )
 
-// ReadyPath is the path at which a host tells a balancer whether to send it visitors. It answers 200 or 503.
+// ReadyPath is the path at which a host tells a load balancer whether to send it requests. It answers 200 or 503.
 const ReadyPath = "/.well-known/forgeyard/ready"
 
-// BalancersFile is the name of the file in a keeper's folder that holds its Balancers as JSON.
+// BalancersFile is the name of the JSON file that holds a host's [Balancers]. It is in the folder of the keeper, the
+// program that runs services on a host.
 const BalancersFile = "proxy.json"
 
-// Balancers lists the peers that may tell a host's proxy where a request came from.
+// Balancers lists the load balancers that a host's proxy trusts to report the client's address.
 type Balancers struct {
 	// TrustedProxies lists the peers whose forwarding headers are believed: IP addresses, CIDR ranges and the word
 	// "private", or only the word "none".

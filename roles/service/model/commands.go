@@ -41,10 +41,11 @@ type Command struct {
 	RequestedBy string       `json:"requested_by"`
 	RequestedAt time.Time    `json:"requested_at"`
 	StartedAt   *time.Time   `json:"started_at,omitempty"`
-	LeaseUntil  *time.Time   `json:"lease_until,omitempty"` // when it will have stopped at the latest, even if its host is silent
+	LeaseUntil  *time.Time   `json:"lease_until,omitempty"` // the time by which the command will have stopped, even if its host no longer responds
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Log         string       `json:"log,omitempty"` // the tail of its output; omitted in lists
-	// HostNote tells the caller of a new `env exec` anything important about how its host was chosen.
+	// HostNote is a remark on how the host for a new `env exec` command was chosen, if the caller should know about
+	// that.
 	HostNote string `json:"host_note,omitempty"`
 }
 
@@ -55,7 +56,7 @@ type CommandList struct {
 	Next     string    `json:"next,omitempty"` // the value of the "after" parameter for the next page
 }
 
-// TaskStatus describes a task of the live revision.
+// TaskStatus describes a task, which is a scheduled or on-demand command, of the revision that is currently deployed.
 type TaskStatus struct {
 	Name   string     `json:"name"`
 	Cron   string     `json:"cron,omitempty"`
@@ -68,8 +69,8 @@ type TaskStatus struct {
 // ExecRequest is the request body of `env exec`.
 type ExecRequest struct {
 	Run []string `json:"run"`
-	// Host selects where the command runs. By default that is the home, or else the host with the oldest volumes, or
-	// else any host.
+	// Host selects where the command runs. By default that is the host that holds the environment's data (its home), or
+	// else the host with the oldest volumes, or else any host.
 	Host     string   `json:"host,omitempty"`
 	Timeout  Duration `json:"timeout,omitempty"` // defaults to DefaultCommandTimeout
 	Input    bool     `json:"input,omitempty"`   // whether the caller sends standard input
@@ -108,7 +109,7 @@ type CommandInput struct {
 	Data   []byte  `json:"data,omitempty"`
 	Close  bool    `json:"close,omitempty"`  // closes the input after Data
 	Signal string  `json:"signal,omitempty"` // INT, TERM, HUP, QUIT, KILL, USR1 or USR2
-	Serial int     `json:"serial,omitempty"` // numbers the signals, starting at 1
+	Serial int     `json:"serial,omitempty"` // the sequence number of Signal, starting at 1
 	Window *Window `json:"window,omitempty"`
 }
 
@@ -132,8 +133,8 @@ type CommandOutput struct {
 	// Next is the "after" parameter of the next request. Passing it also lets the host discard these chunks.
 	Next    int64 `json:"next"`
 	Dropped bool  `json:"dropped,omitempty"` // whether output was lost before these chunks
-	// Relayed reports that the host is connected to another daemon. Large amounts of data are faster through that
-	// daemon.
+	// Relayed reports that the output passed through a second daemon, to which the host is connected. Large transfers
+	// are faster if the caller uses that daemon directly.
 	Relayed bool     `json:"relayed,omitempty"`
 	Ended   *Command `json:"ended,omitempty"` // the final state; set when no more output follows
 }

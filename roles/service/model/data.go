@@ -18,7 +18,7 @@ type Data struct {
 	Notes    []string      `json:"notes,omitempty"` // advice for the operator
 }
 
-// SetAside is a folder whose data is no longer in use. It is never deleted automatically.
+// SetAside is a folder on a host whose data the service no longer uses. It is never deleted automatically.
 type SetAside struct {
 	Host  string `json:"host,omitempty"`
 	Path  string `json:"path"`
@@ -52,10 +52,11 @@ type SnapshotList struct {
 // RestoreRequest is the request body of `env restore`.
 type RestoreRequest struct {
 	Snapshot string `json:"snapshot,omitempty"` // defaults to the newest complete snapshot
-	To       string `json:"to,omitempty"`       // the target host; defaults to the home
+	To       string `json:"to,omitempty"`       // the target host; defaults to the one that holds the environment's data now
 	From     string `json:"from,omitempty"`     // the environment whose backup is restored; defaults to this one
 	Version  string `json:"version,omitempty"`  // the release to start; defaults to the one that is live, or was live last
-	// OldHomeIsOff confirms that the current home, which is disconnected, no longer runs the service.
+	// OldHomeIsOff is the user's confirmation that the disconnected host that holds the environment's data no longer
+	// runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
@@ -77,10 +78,12 @@ type MoveRequest struct {
 	To string `json:"to"` // the target host
 }
 
-// HomeRequest is the request body of `env home`, which makes a host the home without copying any data.
+// HomeRequest is the request body of `env home`, which selects the one host that runs the service and holds its data,
+// without copying any data there.
 type HomeRequest struct {
 	Host string `json:"host"`
-	// OldHomeIsOff confirms that the current home, which is disconnected, no longer runs the service.
+	// OldHomeIsOff is the user's confirmation that the disconnected host that holds the environment's data no longer
+	// runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
@@ -90,8 +93,8 @@ func (a Action) MovesData() bool { return a == Restore || a == Move }
 // HomeIsOff reports whether the settings have `home: false`, which makes every host run the service on its own volumes.
 func (s Settings) HomeIsOff() bool { return s.Home != nil && !*s.Home }
 
-// IsDatabase reports whether the service is a tcp service with volumes. Such a service gets a home if it runs on a
-// single host.
+// IsDatabase reports whether the service is a tcp service with volumes. If such a service runs on a single host, it is
+// pinned to that host, which is called its home.
 func (s Service) IsDatabase() bool { return s.Protocol == ProtocolTCP && len(s.Volumes) > 0 }
 
 // VolumeNames returns the names of the service's volumes, sorted.

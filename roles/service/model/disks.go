@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Disk is a file system that holds a keeper's folder, its images, or volumes.
+// Disk is a file system of a host that holds the files of its services, their images, or their volumes.
 type Disk struct {
 	Path       string `json:"path"` // the path of a folder on the file system
 	Free       int64  `json:"free"` // in bytes

@@ -18,15 +18,17 @@ type Host struct {
 	Meta
 	Name         string     `json:"name"` // the id in its certificate
 	Labels       []string   `json:"labels"`
-	Present      bool       `json:"present"` // whether both the host's link and its keeper are connected
+	Present      bool       `json:"present"` // whether the host is connected to a daemon, and its keeper (the program that runs its services) is reachable
 	KeeperError  string     `json:"keeper_error,omitempty"`
 	Node         string     `json:"node,omitempty"` // the daemon that the host is connected to
 	Build        string     `json:"build,omitempty"`
 	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent if it has never connected
 	Environments []string   `json:"environments"`        // the environments that it serves
-	// Capabilities lists the features that the host's keeper supports in addition to those of the first release.
+	// Capabilities lists the features that the host's keeper, the program that runs its services, supports in addition
+	// to those of the first release.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// Disks is set while the host is connected, unless its keeper or its daemon is too old to report them.
+	// Disks lists the host's file systems with their free space. It is set while the host is connected, unless the host
+	// or its daemon runs a release that is too old to report them.
 	Disks []Disk `json:"disks,omitempty"`
 	// Usage is set under the same conditions as Disks.
 	Usage *Usage `json:"usage,omitempty"`
@@ -68,7 +70,8 @@ const (
 // State is the state of a Rollout.
 type State string
 
-// These are the states of a rollout. A rollout that is Live, Reverted or Failed has a receipt.
+// These are the states of a rollout. A rollout that is Live, Reverted or Failed has a [Receipt], which records its
+// outcome.
 const (
 	Waiting    State = "waiting"
 	Running    State = "running"
@@ -101,9 +104,9 @@ const (
 
 // Restores and moves have these additional phases between Prepare and Apply.
 const (
-	Copy     Phase = "copy"     // the old home backs up its volumes while it keeps serving
-	Handover Phase = "handover" // the old home stops and, for a move, backs up what has changed
-	Fetch    Phase = "fetch"    // the new home downloads the snapshot next to its volumes
+	Copy     Phase = "copy"     // the host that holds the data backs up its volumes while it keeps serving
+	Handover Phase = "handover" // the old host stops the service and, for a move, backs up what has changed since the phase Copy
+	Fetch    Phase = "fetch"    // the new host downloads the snapshot into a folder next to its volumes
 )
 
 // PhaseStart records when a phase began.
@@ -114,10 +117,10 @@ type PhaseStart struct {
 
 // RolloutRequest is the request body for a deploy, rollback, restart or stop.
 type RolloutRequest struct {
-	// Version is the release to deploy or to roll back to. For a deploy it defaults to the live version, or else to
-	// that of the followed channel. For a rollback it defaults to the previous version.
+	// Version is the release to deploy or to roll back to. For a deploy it defaults to the live version, or else to the
+	// version in the release channel that the environment follows. For a rollback it defaults to the previous version.
 	Version string `json:"version,omitempty"`
-	Absent  *int   `json:"absent,omitempty"` // overrides the environment's Policy.Absent
+	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
 }
 
 // Rollout is one attempt to change what an environment runs.
@@ -132,12 +135,12 @@ type Rollout struct {
 	Phase       Phase        `json:"phase,omitempty"` // set only while it is running
 	Phases      []PhaseStart `json:"phases,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
-	Absent      []string     `json:"absent,omitempty"` // the hosts that were left out
+	Absent      []string     `json:"absent,omitempty"` // the disconnected hosts that the rollout left out
 	RequestedBy string       `json:"requested_by"`
 	RequestedAt time.Time    `json:"requested_at"`
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
-	Undone      bool         `json:"undone,omitempty"` // whether a rollback has followed it, or is about to
+	Undone      bool         `json:"undone,omitempty"` // whether a rollback has undone this rollout, or is about to
 	// Commit is the hash of the Git commit that the release was built from, if that is known.
 	Commit string `json:"commit,omitempty"`
 	// SkippedSecrets lists the secrets for which a rollback did not use the newest value, because that value made a
@@ -151,7 +154,8 @@ type Rollout struct {
 	Receipt *Receipt     `json:"receipt,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
-	// WatchFailure says on which host, and why, the revision failed during the watch period after the rollout.
+	// WatchFailure says on which host, and why, the revision failed during the period after the rollout in which a
+	// failure causes a rollback.
 	WatchFailure string `json:"watch_failure,omitempty"`
 }
 
@@ -165,8 +169,8 @@ type HostStatus struct {
 	Healthy  bool   `json:"healthy"`
 	Restarts int    `json:"restarts,omitempty"` // restarts after a crash in the last ten minutes
 	Watching bool   `json:"watching,omitempty"`
-	Holds    bool   `json:"holds,omitempty"`    // whether it runs a revision that the database has lost
-	Rejected string `json:"rejected,omitempty"` // why it has switched back from the live revision
+	Holds    bool   `json:"holds,omitempty"`    // whether the host runs a revision that is missing from the database
+	Rejected string `json:"rejected,omitempty"` // why the host has switched from the live revision back to an earlier one
 	Problem  string `json:"problem,omitempty"`
 	GaveUp   bool   `json:"gave_up,omitempty"` // the host has stopped trying to start the live revision; see Problem
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
@@ -203,13 +207,13 @@ type Receipt struct {
 	RequestedBy   string        `json:"requested_by"`
 	StartedAt     time.Time     `json:"started_at"`
 	FinishedAt    time.Time     `json:"finished_at"`
-	Epoch         uint64        `json:"epoch,string"` // the epoch of the coordinator that wrote the receipt
+	Epoch         uint64        `json:"epoch,string"` // the epoch (ownership number) of the role that coordinated the rollout
 }
 
 // HostOutcome is the outcome of a rollout on one host.
 type HostOutcome struct {
 	Name string `json:"name"`
-	// Outcome is committed, reverted, unconfirmed or absent. For a rollback or a stop it is ordered.
+	// Outcome is "committed", "reverted", "unconfirmed" or "absent". For a rollback or a stop, it is "ordered".
 	Outcome string `json:"outcome"`
 	Detail  string `json:"detail,omitempty"`
 }
@@ -232,11 +236,11 @@ type Environment struct {
 	Live     *Rollout     `json:"live,omitempty"`    // the last rollout that went live
 	Latest   *Rollout     `json:"latest,omitempty"`  // a later rollout: the one in progress, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
-	// Behind is the reason why the environment is neither running nor deploying the version that its channel has
-	// published.
+	// Behind is the reason why the environment is neither running nor deploying the version that was published in the
+	// release channel that it follows.
 	Behind string `json:"behind,omitempty"`
-	// Failure is the last error of a rollout or of tasks that cannot make progress. The coordinator keeps retrying. It
-	// is omitted in lists.
+	// Failure is the last error of a rollout or of tasks that cannot make progress. The failing step is retried
+	// automatically. It is omitted in lists.
 	Failure string `json:"failure,omitempty"`
 	// NewerSecrets lists the stored secrets whose newest value takes effect only after a restart. It is omitted in
 	// lists.
@@ -247,9 +251,11 @@ type Environment struct {
 	Secrets []string `json:"secrets,omitempty"`
 	// LastHour summarises the last hour's requests. It is absent if there were none, and is omitted in lists.
 	LastHour *Traffic `json:"last_hour,omitempty"`
-	// Data is absent if the environment has no volumes, no home and no backup.
+	// Data describes where the environment's data is stored and how it is backed up. It is absent if the environment
+	// has no volumes and no backup, and is not pinned to a host.
 	Data *Data `json:"data,omitempty"`
-	// Health is absent if the environment is not meant to run anything, or if the daemon is from an earlier release.
+	// Health says whether the environment is serving its users. It is absent if the environment is not meant to run
+	// anything, or if the daemon is from an earlier release.
 	Health *EnvironmentHealth `json:"health,omitempty"`
 	// Maintenance is present while visitors get the maintenance page.
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
@@ -272,7 +278,8 @@ type Plan struct {
 	Version     string `json:"version"`
 	Revision    string `json:"revision,omitempty"`
 	Service     Kind   `json:"service,omitempty"`
-	// Protocol is set only for a service behind the proxy. Its Service is "http" whatever the protocol.
+	// Protocol is the protocol between the proxy and the service, and is set only if the service is behind the proxy.
+	// The plan's field Service is then "http", even for another protocol.
 	Protocol    Protocol `json:"protocol,omitempty"`
 	LiveVersion string   `json:"live_version,omitempty"`
 	Changes     []string `json:"changes"`
@@ -295,7 +302,7 @@ type HostLog struct {
 	Host  string `json:"host"`
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
-	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; older keepers do not set it
+	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; hosts on older releases do not set it
 	// The remaining fields are set only in the response to a paged request.
 	// Paged is false if the host or a daemon is too old for paging. Text then holds the last lines, unfiltered.
 	Paged bool `json:"paged,omitempty"`

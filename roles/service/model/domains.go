@@ -143,23 +143,26 @@ func (s Settings) checkDomains() error {
 	return nil
 }
 
-// Mount is one entry of `static`, in normalized form.
+// Mount is one entry of the `static` section of service.yaml, in normalized form. It maps a URL path prefix to a
+// folder.
 type Mount struct {
 	Prefix string // the URL path prefix, which begins and ends with a slash
 	Folder string // relative to the revision's folder
-	// InImage is the folder of the image that a host copies to Folder. It is empty for a folder of the release.
+	// InImage is the folder inside the container image that a host copies to Folder. It is empty if the static files
+	// come from the release instead.
 	InImage string
 }
 
-// imagePrefix marks a value of `static` as a folder of the image.
+// imagePrefix marks a folder in the `static` section of service.yaml as being inside the container image.
 const imagePrefix = "image:"
 
-// inImage returns the image folder that a value of `static` names, and reports whether it names one.
+// inImage returns the folder inside the container image that an entry of the `static` section names, and reports
+// whether it names one.
 func inImage(folder string) (string, bool) {
 	return strings.TrimPrefix(folder, imagePrefix), strings.HasPrefix(folder, imagePrefix+"/")
 }
 
-// Mounts returns the entries of `static`, with the longest prefix first.
+// Mounts returns the entries of the service's `static` section, with the longest prefix first.
 func (s Service) Mounts() (mounts []Mount) {
 	for prefix, folder := range s.Static {
 		m := Mount{Prefix: strings.TrimSuffix(prefix, "/") + "/", Folder: path.Clean(folder)}

@@ -15,7 +15,8 @@ const (
 	Down     HealthState = "down"     // no host is known to serve it
 )
 
-// EnvironmentHealth is the assessment of an environment. Doctor, the notifications and the metrics show the same one.
+// EnvironmentHealth says how well an environment works and what is wrong with it. `forgeyard doctor`, the notifications
+// and the metrics all use this assessment.
 type EnvironmentHealth struct {
 	State HealthState `json:"state"`
 	// Problems are sorted with the most urgent first. Even a healthy environment can have some, such as a failed
@@ -25,7 +26,7 @@ type EnvironmentHealth struct {
 
 // Problem is one thing that is wrong with an environment.
 type Problem struct {
-	Code   string `json:"code"` // the code of doctor's finding
+	Code   string `json:"code"` // the code under which `forgeyard doctor` reports the problem
 	Detail string `json:"detail"`
 	Fix    string `json:"fix,omitempty"`
 }

@@ -80,7 +80,8 @@ func (s Service) checkLimits(l Limits) error {
 	return nil
 }
 
-// AllLimits returns limits in which a field is set if any container of the service has that kind of limit.
+// AllLimits shows which kinds of limit the service uses. A field of the result is set if any of its containers has that
+// kind of limit.
 func (s Service) AllLimits() Limits {
 	all := s.Limits
 	for _, name := range names(s.Processes) {
@@ -99,7 +100,7 @@ func checkOverrides(limits map[string]Limits) error {
 	return checkNames("limits", limits)
 }
 
-// checkOverridesFit checks an environment's limits against the service.
+// checkOverridesFit checks that the memory and CPU limits in an environment's settings can be applied to the service.
 func (s Service) checkOverridesFit(settings Settings) error {
 	for _, name := range names(settings.Limits) {
 		switch _, has := s.Processes[name]; {

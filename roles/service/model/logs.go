@@ -71,8 +71,8 @@ type LogLine struct {
 	Host    string `json:"host"`
 	Time    string `json:"time"` // in the layout LogTime
 	Version string `json:"version,omitempty"`
-	Process string `json:"process,omitempty"` // empty for a service's only process, for `before`, and for older keepers
-	// Text is the line that the process wrote. Lines that the keeper itself adds begin with "== ".
+	Process string `json:"process,omitempty"` // empty for a service's only process, for the `before` command, and from hosts on older releases
+	// Text is the line that the process wrote. Lines that Forgeyard itself adds begin with "== ".
 	Text    string   `json:"text,omitempty"`
 	Request *Request `json:"request,omitempty"` // set instead of Process and Text for the request log
 }
@@ -92,7 +92,7 @@ type Request struct {
 }
 
 // SplitLogLine parses a line of the output log. A line consists of the time, the version and an optional process name,
-// separated by spaces, followed by a tab and the text. Earlier keepers wrote a space instead of the tab.
+// separated by spaces, followed by a tab and the text. Earlier releases wrote a space instead of the tab.
 func SplitLogLine(line string) (at, version, process, text string) {
 	head, text, found := strings.Cut(line, "\t")
 	if !found || strings.Count(head, " ") > 2 {

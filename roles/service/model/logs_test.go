@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCheckLogProcess(t *testing.T) {
+func TestLogFilterRejectsAnUnknownProcessName(t *testing.T) {
 	e := Environment{Name: "shop/dev", Tasks: []TaskStatus{{Name: "report"}}}
 	require.NoError(t, e.CheckLogProcess("anything"), "no host runs the environment")
 

@@ -16,7 +16,7 @@ const (
 	FateSkipped    Fate = "skipped"     // a newer request arrived before its rollout began
 	FateReverted   Fate = "reverted"    // its rollout was reverted, refused or aborted
 	FateRolledBack Fate = "rolled_back" // it was live until a rollback
-	FateFailed     Fate = "failed"      // it failed its watch and was not rolled back, as happens to a first rollout
+	FateFailed     Fate = "failed"      // it failed soon after going live and was not rolled back, as happens when there is no earlier version
 )
 
 // Bad reports whether the version has failed in the environment.
@@ -30,7 +30,7 @@ type Outcome struct {
 	Fate        Fate   `json:"outcome"`
 	Reason      string `json:"reason,omitempty"`
 	Rollout     string `json:"rollout,omitempty"`
-	Watched     bool   `json:"watched,omitempty"` // whether it stayed live through its watch, or until a newer version went live
-	Retried     bool   `json:"retried,omitempty"` // whether it was reverted for an unrelated reason, so that `follow` retries it
-	Follows     string `json:"follows,omitempty"` // the channel that the environment follows
+	Watched     bool   `json:"watched,omitempty"` // whether it stayed live through the period of automatic rollback, or until a newer version went live
+	Retried     bool   `json:"retried,omitempty"` // whether it was reverted through no fault of its own, so that following the channel deploys it again
+	Follows     string `json:"follows,omitempty"` // the release channel that the environment deploys from
 }

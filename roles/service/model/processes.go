@@ -29,7 +29,7 @@ type Process struct {
 
 	Args     []string `json:"args,omitempty"` // arguments for the image's ENTRYPOINT, instead of Run
 	Limits   Limits   `json:"limits,omitzero"`
-	Protocol Protocol `json:"protocol,omitempty"` // allowed only for the process named web
+	Protocol Protocol `json:"protocol,omitempty"` // allowed only for the process named "web", which receives the requests
 }
 
 // Copies returns Count or its default.
@@ -67,7 +67,7 @@ const (
 
 var processName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
 
-// HasProcess reports whether the service has a process that the keeper runs, as opposed to consisting only of files.
+// HasProcess reports whether the service has a process for its hosts to run, as opposed to consisting only of files.
 func (s Service) HasProcess() bool { return len(s.Run) > 0 || s.Image != "" || len(s.Processes) > 0 }
 
 // HasWeb reports whether the service has a process that could receive requests.
@@ -98,7 +98,8 @@ func (r Revision) On(h Host) Revision {
 }
 
 // withProcesses applies the defaults, and the environment's counts and limits. It also copies the settings of the
-// process named web into the service's top-level fields, where a service with a single process has them.
+// process named "web", which receives the requests, into the service's top-level fields, where a service with a single
+// process has them.
 func (s Service) withProcesses(settings Settings) Service {
 	if len(s.Processes) == 0 {
 		s.Limits = settings.Limits[Web].Or(s.Limits)
@@ -235,7 +236,7 @@ func (s Service) checkTasks() error {
 	return nil
 }
 
-// checkPlacement checks the processes against an environment's settings.
+// checkPlacement checks that the service's named processes are consistent with an environment's settings.
 func (s Service) checkPlacement(settings Settings) error {
 	if len(s.Processes) > 0 && !s.HasWeb() && len(s.Static) == 0 && settings.Public() {
 		return fmt.Errorf("processes: %s takes requests, and only the process named web gets them", settings.Name)

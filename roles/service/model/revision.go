@@ -22,24 +22,24 @@ type Kind string
 const (
 	HTTP   Kind = "http"   // the new process starts next to the old one, and then the proxy switches
 	Worker Kind = "worker" // the old process stops, then the new one starts
-	Files  Kind = "files"  // the symlink `current` is replaced, then activate runs
+	Files  Kind = "files"  // the symlink `current` is replaced, and then the service's `activate` command runs
 )
 
 // Service is the content of service.yaml, which is a file of the release. Its commands run in the revision's folder.
 type Service struct {
 	Run      []string `json:"run,omitempty"`      // the command; it must listen on $PORT if the environment receives requests
 	Unpack   string   `json:"unpack,omitempty"`   // an archive in the release: .tar, .tar.gz, .tgz or .tar.zst
-	Before   []string `json:"before,omitempty"`   // runs on one host, before the new revision starts anywhere
-	Activate []string `json:"activate,omitempty"` // for the kind Files: runs after the switch
-	Check    []string `json:"check,omitempty"`    // for the kind Files: the health check
+	Before   []string `json:"before,omitempty"`   // a command that runs on one host, before the new revision starts anywhere
+	Activate []string `json:"activate,omitempty"` // for a service that consists only of files: a command that runs after they are replaced
+	Check    []string `json:"check,omitempty"`    // for a service that consists only of files: the command that checks its health
 	Health   Health   `json:"health,omitzero"`
 	Timeout  Duration `json:"timeout,omitempty"` // the timeout of Before and of Activate
-	Drain    Duration `json:"drain,omitempty"`   // the time for open requests, and again from SIGTERM to SIGKILL
+	Drain    Duration `json:"drain,omitempty"`   // how long open requests may take to finish, and also the time from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values come from stored secrets, or from files on the host
 
-	// The first release's keepers do not know the following fields. An unset field must be omitted from the hash, so
-	// that existing revisions keep their ids.
-	Deactivate []string `json:"deactivate,omitempty"` // for the kind Files: undoes Activate when the service stops
+	// Hosts that run the first release do not know the following fields. An unset field must be omitted from the hash,
+	// so that existing revisions keep their ids.
+	Deactivate []string `json:"deactivate,omitempty"` // for a service that consists only of files: undoes Activate when it stops
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
 	Signal     Signal   `json:"signal,omitempty"`
 	Switch     Switch   `json:"switch,omitempty"`
@@ -50,19 +50,19 @@ type Service struct {
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
 	Static    map[string]string  `json:"static,omitempty"` // folders that the proxy serves, by URL path prefix
 
-	// Keepers of feature version 4 do not know the following fields.
+	// Hosts that support only feature version 4 do not know the following fields.
 	Args     []string          `json:"args,omitempty"`    // arguments for the image's ENTRYPOINT, instead of its CMD
 	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
 	Limits   Limits            `json:"limits,omitzero"`   // the limits of each container that sets none of its own
 	Protocol Protocol          `json:"protocol,omitempty"`
 	Proxy    Proxy             `json:"proxy,omitzero"`
 
-	// Keepers of feature version 5 do not know the following fields.
-	// ShmSize is the size of each container's /dev/shm. It defaults to the container's memory limit, but at least 1GiB.
+	// Hosts that support only feature version 5 do not know the following fields. ShmSize is the size of each
+	// container's /dev/shm. It defaults to the container's memory limit, but at least 1GiB.
 	ShmSize Memory `json:"shm_size,omitempty"`
 	// Hostname is the host name of each container. For a service with volumes it defaults to the environment's name.
 	Hostname string `json:"hostname,omitempty"`
-	// Init, if false, makes each long-running command process 1 of its container.
+	// Init set to false runs each long-running command as PID 1 of its container, without an init process.
 	Init   *bool       `json:"init,omitempty"`
 	Backup BackupSteps `json:"backup,omitzero"`
 
@@ -116,16 +116,16 @@ type File struct {
 
 // Revision is a release combined with an environment's settings. All defaults are filled in.
 type Revision struct {
-	ID      string            `json:"id"` // computed by Seal
+	ID      string            `json:"id"` // the hash of the release and the settings, computed by the method Seal
 	Project string            `json:"project"`
 	Version string            `json:"version"`
 	Files   []File            `json:"files"` // sorted by name
 	Service Service           `json:"service"`
 	Listen  string            `json:"listen,omitempty"` // the public address, such as ":8080"
 	Env     map[string]string `json:"env,omitempty"`
-	Count   map[string]int    `json:"count,omitempty"`  // the environment's counts, already applied to Service.Processes
+	Count   map[string]int    `json:"count,omitempty"`  // the environment's number of copies for each process, already applied to Service.Processes
 	Pull    bool              `json:"pull,omitempty"`   // whether Service.Image is a name in a registry
-	Routed  bool              `json:"routed,omitempty"` // whether it has no Listen and receives the requests for its domains
+	Routed  bool              `json:"routed,omitempty"` // whether it receives requests by domain name instead of on a Listen address of its own
 
 	// Limits holds the environment's limits by process. They are already applied to Service.
 	Limits map[string]Limits `json:"limits,omitempty"`
@@ -144,17 +144,17 @@ type Revision struct {
 	// Ignored holds a warning for each entry of the service's file that has no effect. It is not part of ID.
 	Ignored []string `json:"ignored,omitempty"`
 
-	// Stored belongs to the instance that runs the revision, and is not part of ID. PostgreSQL fills it in when it
-	// stores a rollout.
+	// Stored records which versions of the secrets the revision runs with. It can differ between two starts of the same
+	// revision, so it is not part of ID. PostgreSQL fills it in when it stores a rollout.
 	Stored StoredSecrets `json:"stored_secrets,omitzero"`
 }
 
-// StoredSecrets records the versions of the stored secrets that an instance runs with.
+// StoredSecrets records the versions of the stored secrets with which a revision was started.
 type StoredSecrets struct {
 	Instance string           `json:"instance"`
 	Versions map[string]int64 `json:"versions"` // by the secret's name
-	// Optional means that the revision has run without stored secrets before. A keeper that does not support them can
-	// then run it with secrets from files.
+	// Optional means that the revision has run without stored secrets before. A host that does not support stored
+	// secrets may then run it with secrets from its own files.
 	Optional bool `json:"optional,omitempty"`
 }
 
@@ -195,9 +195,9 @@ type Step string
 const (
 	NoStep    Step = ""
 	Staged    Step = "staged"    // the files are downloaded, verified and unpacked; secrets and disk are checked
-	Prepared  Step = "prepared"  // the rollout and both instances are synced to disk, and the timer that reverts an unfinished rollout runs
-	Ready     Step = "ready"     // `before` has succeeded, if this host was to run it
-	Applied   Step = "applied"   // the new revision has started, and has been healthy for `steady`
+	Prepared  Step = "prepared"  // the old and new revisions are recorded on disk, and a timer will revert the rollout if it is not finished
+	Ready     Step = "ready"     // the service's `before` command has succeeded, if this host was chosen to run it
+	Applied   Step = "applied"   // the new revision has started, and has stayed healthy for the time health.steady
 	Verified  Step = "verified"  // its files have been hashed again, and it is still healthy
 	Committed Step = "committed" // the host has durably recorded that it will not revert by itself
 )

@@ -119,7 +119,7 @@ func (s Service) ValidateAlone() error {
 		return fmt.Errorf("switch: %.40q is neither beside nor stop-first", s.Switch)
 	}
 	for i, name := range s.Secrets {
-		// The error does not quote the name, because the user may have given the secret's value.
+		// The error does not quote the name, because the user may have pasted the secret's value in its place.
 		if !runs.ValidSecretName(name) {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; set the value with forgeyard secret set", i)
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 // Settings says where and how a project's service runs. A change takes effect with the next rollout, except that a
-// change of the domains, the access rule, the home or the backup takes effect immediately.
+// change of Domains, Access, Home or Backup takes effect immediately.
 type Settings struct {
 	Name       string            `json:"name"`             // in the form PROJECT/NAME
 	Hosts      []string          `json:"hosts"`            // the labels that a host must have
@@ -33,7 +33,7 @@ type Settings struct {
 	RedirectTo string            `json:"redirect_to,omitempty"` // one of Domains, to which the others redirect
 	TLS        TLS               `json:"tls,omitempty"`
 	Uses       map[string]string `json:"uses,omitempty"` // other environments, by the name under which the service reaches each
-	Home       *bool             `json:"home,omitempty"` // if false, every host runs the service on its own volumes
+	Home       *bool             `json:"home,omitempty"` // if false, the service is not pinned to one host, and every host runs it on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
 	Access     *Access           `json:"access,omitempty"` // if absent, everybody may visit
 }
@@ -44,12 +44,13 @@ const DefaultServiceFile = "service.yaml"
 // Policy says how a rollout proceeds. The zero value deploys to all hosts at once, and requires all of them to be
 // connected.
 type Policy struct {
-	Canary    int      `json:"canary,omitempty"` // the number of hosts that get traffic first
-	Soak      Duration `json:"soak,omitempty"`   // how long the canaries get traffic before the other hosts follow
+	Canary    int      `json:"canary,omitempty"` // the number of hosts that get the new revision first
+	Soak      Duration `json:"soak,omitempty"`   // how long those first hosts serve the new revision before the others are updated
 	MaxErrors Amount   `json:"max_errors,omitempty"`
 	Batch     Amount   `json:"batch,omitempty"`  // how many hosts are updated at a time; defaults to all
 	Absent    int      `json:"absent,omitempty"` // the number of disconnected hosts that may be left out
-	// Watch is how long after going live a failure of the revision causes a rollback. It defaults to DefaultWatch.
+	// Watch is the period after a revision goes live in which its failure causes an automatic rollback. It defaults to
+	// DefaultWatch.
 	Watch *Duration `json:"watch,omitempty"`
 }
 

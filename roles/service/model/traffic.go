@@ -16,7 +16,7 @@ type Traffic struct {
 	// P50 is an upper bound for the median latency. It is the limit of one of ten histogram buckets, and is absent
 	// above 10 s.
 	P50     float64         `json:"p50_ms,omitempty"`
-	P95     float64         `json:"p95_ms,omitempty"` // the same for 95 % of the requests
+	P95     float64         `json:"p95_ms,omitempty"` // an upper bound for the 95th percentile of the latency, computed like P50
 	Minutes []TrafficMinute `json:"minutes"`          // the minutes that had requests, oldest first
 }
 

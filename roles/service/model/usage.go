@@ -20,14 +20,15 @@ type Usage struct {
 // ProcessUsage adds up all copies of one kind of process of an environment, and their descendants.
 type ProcessUsage struct {
 	Environment string `json:"environment"`
-	// Process is the name of a process or a task. For a command without a name it is run, before, exec or load.
+	// Process is the name of a process or a task. For a command without a name it is "run", "before", "exec" or "load".
 	Process string  `json:"process"`
-	CPU     float64 `json:"cpu"` // the number of cores that were busy, on average, since the measurement before
+	CPU     float64 `json:"cpu"` // the number of cores that were busy, on average, since the previous measurement
 	// Memory is the resident memory in bytes. A page that several processes share is divided among them.
 	Memory int64 `json:"memory"`
 }
 
-// Only returns a copy that lists only the processes of the environments that keep accepts. It returns nil for nil.
+// Only returns a copy that lists only the processes of the environments for which the function keep returns true. It
+// returns nil if u is nil.
 func (u *Usage) Only(keep func(environment string) bool) *Usage {
 	if u == nil {
 		return nil

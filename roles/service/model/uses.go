@@ -56,7 +56,7 @@ func (r Revision) UsedVariables() map[string]string {
 	variables := map[string]string{}
 	for name, address := range r.Addresses {
 		hostVariable, portVariable := usedVariables(name)
-		// The coordinator built the address, so it is valid.
+		// Ignore the error: the address was generated during the rollout, so it is valid.
 		variables[hostVariable], variables[portVariable], _ = net.SplitHostPort(address)
 	}
 	return variables
@@ -66,7 +66,7 @@ func (r Revision) UsedVariables() map[string]string {
 func (r Revision) UsedHosts() map[string]string {
 	hosts := map[string]string{}
 	for name, address := range r.Addresses {
-		hosts[name], _, _ = net.SplitHostPort(address) // The coordinator built the address, so it is valid.
+		hosts[name], _, _ = net.SplitHostPort(address) // The address was generated during the rollout, so it is valid.
 	}
 	return hosts
 }

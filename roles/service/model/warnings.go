@@ -23,7 +23,7 @@ func (r Revision) Warnings() []string {
 		}
 		return nil
 	}
-	if len(s.Processes) > 0 { // The service's top-level fields only repeat those of web.
+	if len(s.Processes) > 0 { // The top-level fields only repeat those of the process named "web", so avoid warning twice.
 		s.Run, s.Args = nil, nil
 	}
 	_ = s.eachCommand(check) // check never returns an error.
@@ -41,7 +41,8 @@ func (r Revision) Warnings() []string {
 // "" if there is none.
 func (r Revision) unexpandedVariable(argv []string) string {
 	for i, arg := range argv {
-		// This is a script for an ENTRYPOINT that is a shell.
+		// An argument that follows -c and contains a space is taken to be a shell script, in which variables are
+		// expanded.
 		isScript := i > 0 && argv[i-1] == "-c" && strings.Contains(arg, " ")
 		if isScript || slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh"}, path.Base(arg)) {
 			return ""
