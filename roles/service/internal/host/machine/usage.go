@@ -14,7 +14,7 @@ import (
 
 // kindOf returns the name of a command's process or task without the number of its copy, or else the command's purpose.
 func kindOf(c process.Command) string {
-	name, _, _ := strings.Cut(c.Name, ".")
+	name, _, _ := strings.Cut(strings.TrimPrefix(c.Name, "@"), ".") // The names of backup tasks begin with @.
 	return cmp.Or(name, string(c.Purpose))
 }
 
