@@ -48,11 +48,12 @@ until [ $(systemctl show --value -p NRestarts etcd) -gt 0 ]; do sleep .5; done; 
 	l.run(guide("A standby that was off for long"))
 	l.awaitStandbys()
 
-	t.Log("the certificate's check warns in time, and a renewal restarts nothing")
+	t.Log("the certificate's check warns in time, and neither a renewal nor a repeated installation restarts anything")
 	l.run("patroni/proxy/check-certificate.sh")
 	l.refuses("patroni/proxy/check-certificate.sh 4000", "the certificate of 10.0.0.11 expires on")
 	const started = `. patroni/env; psql "$admin" -Atc 'SELECT pg_postmaster_start_time()'`
 	before := l.run(started)
+	require.Contains(t, l.run("patroni/install.sh new"), "10.0.0.13 is set up already")
 	l.run(guide("Renew the certificate"))
 	for _, host := range allMachines {
 		for _, port := range []string{"2379", "5440 -starttls postgres"} {

@@ -31,11 +31,16 @@ etcd_member() {
 		--cacert /etc/etcd/ca.crt --cert /etc/etcd/server.pem --key /etc/etcd/server.pem member "${@:2}"
 }
 
+# state_of ADDRESS prints "used" if that machine has etcd's data, and otherwise "empty". It fails if ssh or sudo does.
+state_of() {
+	ssh -n "$1" "sudo sh -c 'if [ -e /var/lib/etcd/{{.Name}}/member ]; then echo used; else echo empty; fi'"
+}
+
 # replace ADDRESS exchanges the lost member of etcd for a new one. Patroni then copies the databases by itself.
 replace() {
 	local new=$1 state other members id
 	[[ " ${addresses[*]} " == *" $new "* ]] || fail "$new is not one of ${addresses[*]}; give the new machine the address of the lost one"
-	state=$(ssh -n "$new" "if sudo test -e /var/lib/etcd/{{.Name}}/member; then echo used; else echo empty; fi")
+	state=$(state_of "$new")
 	[ "$state" = empty ] || fail "$new has etcd's data in /var/lib/etcd/{{.Name}}, so it is not a new machine; nothing was changed"
 
 	for other in "${addresses[@]}"; do
@@ -65,7 +70,12 @@ await_standbys() {
 
 case "${1:-} $#" in
 "new 1")
-	for address in "${addresses[@]}"; do set_up "$address" new; done
+	# Setting a machine up restarts its PostgreSQL, so a repeated command leaves a cluster that has a primary alone.
+	members=$(ssh -n "${addresses[0]}" sudo timeout 30 patronictl -c /etc/patroni/config.yml list 2>/dev/null) || true
+	for address in "${addresses[@]}"; do
+		state=$(state_of "$address")
+		if [[ $members == *Leader* && $state == used ]]; then echo "== $address is set up already"; else set_up "$address" new; fi
+	done
 	await_standbys
 	;;
 "replace 2")
