@@ -13,6 +13,8 @@ const (
 	ShopPackages = "nodejs node-express node-pg"
 	// ShopStartTime is how long the web process waits before it listens.
 	ShopStartTime = 10 * time.Second
+	// JobOrder is the order that the worker stores 20 s after it is told to stop, if its data folder has a file named job.
+	JobOrder = 20
 )
 
 // ShopService is the application's service.yaml. It names the image shop.tar.

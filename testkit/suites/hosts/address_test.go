@@ -87,7 +87,9 @@ PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LO
 
 // requireProxyStartedFirst checks that a host has started HAProxy before the application, whose worker exits without a database.
 func (m *threeMachines) requireProxyStartedFirst(host int) {
-	byAge := m.root(host, "ps -e -ww --sort start_time -o args= | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'")
+	byAge := m.root(host, `ps -e -ww --sort start_time -o pid=,args= | while read -r pid args; do
+  if grep -sqzxE 'FORGEYARD_ENVIRONMENT=(shop|patroni)/production' /proc/$pid/environ; then echo "$args"; fi
+done | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'`)
 	require.Regexp(m.t, `^/usr/sbin/haproxy .*\n(node .*\n){2}$`, byAge)
 }
 

@@ -55,8 +55,9 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.run(m.manual("ci", "A token for the job", "sh"))
 
 	m.visitors = m.startVisitors(1000)
+	m.follow("Send visitors to all machines") // The balancer comes first here, so that it carries the visitors while the fleet grows.
 	m.balance(11)
-	m.root(outside, "sed -i 's/ shop.example.org//' /etc/hosts; echo "+addressOf(outside)+" shop.example.org >>/etc/hosts")
+	m.pointDomainsAtBalancer()
 	m.outside.await(visit + "/up")
 	m.visitors.sendTo(outside)
 	m.setUpPatroni()
@@ -101,10 +102,6 @@ func TestStartWithThreeMachines(t *testing.T) {
 	m.run("sudo install -m 644 db.crt /srv/share")
 	m.root(outside, `cd $(mktemp -d); cp /srv/share/db.crt .; printf 'FROM localhost/shop:ci\nCOPY db.crt /etc/\n' | podman build -q -t localhost/shop:ci -f - .
 cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar`)
-	m.writeFiles("server")
-	m.run("cat >service.yaml <<'E'\n" + neighbours.ShopService + "E")
-	m.writeFiles("availability")
-	m.run("sed -i '/# Patroni$/d' production.yaml")
 	m.variables = m.commands("A managed service") + m.blockAfter("availability", "and name it in the URLs", "sh")
 	m.pointDNS(serverName, 11, m.shell, outside)
 	for _, host := range allMachines {
@@ -114,12 +111,22 @@ cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 
 		m.root(host, "echo 10.0.0.1 db.example.org >>/etc/hosts")
 	}
 	m.follow("The application's database")
+	m.run(m.variables + m.blockAfter("availability", "as on Azure", "sh"))
 	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh")) // A rehearsal must leave the right to create tables.
-	m.run("cp /srv/share/shop.tar .")
-	m.follow("Start with three")
+	m.startWithThree()
 	m.run(m.inLab.Replace(m.manual("recovery", "Back up the fleet", "sh")))
-	m.requireServing("first", allMachines...)
 	require.Equal(t, "stored\n", m.outside.run(visit+"/cgi-bin/order?1"))
+}
+
+func (m *threeMachines) startWithThree() {
+	m.writeFiles("server")
+	m.writeFiles("availability")
+	if m.managed {
+		m.run("sed -i '/# Patroni$/d' production.yaml")
+	}
+	m.run("cp /srv/share/shop.tar .; cat >service.yaml <<'E'\n" + neighbours.ShopService + "E")
+	m.follow("Start with three")
+	m.requireServing("first", allMachines...)
 }
 
 // giveSchemaToProvider does what Azure does: the administrator is a member of the role that owns the schema public of new databases.
@@ -135,8 +142,6 @@ func newThreeMachines(l *lab) *threeMachines {
 	s := newOneServer(l,
 		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
 		"grep AWS_", useLabAuthority+"grep AWS_",
-		"secrets: [DATABASE_URL] ", "secrets: [DATABASE_URL, MAIL_KEY] ",
-		"forgeyard ship shop/production\n", "echo for-customers | forgeyard secret set MAIL_KEY --env shop/production; forgeyard ship shop/production\n",
 		hasRollout, hasRollout,
 		"{absent: 1}", fmt.Sprintf("{absent: 1, watch: %s}", labWatch),
 		"{name: shop/drill, ", "{name: shop/drill, rollout: {watch: 0s}, ",
@@ -180,6 +185,10 @@ func (m *threeMachines) setUpPatroni() {
 	m.prepareMachine(12)
 	m.prepareMachine(13)
 	m.writeFiles("availability")
+	m.installPatroni()
+}
+
+func (m *threeMachines) installPatroni() {
 	m.follow("Or Patroni")
 	m.variables = strings.Join(regexp.MustCompile(`(?m)^(\w+=|\. ).*\n`).FindAllString(m.commands("Or Patroni"), -1), "")
 	m.follow("The application's database")

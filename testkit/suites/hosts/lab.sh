@@ -150,6 +150,12 @@ off) # off N: a power cut, or the end of a host that has shut down
 	await remove_cgroup "$cgroups/$2"
 	rm "$LAB/run/$2.pid"
 	;;
+firmware) # boots each host again that has shut itself down
+	for file in "$LAB"/run/[0-9]*.pid; do
+		host=$(basename "$file" .pid)
+		init_of "$host" >/dev/null || { bash "$0" off "$host"; bash "$0" boot "$host"; echo "booted $host"; }
+	done
+	;;
 end)
 	for file in "$LAB"/run/[0-9]*.pid; do bash "$0" off "$(basename "$file" .pid)"; done
 	kill "$(cat "$LAB/run/hub.pid")"

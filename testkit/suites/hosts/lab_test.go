@@ -89,7 +89,7 @@ func debian(t *testing.T, packages ...string) string {
 }
 
 func (l *lab) script(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
 	path, err := filepath.Abs("lab.sh")
 	require.NoError(l.t, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
@@ -37,24 +38,35 @@ func (l *lab) startBucket() string {
 }
 
 // listen opens a TCP port of the test's own process in the lab's network.
-func (l *lab) listen(address string) net.Listener {
+func (l *lab) listen(address string) (listener net.Listener) {
+	require.NoError(l.t, l.inNetwork(func() (err error) {
+		listener, err = net.Listen("tcp", address)
+		return err
+	}))
+	return listener
+}
+
+// inNetwork calls a function on a thread whose new sockets belong to the lab's network.
+func (l *lab) inNetwork(open func() error) error {
 	pid, err := os.ReadFile(filepath.Join(l.dir, "run", "hub.pid"))
-	require.NoError(l.t, err)
+	if err != nil {
+		return err
+	}
 	namespace, err := os.Open("/proc/" + strings.TrimSpace(string(pid)) + "/ns/net")
-	require.NoError(l.t, err)
+	if err != nil {
+		return err
+	}
 	defer namespace.Close()
-	var listener net.Listener
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // The thread is never unlocked, so no other goroutine runs in the lab's network.
 		err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET)
 		if err == nil {
-			listener, err = net.Listen("tcp", address)
+			err = open()
 		}
 		done <- err
 	}()
-	require.NoError(l.t, <-done)
-	return listener
+	return <-done
 }
 
 // pack runs a script in a Debian folder, and saves its output in the share.
@@ -62,14 +74,22 @@ func (l *lab) pack(folder, script, file string) {
 	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/$2"`, folder, script, filepath.Base(file)))
 }
 
-// balance starts or changes the balancer, which runs on the outside host. The hosts do not understand the PROXY protocol and
-// answer no check without a Host header, so the balancer uses neither.
+// balance starts or changes the balancer, which runs on the outside host and has the settings of the manual.
 func (l *lab) balance(hosts ...int) {
-	b := neighbours.Balancer{Address: addressOf(outside), Ports: []int{80, 443}}
+	l.startBalancer(neighbours.Balancer{CheckPath: model.ReadyPath, ProxyProtocol: true}, hosts...)
+}
+
+func (l *lab) startBalancer(b neighbours.Balancer, hosts ...int) {
+	b.Address, b.Ports = addressOf(outside), []int{80, 443}
 	for _, host := range hosts {
 		b.Hosts = append(b.Hosts, addressOf(host))
 	}
 	l.root(outside, b.Script())
+}
+
+// pointDomainsAtBalancer changes the DNS records that the visitors and the certificate authority see.
+func (l *lab) pointDomainsAtBalancer() {
+	l.root(outside, "sed -i 's/ shop.example.org//' /etc/hosts; echo "+addressOf(outside)+" shop.example.org blog.example.org >>/etc/hosts")
 }
 
 // The test needs no fleet, so it tells a fault of the lab from one of the product.
@@ -104,7 +124,7 @@ func TestNeighbours(t *testing.T) {
 	const serve = "echo up >/srv/up; systemd-run busybox httpd -f -p 80 -h /srv; systemd-run busybox httpd -f -p 81 -h /srv"
 	l.root(server, serve)
 	l.await("curl -sSf 10.0.0.11/up 10.0.0.11:81/up")
-	l.balance(server)
+	l.startBalancer(neighbours.Balancer{}, server)
 	l.await("curl -sSf 10.0.0.21/up")
 
 	t.Log("the firewall denies what no rule allows, also after a power cut")
