@@ -49,11 +49,12 @@ var (
 	activeEncoders atomic.Int64
 	encoderPools   = map[encoding]*sync.Pool{
 		encodingGzip: {New: func() any {
-			w, _ := gzip.NewWriterLevel(nil, 5) // the level is valid
+			w, _ := gzip.NewWriterLevel(nil, 4) // the level is valid
 			return &encoder{w, bufio.NewWriterSize(nil, bufferSize)}
 		}},
 		encodingZstd: {New: func() any {
-			w, _ := zstd.NewWriter(nil, zstd.WithWindowSize(128<<10), zstd.WithEncoderConcurrency(1), zstd.WithZeroFrames(true)) // the options are valid
+			w, _ := zstd.NewWriter(nil, // the options are valid
+				zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(128<<10), zstd.WithEncoderConcurrency(1), zstd.WithZeroFrames(true))
 			return &encoder{w, bufio.NewWriterSize(nil, bufferSize)}
 		}},
 	}
