@@ -47,7 +47,7 @@ func (a *app) maintenanceOnCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "on ENV", Short: "Answer visitors with 503 and a maintenance page", Args: shell.Args(1, 1, "ENV"),
 		Long:    "Begin maintenance, and wait until every connected host has confirmed it. Repeating the command replaces the page and the addresses.",
-		Example: "  forgeyard env maintenance on shop/production --page maintenance.html --allow 203.0.113.7",
+		Example: "  forgeyard env maintenance on shop/production --page back-soon.html",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
 			if in.Page, err = readPage(page); err != nil {
 				return shell.Usagef("nothing was changed; name an HTML file, or leave --page out", "--page: %s", err.Error())
