@@ -42,7 +42,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			files, err := setup.WriteStandalone(c.Context(), dir, db)
+			files, err := a.writeStandalone(c.Context(), dir, db)
 			if err != nil {
 				return setupError(err)
 			}
@@ -86,6 +86,15 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 		c.Flags().BoolVar(&asHost, "host", false, "also run services here, as the host named local; jobs can then read their secrets")
 	}
 	return c
+}
+
+// writeStandalone borrows the local administrator only for the first start, so that later ones need neither sudo nor PostgreSQL.
+func (a *app) writeStandalone(ctx context.Context, dir string, db setup.Database) (files setup.Standalone, err error) {
+	if db.Admin == setup.LocalPostgres && setup.HasStandalone(dir) {
+		db.Admin = ""
+	}
+	err = a.withAdmin(ctx, &db, func() error { files, err = setup.WriteStandalone(ctx, dir, db); return err })
+	return files, err
 }
 
 func prepareHost(deps Deps, dir, endpoint string) error {

@@ -22,6 +22,9 @@ type Standalone struct {
 	AgentDir string // holds agent.crt, agent.key, ca.crt and the agent's work
 }
 
+// HasStandalone reports whether WriteStandalone has completed in dir.
+func HasStandalone(dir string) bool { return exists(filepath.Join(dir, "standalone.ron")) }
+
 // WriteStandalone prepares the database and dir, which is an absolute path.
 func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, error) {
 	s := Standalone{Config: filepath.Join(dir, "standalone.ron"), AgentDir: filepath.Join(dir, "agent")}
