@@ -1,4 +1,4 @@
-// forgeyard ship creates an environment for --domain, and changes one only for --settings.
+// forgeyard ship creates an environment for --domain, and changes one only for --settings. env backup --secrets keeps a password in use.
 
 package services
 
@@ -48,5 +48,20 @@ func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
 		require.Equal(t, "b", w.environment().Settings.Env["A"])
 		require.False(t, w.environment().Changed)
 		require.NotContains(t, ci.exits(0, passed, w.shipping(good, "--settings", file)...), "changed")
+	})
+}
+
+func TestBackupKeepsThePasswordThatOpensItsSnapshots(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.storePassword("a mistake")
+		admin, file := &pipeline{w: w, admin: true}, filepath.Join(t.TempDir(), "backup.env")
+		backUp := func(password string) string {
+			require.NoError(t, os.WriteFile(file, []byte("RESTIC_PASSWORD='"+password+"'\n"), 0o600))
+			return admin.exits(0, "", "env", "backup", production, "--secrets", file)
+		}
+		require.NotContains(t, backUp("the right password"), "keeps its stored password")
+		require.Contains(t, backUp("a new password"), "keeps its stored password")
 	})
 }

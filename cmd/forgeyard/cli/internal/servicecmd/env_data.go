@@ -71,6 +71,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 }
 
 // storeBackupSecrets accepts a variable under its secret's name, or under the name by which restic knows it.
+// Once the repository has a snapshot, it keeps the stored password, which may be the only copy of the one that opens it.
 func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read VariablesReader) error {
 	variables, err := read(ctx, a.App, file)
 	if err != nil {
@@ -84,10 +85,21 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 		return shell.Usagef("add backup to its file; see: forgeyard env set --help", "%s has no backup", name)
 	}
 	request := secret.SetRequest{Scope: secret.Scope{Environment: name}, Values: map[string]string{}}
+	hasSnapshot := e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Last != nil
 	for _, wanted := range e.Settings.Backup.Secrets {
+		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" {
+			if variables[wanted]+variables["RESTIC_PASSWORD"] != "" {
+				a.Note("%s has backups, so it keeps its stored password, and ignores the file's; to replace it, run: forgeyard secret set %s --env %s",
+					name, wanted, name)
+			}
+			continue
+		}
 		if request.Values[wanted] = cmp.Or(variables[wanted], variables[model.ResticVariable(wanted)]); request.Values[wanted] == "" {
 			return shell.Usagef("add it to the file; nothing was stored", "the file of --secrets has no value for %s", model.ResticVariable(wanted))
 		}
+	}
+	if len(request.Values) == 0 {
+		return nil
 	}
 	_, err = shell.Call1(ctx, a.App, (*client.Client).SetSecrets, request)
 	return err

@@ -19,7 +19,7 @@ forgeyard env status $application >/dev/null || fail "create $application first,
 
 echo "== storing the settings and the secrets of $database"
 forgeyard env set "$here/environment.yaml" >/dev/null
-stored=$(forgeyard secret list --env $database -o name 2>/dev/null)
+stored=$(forgeyard secret list --env $database -o name 2>&1) || fail "the secrets of $database cannot be listed: $stored"
 
 if [ -z "$keys" ] && grep -q '^backup:' "$here/environment.yaml" && ! grep -qx secret/RESTIC_PASSWORD <<<"$stored"; then
 	fail "the backups need a password and the bucket's keys; name the file that has them, as in: $0 backup.env"
