@@ -92,7 +92,8 @@ func isCompressible(contentType string) bool {
 
 // mayTransform reports whether the headers of an answer allow a proxy to encode its body.
 func mayTransform(h http.Header) bool {
-	fixed := slices.ContainsFunc([]string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Content-Md5"}, func(name string) bool { return h[name] != nil })
+	fixing := []string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5"}
+	fixed := slices.ContainsFunc(fixing, func(name string) bool { return h[name] != nil })
 	return !fixed && !hasToken(h["Cache-Control"], "no-transform") && !hasToken(h["X-Accel-Buffering"], "no")
 }
 

@@ -118,6 +118,7 @@ func TestAnswersThatAreNotCompressed(t *testing.T) {
 	cases := []http.Header{
 		{"Content-Type": {"image/png"}}, {"Content-Type": {"application/grpc+json"}}, {"Content-Type": nil}, {"Content-Encoding": {"br"}},
 		{"Cache-Control": {"no-cache, No-Transform"}}, {"X-Accel-Buffering": {"no"}}, {"Content-Digest": {"sha-256=:x:"}}, {"Content-Length": {"900"}},
+		{"Digest": {"sha-256=x"}},
 	}
 	ask := compressing(t, func(w http.ResponseWriter, req *http.Request) {
 		i, _ := strconv.Atoi(req.URL.RawQuery)
@@ -159,4 +160,27 @@ func TestStreamsArriveAtOnceWithCompression(t *testing.T) {
 		_, err := io.ReadAll(lines)
 		require.Error(t, err, "an answer that breaks off must not look complete")
 	}
+}
+
+// headerHook calls a function between the header of an answer and its body.
+type headerHook struct {
+	http.ResponseWriter
+	call func()
+}
+
+func (h headerHook) WriteHeader(status int) {
+	h.ResponseWriter.WriteHeader(status)
+	h.call()
+}
+
+func TestCompressedFileThatShrinksDoesNotLookComplete(t *testing.T) {
+	_, r := shopBehind(t, "127.0.0.1:1", func(e *Entry) { e.Settings.Compress = true })
+	write := func(text string) {
+		require.NoError(t, r.files.Load().WriteFile("shop/2/assets/long.js", []byte(text), 0o644))
+	}
+	write(longText)
+	req := httptest.NewRequest(http.MethodGet, "/assets/long.js", nil)
+	req.Header.Set("Accept-Encoding", "gzip")
+	w := headerHook{httptest.NewRecorder(), func() { write(longText[:2000]) }}
+	require.PanicsWithValue(t, http.ErrAbortHandler, func() { r.ServeHTTP(w, req) })
 }

@@ -88,6 +88,9 @@ func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
 	defer c.release()
 	w.ResponseWriter = c
 	r.forward(w, req)
+	if c.encoder != nil && w.written < w.length { // A file has shrunk or cannot be read, and the client has no length that would show it.
+		panic(http.ErrAbortHandler)
+	}
 	c.finish()
 }
 
