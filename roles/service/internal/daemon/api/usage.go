@@ -28,11 +28,12 @@ func addUsage(hosts []model.Host, rows []usageRow) {
 }
 
 var (
-	processLabels = []string{"host", "environment", "process"}
-	cpuMetric     = prometheus.NewDesc("forgeyard_service_cpu_cores",
-		"Cores that each kind of process has kept busy in the last 15 seconds; only on the coordinator.", processLabels, nil)
+	cpuMetric = prometheus.NewDesc("forgeyard_service_cpu_cores",
+		"Cores that each kind of process has kept busy in the last 15 seconds; only on the coordinator.",
+		[]string{"host", "environment", "process"}, nil)
 	memoryMetric = prometheus.NewDesc("forgeyard_service_memory_bytes",
-		"Resident memory of each kind of process, with shared pages divided among their users; only on the coordinator.", processLabels, nil)
+		"Resident memory of each kind of process, with shared pages divided among their users; only on the coordinator.",
+		[]string{"host", "environment", "process"}, nil)
 	freeMemoryMetric = prometheus.NewDesc("forgeyard_service_host_memory_free_bytes",
 		"Memory that each host can give to new processes without swapping; only on the coordinator.", []string{"host"}, nil)
 	memorySizeMetric = prometheus.NewDesc("forgeyard_service_host_memory_size_bytes", "Memory of each host; only on the coordinator.", []string{"host"}, nil)
