@@ -161,7 +161,9 @@ func (s *twoSites) rebootStandby() {
 	assert.Empty(s.t, s.traffic.failures(began, allStreams...))
 }
 
-func dataFolder(site string) string { return "/var/lib/forgeyard-host/environments/" + site + "/production/data" }
+func dataFolder(site string) string {
+	return "/var/lib/forgeyard-host/environments/" + site + "/production/data"
+}
 
 // signalWeb sends a signal to the web process of a site.
 func (s *twoSites) signalWeb(site string, host int, signal string) {

@@ -68,7 +68,10 @@ func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	defer func() { _ = old.Kill() }() // it has ended, unless the test has failed
 	transport := m.transport(h, false)
 	transport.DisableKeepAlives = true
-	visit := func(name string) error { _, err := get(&http.Client{Transport: transport}, m.url(name, "/")); return err }
+	visit := func(name string) error {
+		_, err := get(&http.Client{Transport: transport}, m.url(name, "/"))
+		return err
+	}
 	awaitUnserved := func(what string, done func() bool) {
 		m.await(what, func() bool {
 			finished := done()
