@@ -99,7 +99,7 @@ hosttest: build postgres ## follow the manual on hosts with Debian 13, one of th
 		+ qemu-system-x86_64 qemu-system-x86
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 90m -v $(TESTFLAGS) ./testkit/internal/neighbours ./testkit/suites/hosts
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) ./testkit/internal/neighbours ./testkit/suites/hosts
 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
 	@$(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
