@@ -218,7 +218,7 @@ func (e *Endpoint) run(c *conn) {
 			e.tasks.Go(c.checkPath)
 		}
 	}
-	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // Backpressure pauses the socket's reader, so it is never used on the socket that carries Raft.
+	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) { // Backpressure pauses the socket's reader, so the socket for Raft never uses it.
 		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
 		defer untrack()
 	}

@@ -26,7 +26,8 @@ const rulesPatience = 30 * time.Second
 func (a *app) envMaintenanceCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "maintenance", Short: "Show visitors a maintenance page",
-		Long: "During maintenance all hosts answer visitors with 503 and a page. The processes keep running, and deployments, tasks and env exec work as usual.",
+		Long: "During maintenance all hosts answer visitors with 503 and a page. " +
+			"The processes keep running, and deployments, tasks and env exec work as usual.",
 	})
 	c.AddCommand(a.maintenanceOnCommand(), &cobra.Command{
 		Use: "off ENV", Short: "Let visitors reach the application again", Args: shell.Args(1, 1, "ENV"),

@@ -24,7 +24,9 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 		{
 			Method: http.MethodPost, Pattern: environment + "/maintenance/on", Permission: access.EnvDeploy, Activity: access.Write,
 			Audit: "env.maintenance.on", Handler: access.JSON(a.beginMaintenance),
-			Doc: &access.Doc{Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc},
+			Doc: &access.Doc{
+				Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc,
+			},
 		},
 		{
 			Method: http.MethodPost, Pattern: environment + "/maintenance/off", Permission: access.EnvDeploy, Activity: access.Write,
