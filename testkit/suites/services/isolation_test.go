@@ -80,7 +80,8 @@ func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 		w.exec(`SET session_replication_role = replica;
 			INSERT INTO forge.rollouts (id, environment, action, project, selector, policy, requested_by, state, progress)
 			VALUES (repeat('0', 26), 'shop/panics', 'deploy', 'shop', '{}', '{}', 'test', 'running', '{"phase": "revert"}');
-			INSERT INTO forge.commands (id, environment, task, requested_by, state) VALUES (repeat('0', 26), 'shop/panics', '', 'test', 'running');
+			INSERT INTO forge.commands (id, environment, task, requested_by, state, host)
+			VALUES (repeat('0', 26), 'shop/panics', '', 'test', 'running', 'web1');
 			RESET session_replication_role`)
 		allow := w.refuseWrites("UPDATE", "forge.rollouts", "NEW.environment = 'shop/refused'")
 		hanging, resume := w.holdAt(model.Stage, version)
