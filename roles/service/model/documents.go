@@ -157,6 +157,8 @@ type Rollout struct {
 	// WatchFailure says on which host, and why, the revision failed during the period after the rollout in which a
 	// failure causes a rollback.
 	WatchFailure string `json:"watch_failure,omitempty"`
+	// WatchFailureHost is the name of the host in WatchFailure.
+	WatchFailureHost string `json:"watch_failure_host,omitempty"`
 }
 
 // HostStatus is what one host reports about one environment.

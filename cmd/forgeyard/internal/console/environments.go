@@ -147,7 +147,7 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 	p.Steps = append(slices.Clone(p.Steps), afterwards)
 	for i := range p.Rows {
 		row, cell := &p.Rows[i], notReached
-		if row.Outcome == string(model.Committed) && (r.Undone || strings.HasPrefix(r.WatchFailure, row.Name+": ")) {
+		if row.Outcome == string(model.Committed) && (r.Undone || row.Name == r.WatchFailureHost) {
 			cell, row.Outcome = stopped, "failed"
 			if r.Undone {
 				row.Outcome = "rolled back"

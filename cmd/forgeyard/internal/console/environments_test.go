@@ -28,7 +28,7 @@ func TestAFailedBeforeIsMarkedInItsOwnColumn(t *testing.T) {
 }
 
 func TestARolloutShowsItsWarningAndAFailedFirstWatch(t *testing.T) {
-	r := model.Rollout{State: model.Live, WatchFailure: "web1: exit status 7", Receipt: &model.Receipt{
+	r := model.Rollout{State: model.Live, WatchFailure: "web1: exit status 7", WatchFailureHost: "web1", Receipt: &model.Receipt{
 		Warning: "the VOLUME /data is not kept", Hosts: []model.HostOutcome{{Name: "web1", Outcome: "committed"}, {Name: "web2", Outcome: "committed"}},
 	}}
 	page := environmentPage{Environment: model.Environment{Name: "shop/staging"}, Rollout: &r, Steps: []model.Step{model.Committed}}

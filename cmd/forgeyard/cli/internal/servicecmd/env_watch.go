@@ -298,7 +298,7 @@ func (w *watcher) lastLines(ctx context.Context, rollback model.Rollout) []strin
 	if rollback.Receipt != nil {
 		return rollback.Receipt.Log
 	}
-	host, _, _ := strings.Cut(w.rollout.WatchFailure, ": ")
+	host := w.rollout.WatchFailureHost // An older daemon names none, and then answers for all hosts.
 	logs, err := shell.Call3(ctx, w.App, (*client.Client).ServiceLogs, w.rollout.Environment, host, lastLineCount)
 	if err != nil || len(logs.Hosts) == 0 || logs.Hosts[0].Text == "" {
 		return nil

@@ -223,13 +223,14 @@ func (a API) stop(_ context.Context, p place, version string) (record.Request, e
 func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	var rows []record.Rollout
 	var receipts []model.Receipt
-	var undoneBy, watchFailure string
+	var undoneBy string
+	var watchFailures []struct{ Host, Reason string }
 	id = store.Text(id, 64)
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) { // in this order, a rollout that has ended has its receipt
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id)
 		query.Column(b, &receipts, `SELECT receipt FROM forge.rollout_receipts WHERE rollout_id = $1`, id)
 		query.Row(b, &undoneBy, `SELECT coalesce(min(id), '') FROM forge.rollouts WHERE undoes = $1 AND state IN ('waiting', 'running', 'live')`, id)
-		query.Row(b, &watchFailure, `SELECT coalesce(min(host || ': ' || reason), '') FROM forge.watch_failures WHERE rollout = $1`, id)
+		query.Structs(b, &watchFailures, `SELECT host, reason FROM forge.watch_failures WHERE rollout = $1`, id)
 	})
 	if err == nil && len(rows) == 0 && len(receipts) > 0 {
 		return fromReceipt(receipts[0]), nil
@@ -241,7 +242,12 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 		return model.Rollout{}, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME")
 	}
 	r, doc := rows[0], rows[0].Document()
-	doc.UndoneBy, doc.WatchFailure = undoneBy, watchFailure
+	doc.UndoneBy = undoneBy
+	if len(watchFailures) > 0 {
+		failure := watchFailures[0]
+		doc.WatchFailureHost = failure.Host
+		doc.WatchFailure = failure.Host + ": " + failure.Reason
+	}
 	doc.Meta = meta("Rollout")
 	if r.State.Final() && len(receipts) > 0 {
 		doc.Receipt = &receipts[0]
