@@ -38,6 +38,8 @@ type NodeFacts struct {
 	StoreSpace Space                `json:"store_space,omitzero"` // absent unless the artifact store is a directory
 	// Findings are those of the node's modules, such as a deployment that could not be rolled back.
 	Findings []health.Finding `json:"findings,omitempty"`
+	// FindingsIncomplete reports that the modules' checks timed out, so that Findings may lack some.
+	FindingsIncomplete bool `json:"findings_incomplete,omitempty"`
 }
 
 // Space is the size of a file system and what is free of it. Inodes is 0 if the file system has no fixed number of them.

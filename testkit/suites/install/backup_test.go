@@ -31,7 +31,8 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s := newBackupSite(t, debianRestic(t))
 	s.init("--daemon 10.0.0.11 --agent 10.0.0.21")
 	s.run("forgeyard fleet apply")
-	require.Contains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-012")
+	s.await(asAdmin + "forgeyard cluster doctor >report || true; ! grep -E 'FY-CHECK-024|did not answer' report") // Its checks have a timeout.
+	require.Contains(t, s.run("cat report"), "FY-FLEET-012")
 	s.refuses("forgeyard fleet backup", "--init")
 	s.run(asAdmin + `cp -a fleet early; forgeyard run exec -- seq 100000 >/dev/null; seq 1000 >file; forgeyard release create shop 1 --file file
 		for name in ci revoked; do forgeyard token create $name --permission run.read --out $name.token; done; forgeyard token revoke revoked

@@ -112,7 +112,22 @@ func (in Input) examined(f health.Finding) bool {
 		nearItsLimit := f.Code == codeDisk && n.Machine.DiskFree/3*2 < diskWarning
 		return n.Name == node && (n.Machine.DiskError != "" || nearItsLimit)
 	})
-	return !silent && !diskInDoubt
+	return !silent && !diskInDoubt && !in.mayHaveMissed(f)
+}
+
+// mayHaveMissed reports whether a module's finding could be absent only because the modules' checks timed out.
+func (in Input) mayHaveMissed(f health.Finding) bool {
+	if strings.HasPrefix(f.Code, "FY-CHECK-") { // These are doctor's own.
+		return false
+	}
+	anyComplete := false
+	for _, n := range in.Nodes {
+		if n.Name == f.Subject {
+			return n.FindingsIncomplete
+		}
+		anyComplete = anyComplete || !n.FindingsIncomplete
+	}
+	return !anyComplete
 }
 
 // Outage implements diagnosis.AlarmSource.

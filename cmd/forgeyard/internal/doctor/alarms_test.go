@@ -64,6 +64,22 @@ func TestAlarmEndsOnlyIfItsSubjectWasExamined(t *testing.T) {
 	require.False(t, alarmsOf(w.input()).Ended(health.Finding{Code: codeSchema}))
 }
 
+func TestTimeoutOfTheModulesIsReportedAndEndsNoAlarm(t *testing.T) {
+	w := healthy()
+	ofFleet, ofNode := health.Finding{Code: codeBackupFork}, health.Finding{Code: codeSecretKeys, Subject: "b"}
+	w.Nodes[1].FindingsIncomplete = true
+	found := moduleFindings(w.input())
+	require.Len(t, found, 1)
+	require.Contains(t, found[0].Summary, "b's modules timed out")
+	require.Empty(t, alarmsOf(w.input()).Active)
+	require.False(t, alarmsOf(w.input()).Ended(ofNode))
+	require.True(t, alarmsOf(w.input()).Ended(ofFleet), "the other nodes have checked it")
+
+	w.Nodes[0].FindingsIncomplete, w.Nodes[2].FindingsIncomplete = true, true
+	require.False(t, alarmsOf(w.input()).Ended(ofFleet))
+	require.True(t, alarmsOf(w.input()).Ended(health.Finding{Code: codeSchema}))
+}
+
 func TestDatabaseOutageDuringMaintenanceIsPlanned(t *testing.T) {
 	w := healthy()
 	require.Empty(t, outageOf(w.input().Status).Active)

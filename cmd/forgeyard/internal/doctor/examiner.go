@@ -127,6 +127,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 		for _, find := range e.parts().Findings {
 			n.Findings = append(n.Findings, find(ctx)...)
 		}
+		n.FindingsIncomplete = ctx.Err() != nil
 	})
 	if e.host.Blobs != nil {
 		store := e.inspectStore(ctx)
