@@ -3,6 +3,7 @@
 package services
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -33,12 +34,28 @@ func (w *world) answers(status int, password string, hosts ...*hosttest.Host) {
 	}
 }
 
+// protectWithSlowHost sets a password rule with the CLI, and checks that even a distant host enforces it when the command returns.
+func (w *world) protectWithSlowHost() {
+	settings := w.environment().Settings
+	settings.Access = &model.Access{PasswordSecret: "PASSWORD"}
+	text, err := json.Marshal(settings)
+	require.NoError(w.t, err)
+	file := filepath.Join(w.t.TempDir(), "private.yaml")
+	require.NoError(w.t, os.WriteFile(file, text, 0o600))
+
+	w.Net.Lag(w.Hosts[0].Address(), 500*time.Millisecond)
+	defer w.Net.Lag(w.Hosts[0].Address(), 0)
+	(&pipeline{w: w, admin: true}).exits(0, "only with the password", "env", "set", file)
+	for _, h := range w.Hosts {
+		require.Equal(w.t, http.StatusUnauthorized, h.Send(production, httptest.NewRequest(http.MethodGet, "/", nil)).Code, h.Name)
+	}
+}
+
 func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		w.deploy()
-		w.set(func(s *model.Settings) { s.Access = &model.Access{PasswordSecret: "PASSWORD"} })
-		w.answers(http.StatusUnauthorized, "", w.Hosts...)
+		w.protectWithSlowHost()
 		require.True(t, w.environment().PasswordMissing)
 		w.store("first password")
 		w.answers(http.StatusOK, "first password", w.Hosts...)

@@ -67,7 +67,8 @@ func (a *app) envSetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
 		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
-			"A running service gets them with its next deployment, and its domains, access rule and backup at once.",
+			"A running service gets them with its next deployment, and its domains, access rule and backup at once. " +
+			"With an access rule, the command waits until every connected host has confirmed it.",
 		RunE: func(c *cobra.Command, given []string) error {
 			settings, err := a.readSettings(given[0])
 			if err != nil {
@@ -76,6 +77,9 @@ func (a *app) envSetCommand() *cobra.Command {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).SetEnvironment, settings)
 			if err != nil {
 				return err
+			}
+			if settings.Access != nil {
+				return a.printOnceEnforced(c.Context(), e)
 			}
 			return a.Print(environmentResult(e))
 		},

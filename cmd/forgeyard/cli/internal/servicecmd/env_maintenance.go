@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// rulesPatience is how long a command waits for the connected hosts to confirm a change of maintenance.
+// rulesPatience is how long a command waits for the connected hosts to confirm an access rule or a change of maintenance.
 const rulesPatience = 30 * time.Second
 
 func (a *app) envMaintenanceCommand() *cobra.Command {
