@@ -76,6 +76,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.requireNoSinglePoint()
 	m.runJob("grown", m.githubJob(), m.endpoints()...)
 
+	m.visitors.overlap()
 	t.Log("the first server is Raft's leader and PostgreSQL's primary, and the first in every list")
 	m.place(11, 11)
 	m.cutPower(11)

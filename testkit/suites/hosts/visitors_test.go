@@ -17,9 +17,12 @@ import (
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
   set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) stored=false
-  if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then stored=true; fi
-  echo $n $1 $began $(date +%%s%%3N) $stored >>orders; sleep .2
-done; touch stopped) >/dev/null 2>&1 &`
+  {
+    if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then stored=true; fi
+    echo $n $1 $began $(date +%%s%%3N) $stored >>orders
+  } &
+  [ -e overlap ] || wait; sleep .2
+done; wait; touch stopped) >/dev/null 2>&1 &`
 
 type visitors struct{ outside *lab }
 
@@ -41,6 +44,10 @@ func (s *oneServer) startVisitors(firstID int) visitors {
 func (v visitors) sendTo(host int) {
 	v.outside.run(fmt.Sprint("echo ", host, " >target.new; mv target.new target"))
 }
+
+// overlap makes each order start without waiting for the previous one. The balancer holds a request for a dead host for 5 s,
+// and a single visitor would not notice meanwhile that the other hosts store orders again.
+func (v visitors) overlap() { v.outside.run("touch overlap") }
 
 // awaitMore returns all orders, once the next four in a row have been stored.
 func (v visitors) awaitMore() []order {
