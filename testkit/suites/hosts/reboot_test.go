@@ -39,8 +39,8 @@ func TestVisitorsNoticeNoRebootAndNoBrokenCopy(t *testing.T) {
 	s.requireVisitorsAddress()
 	s.rebootFleet()
 	s.rebootStandby()
-	s.breakOneCopy("a copy crashes in a loop", 12, s.crash)
-	s.breakOneCopy("a copy freezes", 13, s.freeze)
+	s.breakOneCopy("a copy crashes in a loop", s.crash)
+	s.breakOneCopy("a copy freezes", s.freeze)
 	s.loseBlog()
 	s.reloadFirewalls()
 
@@ -188,7 +188,9 @@ func (s *twoSites) repair(site string, host int) {
 	s.signalWeb(site, host, "CONT")
 }
 
-func (s *twoSites) breakOneCopy(event string, host int, fault func(site string, host int)) {
+// breakOneCopy chooses the host with an open connection, because the balancer does not take that connection away from it.
+func (s *twoSites) breakOneCopy(event string, fault func(site string, host int)) {
+	host := s.traffic.readersHost()
 	s.root(outside, ": >/srv/hook")
 	began := time.Now()
 	fault("shop", host)
@@ -200,7 +202,7 @@ func (s *twoSites) breakOneCopy(event string, host int, fault func(site string, 
 	s.awaitAllCopies()
 	s.traffic.report(event, began)
 
-	assert.NotEmpty(s.t, s.traffic.failures(began, shopPages), "the fault has not happened")
+	assert.NotEmpty(s.t, s.traffic.failures(began, shopReader), "the fault has not happened")
 	assert.Empty(s.t, s.traffic.failures(began.Add(removalTime), allStreams...))
 	assert.Empty(s.t, s.traffic.failures(began, blogPages))
 }

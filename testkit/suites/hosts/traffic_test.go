@@ -52,6 +52,7 @@ func (r request) String() string {
 // traffic starts a request of each stream every requestInterval, whether or not the earlier ones have ended.
 type traffic struct {
 	lab      *lab
+	reader   *http.Client // It keeps its connection.
 	mu       sync.Mutex
 	finished []request
 }
@@ -94,8 +95,8 @@ func fetch(client *http.Client, url string, header http.Header) (string, error) 
 }
 
 func (l *lab) startTraffic() *traffic {
-	tr := &traffic{lab: l}
-	fresh, kept := l.browser(false), l.browser(true)
+	tr := &traffic{lab: l, reader: l.browser(true)}
+	fresh := l.browser(false)
 	var senders sync.WaitGroup
 	l.t.Cleanup(senders.Wait)
 	send := func(s stream, id int, client *http.Client, url string) {
@@ -116,12 +117,21 @@ func (l *lab) startTraffic() *traffic {
 			case <-ticks:
 			}
 			send(shopPages, id, fresh, "https://shop.example.org/up")
-			send(shopReader, id, kept, "https://shop.example.org/up")
+			send(shopReader, id, tr.reader, "https://shop.example.org/up")
 			send(shopOrders, id, fresh, fmt.Sprint("https://shop.example.org/cgi-bin/order?", id))
 			send(blogPages, id, fresh, "https://blog.example.org/up")
 		}
 	})
 	return tr
+}
+
+// readersHost returns the host to which the stream shopReader is connected.
+func (tr *traffic) readersHost() int {
+	name, err := fetch(tr.reader, "https://shop.example.org/host", http.Header{})
+	require.NoError(tr.lab.t, err)
+	i := slices.IndexFunc(allMachines, func(host int) bool { return machineNames[host]+"\n" == name })
+	require.GreaterOrEqual(tr.lab.t, i, 0, name)
+	return allMachines[i]
 }
 
 // requests returns the finished requests of some streams that began at a time or later.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"sync"
 	"testing"
 	"time"
@@ -106,7 +107,18 @@ func TestFrozenCopyLeavesTheBalancer(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deployWithADomain()
-		w.Hosts[1].Freeze(production)
+		frozen := w.Hosts[1]
+		frozen.Freeze(production)
+		var early sync.WaitGroup // An open request postpones the restart, because the process may only be busy.
+		defer early.Wait()
+		early.Go(func() { frozen.Request(production) })
 		w.awaitReadiness("200 503 200", 15*time.Second)
+
+		t.Log("a visitor who has kept a connection is asked to reconnect, and does not hang")
+		began := time.Now()
+		answer := frozen.Send(production, httptest.NewRequest(http.MethodGet, "/", nil))
+		require.Equal(t, http.StatusServiceUnavailable, answer.Code)
+		require.Equal(t, "close", answer.Header().Get("Connection"))
+		require.LessOrEqual(t, time.Since(began), 2*time.Second)
 	})
 }

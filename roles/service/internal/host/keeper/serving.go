@@ -114,8 +114,10 @@ func (s *serving) route(in intent) {
 	case u == nil:
 		s.router.Route(nil)
 	default:
-		backend := u.Status().Backend
-		s.router.Set(backend, in.route(s.environment, &u.Instance, backend == nil && isHTTP(&u.Instance)))
+		status := u.Status()
+		route := in.route(s.environment, &u.Instance, status.Backend == nil && isHTTP(&u.Instance))
+		route.Unresponsive = status.Unresponsive != ""
+		s.router.Set(status.Backend, route)
 	}
 }
 

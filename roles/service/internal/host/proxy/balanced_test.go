@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -195,6 +196,39 @@ func TestAFailedRequestClosesItsConnectionOnceTheHostHasLeft(t *testing.T) {
 		require.Equal(t, http.StatusServiceUnavailable, w.Code)
 		require.Equal(t, "close", w.Header().Get("Connection"))
 	})
+}
+
+func TestUnresponsiveProcessGetsRequestsUntilItsHostLeavesTheBalancer(t *testing.T) {
+	for name, c := range map[string]struct {
+		readiness              Readiness
+		balanced, unresponsive bool
+		recovers               bool // while the request waits
+		want                   int
+	}{
+		"the host has left":       {Degraded, true, true, false, http.StatusServiceUnavailable},
+		"the process recovers":    {Degraded, true, true, true, http.StatusOK},
+		"another application":     {Degraded, true, false, false, http.StatusOK},
+		"there is no balancer":    {Degraded, false, true, false, http.StatusOK},
+		"no other host is better": {Ready, true, true, false, http.StatusOK},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h, w := NewHub(Trust{}, nil), httptest.NewRecorder()
+				r, b := h.Router("shop/production"), NewBackend("shop", http.NewFileTransportFS(fstest.MapFS{"page": {}}))
+				r.Set(b, Route{Unresponsive: c.unresponsive})
+				h.SetReadiness(c.readiness)
+				if c.balanced {
+					h.serveReadiness(httptest.NewRecorder())
+				}
+				if c.recovers {
+					time.AfterFunc(holdLimit/2, func() { r.Set(b, Route{}) })
+				}
+				r.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/page", nil))
+				require.Equal(t, c.want, w.Code)
+				require.Equal(t, c.want != http.StatusOK, w.Header().Get("Connection") == "close")
+			})
+		})
+	}
 }
 
 func TestAnIncompleteProxyHeaderIsCutOff(t *testing.T) {

@@ -34,6 +34,8 @@ func explain(err error, r *route) (status int, cause string) {
 	switch {
 	case err == nil && r.Hold:
 		return http.StatusServiceUnavailable, fmt.Sprintf("no process became healthy within the %s that the request waited", holdLimit)
+	case err == nil && r.Unresponsive:
+		return http.StatusServiceUnavailable, "the process is unresponsive, so the client is asked to reconnect through the balancer"
 	case err == nil:
 		return http.StatusServiceUnavailable, "the service is not running"
 	case timedOut(err):

@@ -38,6 +38,8 @@ type Route struct {
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
 	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
+	// Unresponsive says that the process answers neither probes nor visitors.
+	Unresponsive bool `json:"unresponsive,omitempty"`
 }
 
 type route struct {
@@ -113,7 +115,10 @@ func (r *Router) forward(w *answer, req *http.Request) {
 		}
 		var err error
 		again := now.Hold
-		if b := now.backend; b != nil {
+		if now.Unresponsive && r.hub.leftBalancer() {
+			// Only an answer can ask a client to reconnect, so a request that hangs would keep its client on this host.
+			again = true
+		} else if b := now.backend; b != nil {
 			// Count first and look again, or a drain could miss a request that has already chosen this backend.
 			b.open.Add(1)
 			if r.route.Load() != now {

@@ -79,6 +79,11 @@ func (h *Hub) shedsClients() bool {
 	return readiness == Stopping || readiness != Ready && h.Balanced()
 }
 
+// leftBalancer reports whether the host tells a balancer to use the better copies of other hosts. The hub may be nil.
+func (h *Hub) leftBalancer() bool {
+	return h != nil && Readiness(h.readiness.Load()) == Degraded && h.Balanced()
+}
+
 // Balanced reports whether a balancer has checked the host within the last minute.
 func (h *Hub) Balanced() bool {
 	h.visits.mu.Lock()
