@@ -119,7 +119,8 @@ forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging
 	l.boot(web)
 	l.await("forgeyard cluster doctor | grep FY-SVC-055")
 	l.root(web, `for _ in $(seq 120); do [ $(journalctl -b -u forgeyard-keeper | grep -c "has revoked this host's certificate") = 2 ] && break; sleep .5; done
-for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done; exit 1`)
+for _ in $(seq 120); do [ -z "$(podman ps -q)" ] && exit; sleep .5; done
+podman ps; ps -e -H -o pid,stat,etimes,args; journalctl -b -o short-precise -u "forgeyard-*"; exit 1`)
 	require.Regexp(t, "503|onnect", l.refuses("curl -sSf -m 5 10.0.0.31:8080/uploads/"+saved[0], "curl"), "the port opens only if the service has answered")
 	require.Contains(t, l.root(web, "ls /var/lib/forgeyard-host/environments/shop/production/volumes/uploads"), saved[0]+"\n")
 

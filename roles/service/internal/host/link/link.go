@@ -16,7 +16,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
-	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // Config is what a link needs. Only Resolve may be left out.
@@ -113,7 +112,7 @@ func write[T any](ctx context.Context, stream *transport.Stream, v T) error {
 func (s *session) run(ctx context.Context) (served bool, err error) {
 	var first []byte
 	if s.daemon, first, s.cluster, err = s.open(ctx, s.address, linkPriority, wire.Opening{Link: &wire.Hello{Build: s.Build}}); err != nil {
-		if errors.Is(err, pki.ErrRevoked) {
+		if refusedAsRevoked(err) {
 			s.tellRevoked(ctx)
 		}
 		return false, err
@@ -154,6 +153,12 @@ func (s *session) run(ctx context.Context) (served bool, err error) {
 		awake, err = time.Now(), handle()
 	}
 	return true, err
+}
+
+// refusedAsRevoked reports whether a daemon has refused this host's certificate as revoked.
+func refusedAsRevoked(err error) bool {
+	refusal, ok := errors.AsType[*transport.Error](err)
+	return ok && refusal.Remote && refusal.Code == transport.CodeRevoked
 }
 
 // tellRevoked tells the keeper that this host is revoked. The keeper stops services with a home, since it cannot learn that a home has moved.
