@@ -10,17 +10,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 )
 
 // revoke revokes the certificate of a host that is connected to the only daemon.
 func (w *world) revoke(h *hosttest.Host) {
-	var all admin.Certificates
+	var all model.Certificates
 	w.via.Call(http.MethodGet, "/v1/cluster/certificates", nil, &all)
 	connected := all.Nodes[0].Agents
-	i := slices.IndexFunc(connected, func(c admin.AgentCertificate) bool { return c.Name == h.Name })
+	i := slices.IndexFunc(connected, func(c model.AgentCertificate) bool { return c.Name == h.Name })
 	require.GreaterOrEqual(w.t, i, 0, "%s is not connected", h.Name)
 	w.Commit(func(fsm.View) fsm.Command {
 		return fsm.RevokeCertificate{Revocation: fsm.Revocation{ID: connected[i].Serial, Expires: connected[i].Expires}}
