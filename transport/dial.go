@@ -4,6 +4,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/lookup"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/quic-go/quic-go"
 )
 
 // dialer tracks the attempts in progress, and the failures of earlier ones.
@@ -202,6 +204,10 @@ func (e *Endpoint) connect(k dialKey) (*conn, *Error) {
 	defer cancel()
 	qc, err := e.tr.Dial(ctx, addr, e.clientTLS(), e.quic)
 	if err != nil {
+		// A peer that refuses our certificate closes the connection at once, which can happen before Dial returns.
+		if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.Remote {
+			e.rejected(addr, pki.Subject{}, asError(err))
+		}
 		return nil, asError(err)
 	}
 	c, refused := e.greet(ctx, qc, k)
