@@ -30,7 +30,7 @@ type Log struct {
 	Run, Job string
 	Attempt  int   // 0: the newest, whose number CopyLog then sets
 	Offset   int64 // where to begin; it moves on with what was read
-	Follow   bool  // wait for the attempt to begin and to end
+	Follow   bool  // wait for the attempt to begin and for its log to end; its result may be recorded later
 	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
 	Short bool
 }

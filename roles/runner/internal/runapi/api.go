@@ -100,7 +100,7 @@ var (
 	afterParameter         = access.Query[string]("after", "The next of an earlier page.")
 	attemptParameter       = access.Query[int]("attempt", "From 1; the newest if absent.")
 	offsetParameter        = access.Query[int64]("offset", "The byte to begin at.")
-	followParameter        = access.Query[bool]("follow", "true: wait for the attempt to begin and to end.")
+	followParameter        = access.Query[bool]("follow", "true: wait for the attempt to begin and for its log to end. Its result may be recorded later.")
 	contentDigestParameter = access.Header("Content-Digest", "The SHA-256 that the archive must have, as RFC 9530 writes it.")
 )
 

@@ -62,8 +62,8 @@ func (p logTarget) finished() bool {
 	return p.ended != nil && *p.ended > logGrace
 }
 
-// logs serves an attempt's log from an offset. With follow=true it streams until the attempt has ended
-// and all output has arrived, or logGrace has passed. If it cannot continue it aborts, and the client
+// logs serves an attempt's log from an offset. With follow=true it streams until all output has arrived,
+// or until logGrace after the attempt's end. If it cannot continue it aborts, and the client
 // resumes from its offset.
 func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()

@@ -9,6 +9,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/client"
 	runner "github.com/forgeyard/forgeyard/roles/runner/model"
@@ -35,8 +36,11 @@ func Example() {
 	if err := c.CopyLog(ctx, out, &client.Log{Run: run.ID, Job: "greet", Follow: true}); err != nil {
 		log.Fatal(err)
 	}
-	if run, err = c.Run(ctx, run.ID); err != nil {
-		log.Fatal(err)
+	for run.State == runner.RunRunning { // The log can end before the result is recorded.
+		time.Sleep(100 * time.Millisecond)
+		if run, err = c.Run(ctx, run.ID); err != nil {
+			log.Fatal(err)
+		}
 	}
 	fmt.Println(run.State)
 	// Output:
