@@ -125,7 +125,8 @@ func TestGuides(t *testing.T) {
 	})
 	require.Contains(t, r.run(t, "curl -s http://127.0.0.11:8080"), "service.yaml")
 
-	r.follow("logs", map[string]string{"forgeyard env logs -f": "timeout --preserve-status -s INT 1 LINE"})
+	// Without --foreground, timeout signals the command and then its process group, and a second Ctrl-C kills the CLI.
+	r.follow("logs", map[string]string{"forgeyard env logs -f": "timeout --foreground --preserve-status -s INT 3 LINE"})
 	require.Contains(t, r.run(t, "forgeyard env logs shop/production --since 2h --grep 'GET /'"), "host-1 | ")
 
 	r.follow("notifications", nil)
