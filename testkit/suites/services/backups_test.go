@@ -16,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -74,10 +75,15 @@ type backupTeam struct {
 	repository, folder string
 }
 
+// distantCron returns a daily schedule that is half a day away, so that no scheduled backup gets between those of a test.
+func distantCron() string {
+	return fmt.Sprintf("cron: '0 %d * * *'", time.Now().UTC().Add(12*time.Hour).Hour())
+}
+
 func (m backupTeam) setBackup(repository, more string) {
 	m.run("env", "set", m.write("production.yaml", fmt.Sprintf(
-		"name: %s\nhosts: env=production\nrollout: {watch: 0s}\nbackup: {repository: '%s', keep: {last: 1}, %s\n  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}",
-		production, repository, more)))
+		"name: %s\nhosts: env=production\nrollout: {watch: 0s}\nbackup: {repository: '%s', keep: {last: 1}, %s, %s\n  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}",
+		production, repository, distantCron(), more)))
 }
 
 func (m backupTeam) restic(args string) string {

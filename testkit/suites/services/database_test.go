@@ -97,7 +97,10 @@ func TestDatabaseOfTheGuide(t *testing.T) {
 		m.write("service.yaml", service)
 		bucket := m.newBucket()
 		_, port, _ := strings.Cut(address, ":")
-		m.write("database.yaml", strings.NewReplacer(":5432", ":"+port, exampleBucket, bucket).Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
+		const hourly = `cron: "0 * * * *"`
+		require.Contains(t, files["database.yaml"], hourly)
+		local := strings.NewReplacer(":5432", ":"+port, exampleBucket, bucket, hourly, distantCron())
+		m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 		m.write("password.txt", "only-for-the-shop")
 		restore := lines[len(lines)-1]
 		for _, line := range lines[:len(lines)-1] {

@@ -36,7 +36,7 @@ func TestFailingPipedDumpLosesNothing(t *testing.T) {
 			Receivers: []string{`Slack(name: "team", url_from: Env("CHAT_URL"))`}, Env: []string{"CHAT_URL=" + chat.URL},
 		}, "")}
 		m.repository = "s3:" + m.newBucket() + "/db"
-		m.setBackup(m.repository, "cron: '0 0 29 2 *',")
+		m.setBackup(m.repository, "")
 		m.sh("printf '\nlisten: private:5432' >>production.yaml; forgeyard env set production.yaml")
 		m.sh("{ cat backup.env; echo POSTGRES_PASSWORD=only-for-the-shop; } | forgeyard secret import - --env " + production)
 		files, _ := guide(t, "database.md")
