@@ -1,5 +1,5 @@
-// Package sample decides how much of a test runs in make test and make race. make e2e runs every test and every case of each
-// package whose tests call Costly, Of, Count or Reaching.
+// Package sample decides how much of a test runs in make test and make race. make e2e runs every case of each test that
+// calls Costly, Of, Count or Reaching, either itself or through a helper in the test files of its package.
 package sample
 
 import (

@@ -1,0 +1,46 @@
+// Command e2etests prints the arguments of go test for one half of make e2e, one on each line.
+//
+//	e2etests [-rest] [-whole REGEXP] DIRECTORY...
+//
+// By default it selects the tests in files with the build tag e2e. With -rest it selects the other tests that make race skips or
+// runs only a sample of. Directories without a selected test are left out, so that their test binaries are not linked.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"log"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+func main() {
+	log.SetFlags(0)
+	rest := flag.Bool("rest", false, "select the tests without the tag e2e that make race does not run completely")
+	whole := flag.String("whole", "^$", "a `regexp` for the directories that make race skips")
+	flag.Parse()
+	skippedByRace, err := regexp.Compile(*whole)
+	if err != nil {
+		log.Fatal(err)
+	}
+	var names, dirs []string
+	for _, dir := range flag.Args() {
+		s, err := readSuite(dir)
+		if err != nil {
+			log.Fatal(err)
+		}
+		selected := s.tagged
+		if *rest {
+			selected = s.incomplete(skippedByRace.MatchString(dir))
+		}
+		if len(selected) > 0 {
+			names, dirs = append(names, selected...), append(dirs, dir)
+		}
+	}
+	if len(names) == 0 {
+		log.Fatal("no test is selected")
+	}
+	slices.Sort(names)
+	fmt.Printf("-run=^(%s)$\n%s\n", strings.Join(slices.Compact(names), "|"), strings.Join(dirs, "\n"))
+}
