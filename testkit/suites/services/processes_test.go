@@ -49,6 +49,7 @@ func TestProcessesChangeAndGoBackTogether(t *testing.T) {
 		}
 		live := w.try(application("a", "a"), model.Live).Version
 		whole(live)
+		w.serve(live, w.Hosts...) // The processes run before the hosts learn that they are live.
 		stop := w.visit()
 
 		r := w.try(application("a", "exit-at-start"), model.Reverted)
