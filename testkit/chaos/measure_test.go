@@ -27,14 +27,14 @@ type figure struct {
 }
 
 // The figures, and how much each may grow over the measured time.
-func memory() figure      { return figure{"resident MiB", Flat{Share: 0.10, Least: 8}} }
-func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} } // of all daemons
+func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // of each agent, and of all daemons
+func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // of all daemons
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
 func connections() figure { return figure{"database connections", Flat{Least: 3}} } // of all daemons
 
-// connectionsOf is a part of connections. It has no bound of its own: it says where the sum grew.
-func connectionsOf(pool string) figure { return figure{"  of them " + pool, Flat{Least: math.Inf(1)}} }
+// part is a share of the preceding sum. It has no bound of its own, and shows where the sum grew.
+func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
 
 // series is one figure of one process, or of all daemons together.
 type series struct {
@@ -66,26 +66,33 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 // take samples every figure. No fault may be under way.
 func (m *measures) take(t *testing.T) {
 	t.Helper()
-	// Whoever leads or owns a role holds more of these, and both move: only the sum says something.
-	var running, sessions float64
-	byPool := map[string]float64{}
+	// A daemon holds more of these while it leads, owns a role or serves agents. Faults move that work, so only the sum is judged.
+	var allocated, running, sessions float64
+	byNode, byPool := map[string]float64{}, map[string]float64{}
 	for _, n := range m.w.Nodes() {
 		require.Equal(t, m.pids[n.Name], n.PID(), "%s was replaced; see %s", n.Name, n.LogFile())
-		m.process(t, n.Name, n.PID())
+		m.add(n.Name, descriptors(), openFiles(t, n.PID()))
+		byNode[n.Name] = anonymousMiB(t, n.PID())
+		allocated += byNode[n.Name]
 		running += metric(t, n.Endpoint()+"/metrics", "go_goroutines")
 		for _, pool := range m.sessions(t, n.Name) {
 			sessions++
 			byPool[pool]++
 		}
 	}
+	m.add("daemons", memory(), allocated)
+	for _, n := range m.w.Nodes() {
+		m.add("daemons", part(n.Name), byNode[n.Name])
+	}
 	m.add("daemons", goroutines(), running)
 	m.add("daemons", connections(), sessions)
 	for _, pool := range []string{"app", "fenced", "leases", "reserved"} {
-		m.add("daemons", connectionsOf(pool), byPool[pool])
+		m.add("daemons", part(pool), byPool[pool])
 	}
 	for _, a := range m.w.Agents() {
 		require.Equal(t, m.pids[a.Name], a.PID())
-		m.process(t, a.Name, a.PID())
+		m.add(a.Name, memory(), anonymousMiB(t, a.PID()))
+		m.add(a.Name, descriptors(), openFiles(t, a.PID()))
 		m.add(a.Name, threads(), status(t, a.PID(), "Threads"))
 	}
 }
@@ -99,12 +106,17 @@ func (m *measures) sessions(t *testing.T, node string) (pools []string) {
 	return pools
 }
 
-func (m *measures) process(t *testing.T, name string, pid int) {
+// anonymousMiB returns a process's resident memory without the pages of its binary, which the kernel drops and reloads at will.
+func anonymousMiB(t *testing.T, pid int) float64 {
 	t.Helper()
-	m.add(name, memory(), status(t, pid, "VmRSS")/1024)
+	return status(t, pid, "RssAnon") / 1024
+}
+
+func openFiles(t *testing.T, pid int) float64 {
+	t.Helper()
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	require.NoError(t, err)
-	m.add(name, descriptors(), float64(len(open)))
+	return float64(len(open))
 }
 
 func (m *measures) add(process string, f figure, value float64) {
@@ -127,6 +139,7 @@ func (m *measures) flat(t *testing.T) {
 		trend, err := s.figure.flat.Of(s.samples)
 		t.Logf("%-9s %-21s %9.1f %9.1f %9.1f %9.1f %9.1f", s.process, s.figure.name, trend.First, trend.Median, trend.Last, trend.Growth, trend.Allowed)
 		if err != nil {
+			t.Log("its samples:", s.samples)
 			steep = append(steep, fmt.Sprintf("%s, %s: %v", s.process, s.figure.name, err))
 		}
 	}

@@ -76,9 +76,9 @@ func dropped(t *testing.T, w *scenario.World) uint64 {
 	return n
 }
 
-// TestSoak runs for FORGEYARD_SOAK_MINUTES (60) with a fault a minute. Memory and file
-// descriptors of each process, threads of each agent, goroutines and database
-// connections of the daemons must be flat after the first quarter, enough jobs must have
+// TestSoak runs for FORGEYARD_SOAK_MINUTES (60) with a fault a minute. The file descriptors
+// of each process, the memory and threads of each agent, and the memory, goroutines and database
+// connections of all daemons together must be flat after the first quarter, enough jobs must have
 // ended, no process may have been replaced, and the fleet's history is checked as ever.
 func TestSoak(t *testing.T) {
 	counts := record.Begin(t, "soak")
