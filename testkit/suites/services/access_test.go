@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // answers waits until the hosts answer a visitor with a status. The visitor gives the password unless that is empty.
@@ -52,6 +53,7 @@ func (w *world) protectWithSlowHost() {
 }
 
 func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		w.deploy()
@@ -110,6 +112,7 @@ func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
 }
 
 func TestWatchDuringMaintenanceDoesNotOpenTheGate(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		pushInMaintenance := func(service string) (p release.Promotion) {

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // revoke revokes the certificate of a host that is connected to the only daemon.
@@ -28,6 +29,7 @@ func (w *world) revoke(h *hosttest.Host) {
 }
 
 func TestRevokedHomeStopsItsServiceAndKeepsItsVolumes(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(dumping)
@@ -44,6 +46,7 @@ func TestRevokedHomeStopsItsServiceAndKeepsItsVolumes(t *testing.T) {
 }
 
 func TestRevokedHostKeepsServingWithoutVolumes(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		w.revoke(w.Hosts[0])

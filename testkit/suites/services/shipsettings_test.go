@@ -8,9 +8,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin := &pipeline{w: w, admin: true}
@@ -52,6 +55,7 @@ func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
 }
 
 func TestBackupKeepsThePasswordThatOpensItsSnapshots(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
