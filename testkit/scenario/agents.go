@@ -46,13 +46,15 @@ type CutOff struct {
 	dropped uint64
 }
 
-// CutAgent cuts an agent off from all daemons while it runs a job.
+// CutAgent cuts an agent off from all daemons while it runs a job. It returns when the fleet has noticed, because until then
+// the scheduler may lease further jobs to the agent, and their first attempts are lost.
 func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	c := &CutOff{w: w, agent: agent, goOn: w.gate(t, "cut")}
 	c.run = w.submit(t, "cut-off", shell("work", w.alone(t, "cut", "echo before; "+c.goOn.wait()+"; echo after"), agent))
 	require.Equal(t, agent, w.started(t, c.run, "work"))
 	c.since, c.dropped = time.Now(), w.Relay().Dropped()
 	w.CutAgent(agent)
+	eventually(t, "the fleet notices that "+agent+" is cut off", func() bool { return w.linked(t, agent) == "" })
 	return c
 }
 
