@@ -62,7 +62,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.visitors.sendTo(outside)
 	m.setUpPatroni()
 	m.grow()
-	m.run(`sed -i 's/ \* \* \* \*"/ 0 1 1 *"/' patroni/dumps/service.yaml`) // so that no scheduled dump is in the way of a requested one
+	m.run(`sed -i 's/ \* \* \* \*"/` + distantHour() + `"/' patroni/dumps/service.yaml`)
 	m.follow("Backups")
 	m.requireDumpHidesPassword()
 	m.run("forgeyard env tasks patroni/production --run certificate --wait")

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -68,7 +69,7 @@ podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", 
 podman save -q -o /srv/share/image localhost/all; chmod 644 /srv/share/image; podman rmi localhost/all`)
 	inLab := strings.NewReplacer(
 		"https://s3.example.org", l.startBucket(), "host-1", "10.0.0.31", "postgres:18", "image", "--file service.yaml", "--file service.yaml --file image",
-		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
+		` * * * *"`, distantHour()+`"`,
 	)
 	guide := func(page, heading, language string) string { return inLab.Replace(l.manual(page, heading, language)) }
 	write := func(name, text string) { l.run("cat >" + name + " <<'E'\n" + text + "E") }
@@ -131,4 +132,10 @@ podman ps; ps -e -H -o pid,stat,etimes,args; journalctl -b -o short-precise -u "
 	l.run("forgeyard fleet add deploy-host 10.0.0.33\n" + guide("backups", "Move", "sh"))
 	l.await("curl -sSf 10.0.0.32:8080/cgi-bin/order?10000 | grep stored")
 	l.run(listData + "; grep -x 9999 rows; grep -x 10000 rows")
+}
+
+// distantHour returns the fields that follow the minute in a daily schedule that is half a day away. They replace those of the
+// manual's hourly schedules, so that no scheduled backup is in the way of a requested one.
+func distantHour() string {
+	return fmt.Sprintf(" %d * * *", time.Now().UTC().Add(12*time.Hour).Hour())
 }

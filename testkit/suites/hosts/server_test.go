@@ -112,7 +112,7 @@ func newOneServer(l *lab, replacements ...string) *oneServer {
 		"https://s3.example.org", l.startBucket(), "KEY-ID", neighbours.BucketKeyID, "SECRET-KEY", neighbours.BucketSecret,
 		"https://chat.example.org", receivers, "https://monitor.example.org", receivers,
 		"forgeyard init --server", "FORGEYARD_INIT_ACME_DIRECTORY="+acmeDirectory+" forgeyard init --server",
-		` * * * *"`, ` 0 1 1 *"`, // so that no scheduled backup is in the way of a requested one
+		` * * * *"`, distantHour()+`"`,
 		"hosts: [env=production]\n", "hosts: [env=production]\nrollout: {watch: 2s}\n",
 	)...)}
 	s.outside.copy(scenario.Binary(l.t), "/usr/local/bin/forgeyard")
@@ -182,7 +182,7 @@ func (s *oneServer) addDatabaseAndAlarms() {
 	s.writeFiles("server")
 	database := commandsOf(s.guide("Add a database"))
 	s.run(database[0] + `cp /srv/share/shop.tar .; cp /srv/share/postgres.tar postgres
-sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/ 0 1 1 *"/' postgres/*.yaml
+sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml
 echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 ` + database[1] + createTable + s.guide("Deploy"))
 	s.outside.await(visit + "/up")

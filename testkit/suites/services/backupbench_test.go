@@ -87,8 +87,8 @@ func newBackupBench(b *testing.B) *backupBench {
 	m.bucket = miniotest.New(b, nil)
 	m.repository = "s3:" + m.useBucket(m.bucket)
 	m.run("env", "set", m.write("production.yaml", m.sh("cat production.yaml")+fmt.Sprintf(
-		"rollout: {watch: 0s}\nbackup: {repository: '%s/fleet', keep: {last: 3}, cron: '0 0 1 1 *',\n"+
-			"  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}", m.repository)))
+		"rollout: {watch: 0s}\nbackup: {repository: '%s/fleet', keep: {last: 3}, %s,\n"+
+			"  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}", m.repository, distantCron())))
 	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
 	m.run("release", "create", "shop", "1", "--file", m.write("service.yaml",
 		"run: echo up >uploads/index.html; exec busybox httpd -f -p 127.0.0.1:$PORT -h uploads\nvolumes: {uploads: uploads}\nhealth: {steady: 0s}"))
