@@ -258,8 +258,26 @@ func (w *world) again(kind Kind) {
 	if kind == CutTransfer {
 		step.Pick = uint64(atOnce) // what it drew was too late
 	}
+	w.awaitLeader()
 	w.nemesis.run([]Step{step}, step.Lasts+time.Second)
 	w.nemesis.end()
+}
+
+// awaitLeader gives an election time to end, so that a fault that is aimed at the leader finds one.
+func (w *world) awaitLeader() {
+	const patience = 30 * time.Second
+	leads := func(n *bubble.Node) bool {
+		if !n.Running() {
+			return false
+		}
+		var s health.ClusterStatus
+		_, err := n.Ask(w.ctx, http.MethodGet, "/v1/cluster/status", nil, struct{}{}, &s)
+		return err == nil && s.Leader.Node == n.ID
+	}
+	for begun := time.Now(); time.Since(begun) < patience && !slices.ContainsFunc(w.fleet.Nodes, leads); {
+		w.nemesis.attend()
+		<-time.After(look)
+	}
 }
 
 // leader is the place of the node that most likely leads now; the first place when none is known.
