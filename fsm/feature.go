@@ -36,8 +36,12 @@ const Feature8 FeatureVersion = 8
 // or misread.
 const Feature9 FeatureVersion = 9
 
+// Feature10 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 9 would reject
+// or misread.
+const Feature10 FeatureVersion = 10
+
 // LatestFeature returns the highest feature version that this build supports.
-func LatestFeature() FeatureVersion { return Feature9 }
+func LatestFeature() FeatureVersion { return Feature10 }
 
 // These are the kinds of command that feature version 2 added.
 const (

@@ -15,7 +15,7 @@ import (
 )
 
 // PreviousRelease is the commit of the release N-1.
-const PreviousRelease = "f2cda4c4"
+const PreviousRelease = "7a1f4f1a"
 
 // Release returns the version number of the release that brought a feature version, such as "0.6.0".
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }

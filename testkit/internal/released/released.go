@@ -32,8 +32,11 @@ const Sixth = "49ad043c"
 // Seventh is the commit of the seventh release, which supports feature version 7.
 const Seventh = "78c83016"
 
+// Eighth is the commit of the eighth release, which supports feature version 8.
+const Eighth = "f2cda4c4"
+
 // Feature is the newest feature version that the last release supports.
-const Feature = 8
+const Feature = 9
 
 // Binary returns the path of the last release's forgeyard.
 func Binary(t testing.TB) string {

@@ -27,6 +27,7 @@ func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 	for name, from := range map[string]homeRelease{
 		"sixth release":   {commit: released.Sixth, recorded: `"here":true`},
 		"seventh release": {commit: released.Seventh, recorded: `"files"`},
+		"eighth release":  {commit: released.Eighth, recorded: `"files"`, hasHistory: true},
 		"last release":    {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
 	} {
 		t.Run(name, func(t *testing.T) {
