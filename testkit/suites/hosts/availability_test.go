@@ -63,7 +63,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.setUpPatroni()
 	m.grow()
 	m.run(`sed -i 's/ \* \* \* \*"/` + distantHour() + `"/' patroni/dumps/service.yaml`)
-	m.follow("Backups")
+	m.follow("Hourly dumps")
 	m.requireDumpHidesPassword()
 	m.run("forgeyard env tasks patroni/production --run certificate --wait")
 	m.requireFrameworksStoreRows()
@@ -153,8 +153,18 @@ func newThreeMachines(l *lab) *threeMachines {
 	return &threeMachines{oneServer: s}
 }
 
+// availabilityGuide returns the commands under a heading, from whichever page about three machines has that heading.
+func (l *lab) availabilityGuide(heading string) string {
+	for _, page := range []string{"patroni", "availability-operations"} {
+		if strings.Contains(l.page(page), "## "+heading+"\n") {
+			return l.manual(page, heading, "sh")
+		}
+	}
+	return l.manual("availability", heading, "sh")
+}
+
 func (m *threeMachines) commands(heading string) string {
-	script := m.manual("availability", heading, "sh")
+	script := m.availabilityGuide(heading)
 	if m.managed {
 		script = regexp.MustCompile(`.*# Patroni\n`).ReplaceAllString(script, "")
 	}
@@ -190,8 +200,8 @@ func (m *threeMachines) setUpPatroni() {
 }
 
 func (m *threeMachines) installPatroni() {
-	m.follow("Or Patroni")
-	m.variables = strings.Join(regexp.MustCompile(`(?m)^(\w+=|\. ).*\n`).FindAllString(m.commands("Or Patroni"), -1), "")
+	m.follow("Install Patroni")
+	m.variables = strings.Join(regexp.MustCompile(`(?m)^(\w+=|\. ).*\n`).FindAllString(m.commands("Install Patroni"), -1), "")
 	m.follow("The application's database")
 }
 

@@ -17,12 +17,12 @@ import (
 func TestPatroniRecipe(t *testing.T) {
 	t.Parallel()
 	l := newBareLab(t, operator, patroniPackages)
-	guide := func(heading string) string { return l.manual("availability", heading, "sh") }
+	guide := l.availabilityGuide
 	l.boot(allMachines...)
 	for _, host := range allMachines {
 		l.root(host, neighbours.Firewall(guide("Open the ports")))
 	}
-	l.run(guide("Or Patroni") + guide("The application's database"))
+	l.run(guide("Install Patroni") + guide("The application's database"))
 	l.refuses("patroni/install.sh replace 10.0.0.13", "it is not a new machine")
 	l.run("ssh 10.0.0.12 sudo " + patronictl + "switchover --force --candidate 10.0.0.11 || true") // It fails if that is the primary.
 	l.awaitStandbys()
