@@ -64,9 +64,9 @@ func New(deps Deps) *cobra.Command { return (&app{&shell.App{IO: shell.System()}
 func (a *app) tree(deps Deps) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "forgeyard",
-		Short: "Take a git push to a running application on your own machines",
-		Long: "Forgeyard takes a git push to a running application on your own machines. " +
-			"It builds and tests the code, keeps releases, rolls them out to hosts, and backs up their data.\n\n" +
+		Short: "Deploy your applications to your own Linux servers",
+		Long: "Forgeyard deploys your applications to your own Linux servers, with HTTPS, backups and automatic rollbacks. " +
+			"It can also test and release each git push.\n\n" +
 			"To install a fleet, begin with forgeyard init --help.",
 	}
 	if deps.Dev != nil {

@@ -40,7 +40,7 @@ func TestReadme(t *testing.T) {
 	install, push, failover := blocks[0], blocks[2], blocks[3] // make hosttest runs the second block, which needs a server.
 
 	// The first block clones this repository and runs its tests. Its `make run` is `forgeyard dev --example`.
-	require.Equal(t, []string{"make run", "make test"}, install[2:])
+	require.Equal(t, []string{"make run", "make test"}, install[1:])
 	exe, temp := product(t), scratch(t)
 	d := startDev(t, exe, temp, filepath.Join(temp, "out"), "--example")
 	require.Contains(t, d.output(), "Push a change and watch it arrive")
