@@ -4,11 +4,11 @@ package cli
 
 import (
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
 )
@@ -80,25 +80,12 @@ func (a *app) writeRecipe(dir string, r recipe.Recipe) error {
 	if err != nil {
 		return err
 	}
-	doc := recipeDocument{APIVersion: shell.APIVersion, Kind: "Recipe", Files: files, Next: r.Next(shellPath(dir))}
+	doc := recipeDocument{APIVersion: shell.APIVersion, Kind: "Recipe", Files: files, Next: r.Next(render.Path(dir))}
 	var names []string
 	for _, f := range files {
 		names = append(names, "file/"+f.Path)
 	}
 	return a.Print(shell.Result{Doc: doc, Names: names, Draw: doc.draw})
-}
-
-var plainPath = regexp.MustCompile(`^[\w./][\w./-]*$`)
-
-// shellPath returns a path as one word of a shell, which no command takes for a flag.
-func shellPath(path string) string {
-	if plainPath.MatchString(path) {
-		return path
-	}
-	if strings.HasPrefix(path, "-") {
-		path = "./" + path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 func (d recipeDocument) draw(p *shell.Painter) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
 )
@@ -86,7 +87,7 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
 	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
-		r.Environment, r.Authority = environment, shellPath(filepath.Join(a.folderOrRemembered(defaultFleetDir), "pki", "api-ca.crt"))
+		r.Environment, r.Authority = environment, render.Path(filepath.Join(a.folderOrRemembered(defaultFleetDir), "pki", "api-ca.crt"))
 		return r
 	})
 }

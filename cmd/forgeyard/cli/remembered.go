@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -17,7 +18,7 @@ func (a *app) rememberFleet(dir string) {
 	before := a.RememberedFleet()
 	switch file, err := a.RememberFleet(dir); {
 	case err != nil:
-		a.Note("warning: the fleet is not remembered, so each shell needs \". %s/env\": %v", shellPath(dir), err)
+		a.Note("warning: the fleet is not remembered, so each shell needs \". %s/env\": %v", render.Path(dir), err)
 	case before != "" && before != dir:
 		a.Note("commands now call this fleet instead of that of %s; to change that, edit %s", before, file)
 	case before == "" && os.Geteuid() == 0 && a.IO.Getenv("SUDO_USER") != "":
