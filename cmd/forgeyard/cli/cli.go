@@ -89,7 +89,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser, deps.HostAddress), clustercmd.ActorsCommand(a.App),
 		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App),
 		runcmd.EventsCommand(a.App), a.sessionCommand(), clustercmd.GcCommand(a.App), clustercmd.MigrateCommand(a.App))
-	shell.Add(root, "Set up:", a.initCommand(), a.recipeCommand(), a.withRememberedFolder(a.fleetCommand()),
+	shell.Add(root, "Set up:", a.initCommand(), a.recipeCommand(), a.withChosenFolder(a.fleetCommand()),
 		a.pkiCommand(), a.tokenCommand(), a.configCommand(), a.monitoringCommand())
 	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
 	shell.Add(root, "", a.explainCommand(), a.versionCommand(deps.Version))

@@ -21,10 +21,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-const (
-	defaultFleetDir   = "fleet"
-	useThisFolderFlag = "use-this-folder"
-)
+const useThisFolderFlag = "use-this-folder"
 
 // fleetApp has the flags that the commands of the group share.
 type fleetApp struct {
@@ -57,7 +54,7 @@ func (a *app) fleetCommand() *cobra.Command {
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"A command that was interrupted goes on when you repeat it.",
 	})
-	c.PersistentFlags().StringVar(&f.dir, "dir", defaultFleetDir, "the `folder` that forgeyard init wrote")
+	c.PersistentFlags().StringVar(&f.dir, "dir", shell.DefaultFolder, "the `folder` that forgeyard init wrote")
 	c.PersistentFlags().DurationVar(&f.jobWait, "job-wait", time.Hour, "how long to wait for an agent's jobs before giving up")
 	c.PersistentFlags().BoolVar(&f.useThisFolder, useThisFolderFlag, false,
 		"go on although another copy of the folder has changed the fleet, and undo its changes")
@@ -103,8 +100,16 @@ func (f *fleetApp) done(hosts []string, text string) error {
 	}
 	return f.Print(shell.Result{
 		Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", f.reached(hosts), f.leftOut}, Names: machineNames(f.reached(hosts)),
-		Draw: func(p *shell.Painter) { p.Prose("%s", text) },
+		Draw: func(p *shell.Painter) { p.Prose("%s", f.Advice(text)) },
 	})
+}
+
+// onThisFleet returns a command line that runs a command of the API on the folder's fleet, whichever one the shell calls now.
+func (f *fleetApp) onThisFleet(command string) string {
+	if load := f.LoadVariables(f.dir); load != "" {
+		return load + " && " + command
+	}
+	return command
 }
 
 func machineNames(hosts []string) (names []string) {
@@ -134,7 +139,7 @@ func (f *fleetApp) planCommand() *cobra.Command {
 			}
 			err = f.Print(shell.Result{
 				Doc: fleetPlanDocument{shell.APIVersion, "FleetPlan", plan}, Names: machineNames(hosts), Draw: func(p *shell.Painter) {
-					drawFleetPlan(p, plan)
+					f.drawPlan(p, plan)
 				},
 			})
 			if err == nil && len(plan.Problems) > 0 {
@@ -145,7 +150,7 @@ func (f *fleetApp) planCommand() *cobra.Command {
 	})
 }
 
-func drawFleetPlan(p *shell.Painter, plan fleetplan.Plan) {
+func (f *fleetApp) drawPlan(p *shell.Painter, plan fleetplan.Plan) {
 	for _, h := range plan.Hosts {
 		switch {
 		case h.Problem != "":
@@ -172,7 +177,7 @@ func drawFleetPlan(p *shell.Painter, plan fleetplan.Plan) {
 			p.Line("  restart  %s", string(unit))
 		}
 		for _, note := range h.Notes {
-			p.Hanging(11, "  note     %s", note)
+			p.Hanging(11, "  note     %s", f.Advice(note))
 		}
 	}
 	if len(plan.Renew) > 0 {
@@ -180,10 +185,10 @@ func drawFleetPlan(p *shell.Painter, plan fleetplan.Plan) {
 		drawRenewals(p, plan.Renew)
 	}
 	for _, note := range plan.Notes {
-		p.Prose("note: %s", note)
+		p.Prose("note: %s", f.Advice(note))
 	}
 	for _, problem := range plan.Problems {
-		p.Prose("%s: %s", p.Bad("problem"), problem)
+		p.Prose("%s: %s", p.Bad("problem"), f.Advice(problem))
 	}
 }
 
@@ -297,8 +302,8 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
-			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: forgeyard cluster activate",
-				setup.Digest(image), strings.Join(hosts, ", ")))
+			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: %s",
+				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
 		},
 	}
 	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
@@ -337,7 +342,7 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			if err := in.Renew(c.Context(), hosts, len(named) == 0); err != nil {
 				return err
 			}
-			return f.done(hosts, "the certificates are renewed; to see when they expire: forgeyard pki status")
+			return f.done(hosts, "the certificates are renewed; to see when they expire: "+f.onThisFleet("forgeyard pki status"))
 		},
 	}
 	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")

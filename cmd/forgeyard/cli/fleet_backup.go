@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/secretcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
@@ -187,7 +188,8 @@ func (f *fleetApp) switchBackupOff(ctx context.Context, backups installer.Backup
 		return err
 	}
 	return f.Print(shell.Result{Doc: state, Draw: func(p *shell.Painter) {
-		p.Prose("the fleet no longer backs itself up. Its snapshots stay, so keep the recovery file. To begin again: forgeyard fleet backup --init")
+		p.Prose("the fleet no longer backs itself up. Its snapshots stay, so keep the recovery file. To begin again, see: %s",
+			f.Advice("forgeyard fleet backup --help"))
 	}})
 }
 
@@ -202,7 +204,7 @@ func (f *fleetApp) awaitBackup(ctx context.Context, backups installer.Backups, r
 		drawFork(p, state)
 		if newRecoveryFile != "" {
 			p.Prose("The fleet now backs itself up every hour. Put %s into your password manager: nothing else opens the backups.", newRecoveryFile)
-			p.Line("try it: forgeyard fleet restore %s --dry-run", newRecoveryFile)
+			p.Line("try it: forgeyard fleet restore %s --dry-run", render.Path(newRecoveryFile))
 		}
 	}})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
@@ -43,7 +44,7 @@ func (f *fleetApp) moveCommand() *cobra.Command {
 			if err := in.Move(c.Context(), addresses); err != nil {
 				return err
 			}
-			return f.done(moved, fmt.Sprintf("moved to %s; update your DNS records and CI jobs, and run: . %s/env", strings.Join(moved, ", "), f.dir))
+			return f.done(moved, fmt.Sprintf("moved to %s; update your DNS records and CI jobs, and run: . %s/env", strings.Join(moved, ", "), render.Path(f.dir)))
 		},
 	})
 }

@@ -41,7 +41,7 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 			}
 			if result.Local != "" {
 				return f.done(result.Hosts, result.Local+" is this machine, and reboots in a few seconds. No machine is left after it. "+
-					"When it is back, check the fleet with: forgeyard cluster doctor")
+					"When it is back, check the fleet with: "+f.onThisFleet("forgeyard cluster doctor"))
 			}
 			return f.done(result.Hosts, "rebooted: "+strings.Join(result.Hosts, ", "))
 		},

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
@@ -184,7 +185,7 @@ func (f *fleetApp) printRestorePlan(plan installer.RestorePlan, headline string)
 	s, doc := plan.Snapshot, restorePlanDocument{shell.APIVersion, "FleetRestorePlan", plan}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + s.ID}, Draw: func(p *shell.Painter) {
 		row := func(name, format string, args ...any) { p.Hanging(12, "  %-9s %s", name, fmt.Sprintf(format, args...)) }
-		p.Prose("%s", headline)
+		p.Prose("%s", f.Advice(headline))
 		row("snapshot", "%s of %s, %s", s.ID, takenText(s), shell.BytesText(s.Bytes))
 		row("versions", "Forgeyard %s for %s, PostgreSQL %d", s.Build, plan.Platform, plan.PostgreSQL)
 		if plan.Database != "" {
@@ -209,10 +210,10 @@ func (f *fleetApp) printRestored(done installer.Restored) error {
 		}
 		p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
 		for _, note := range done.Notes {
-			p.Prose("note: %s", note)
+			p.Prose("note: %s", f.Advice(note))
 		}
 		p.Line("next:")
-		for _, command := range append([]string{". " + f.dir + "/env"}, done.Commands...) {
+		for _, command := range append([]string{". " + render.Path(userinput.Path(f.dir)) + "/env"}, done.Commands...) {
 			p.Line("  %s", command)
 		}
 	}})

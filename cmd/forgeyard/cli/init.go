@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
@@ -73,6 +74,13 @@ func (a *app) initCommand() *cobra.Command {
 		Example: "  forgeyard init --server server.example.org --acme-email ops@example.org\n" +
 			"  forgeyard init --daemon 10.0.0.11,10.0.0.12,10.0.0.13 --agent 10.0.0.21 \\\n" +
 			"      --postgres postgres://admin:PASSWORD@db.example.org/postgres \\\n      --cas s3://bucket/forgeyard",
+		PreRun: func(c *cobra.Command, _ []string) {
+			server = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(server), "."))
+			if server != "" && !c.Flags().Changed("out") {
+				f.Dir = a.serverFolder(server)
+			}
+			a.WorkOn(filepath.Clean(f.Dir))
+		},
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			shown, isServer := filepath.Clean(f.Dir), c.Flags().Changed("server")
 			if isServer {
@@ -80,11 +88,7 @@ func (a *app) initCommand() *cobra.Command {
 					return shell.Usagef("add further machines afterwards, with forgeyard fleet add",
 						"--server does not go with --daemon, --agent, --deploy-host, --adopt or --print-sql")
 				}
-				server = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(server), "."))
 				f.Hosts, f.DeployHosts = []string{server}, []string{server}
-				if !c.Flags().Changed("out") {
-					f.Dir = a.serverFolder(f.Dir, server)
-				}
 			}
 			if err := a.checkInit(&f); err != nil {
 				return err
@@ -115,7 +119,7 @@ func (a *app) initCommand() *cobra.Command {
 			doc := initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written}
 			onlyServices := len(f.Agents) == 0 && len(f.DeployHosts) > 0
 			return a.Print(shell.Result{
-				Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { drawInit(p, written, shown, onlyServices) },
+				Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { a.drawInit(p, written, shown, onlyServices) },
 			})
 		},
 	}
@@ -137,7 +141,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags.StringVar(&f.ChatURL, "chat-url", "",
 		"`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
 	flags.StringVar(&f.HeartbeatURL, "heartbeat-url", "", "`URL` that the fleet calls each minute while it works (default $"+heartbeatURLVariable+")")
-	flags.StringVar(&f.Dir, "out", defaultFleetDir, "`directory` to write")
+	flags.StringVar(&f.Dir, "out", shell.DefaultFolder, "`directory` to write")
 	flags.StringVar(&f.Name, "name", "forgeyard", "name of the cluster")
 	flags.StringVar(&f.Binary, "binary", "", "`file` with the Linux binary for the machines (default: this one)")
 	flags.BoolVar(&f.Adopt, "adopt", false, "take over the database of a stopped standalone daemon")
@@ -200,7 +204,7 @@ func checkSecretURL(flag, value string) error {
 	return nil
 }
 
-func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
+func (a *app) drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 	for _, w := range r.Warnings {
 		p.Prose("warning: %s", w)
 	}
@@ -216,12 +220,8 @@ func drawInit(p *shell.Painter, r setup.Result, dir string, onlyServices bool) {
 		p.Prose("not members yet: %s", strings.Join(r.Waiting, ", "))
 	}
 	p.Line("next:")
-	if dir == defaultFleetDir {
-		p.Line("  forgeyard fleet apply")
-	} else {
-		p.Line("  forgeyard fleet apply --dir %s", dir)
-	}
-	p.Line("  . %s/env", dir)
+	p.Line("  %s", a.Advice("forgeyard fleet apply"))
+	p.Line("  . %s/env", render.Path(dir))
 	if onlyServices { // no agent would run a job
 		p.Line("  forgeyard host list")
 	} else {

@@ -70,6 +70,12 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 		initDocument: initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written},
 		Missing:      gaps(name, settings, in.Folder.Backup().HasRecoveryFile(), installed),
 	}
+	for i := range doc.Missing {
+		doc.Missing[i].Command = a.Advice(doc.Missing[i].Command)
+	}
+	if load := a.LoadVariables(f.Dir); load != "" {
+		doc.Warnings = append(doc.Warnings, "this shell does not call this server's fleet until you run: "+load)
+	}
 	return a.Print(shell.Result{Doc: doc, Names: []string{"cluster/" + written.Cluster.String()}, Draw: func(p *shell.Painter) { doc.draw(p, name) }})
 }
 

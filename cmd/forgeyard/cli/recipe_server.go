@@ -87,7 +87,8 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
 	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
-		r.Environment, r.Authority = environment, render.Path(filepath.Join(a.folderOrRemembered(defaultFleetDir), "pki", "api-ca.crt"))
+		folder, _ := a.ChooseFolder("") // In doubt, the text shows the default folder as an example.
+		r.Environment, r.Authority = environment, render.Path(filepath.Join(folder, "pki", "api-ca.crt"))
 		return r
 	})
 }

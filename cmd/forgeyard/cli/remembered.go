@@ -1,4 +1,4 @@
-// This file lets init and the fleet commands use the folder that init --server has remembered.
+// This file gives init and the fleet commands their folder, and remembers that of init --server.
 
 package cli
 
@@ -7,9 +7,11 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -26,44 +28,33 @@ func (a *app) rememberFleet(dir string) {
 	}
 }
 
-// serverFolder returns the folder of an earlier init --server of this name if the working directory has none, and otherwise dir.
-func (a *app) serverFolder(dir, name string) string {
-	remembered := a.folderOrRemembered(dir)
-	if remembered == dir {
-		return dir
+// serverFolder returns the folder of an earlier init --server on this machine, or else the default folder.
+func (a *app) serverFolder(name string) string {
+	for _, dir := range []string{shell.DefaultFolder, a.RememberedFleet()} {
+		if _, err := os.Stat(setup.Fleet{Dir: dir}.HostDir(name)); err == nil && dir != "" {
+			return dir
+		}
 	}
-	if _, err := os.Stat(setup.Fleet{Dir: remembered}.HostDir(name)); err != nil {
-		return dir
-	}
-	return remembered
+	return shell.DefaultFolder
 }
 
-// folderOrRemembered returns the remembered fleet's folder, unless there is none or dir is a fleet's folder.
-func (a *app) folderOrRemembered(dir string) string {
-	if _, err := os.Stat(filepath.Join(dir, "hosts")); err == nil || a.RememberedFleet() == "" {
-		return dir
-	}
-	return a.RememberedFleet()
-}
-
-// withRememberedFolder makes the remembered folder the fallback of the flag --dir of forgeyard fleet.
-// That folder's fleet includes this machine, so sudo gets a chance to ask for its password.
-func (a *app) withRememberedFolder(fleet *cobra.Command) *cobra.Command {
+// withChosenFolder makes the commands of forgeyard fleet choose their folder before they run.
+// The remembered folder's fleet includes this machine, so sudo gets a chance to ask for its password.
+func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	dir := fleet.PersistentFlags().Lookup("dir")
-	dir.Usage += "; if there is none here, that of init --server"
+	dir.Usage += "; without it, also that of the shell's variables or of init --server"
 	folder := func() string {
 		path, _ := filepath.Abs(userinput.Path(dir.Value.String())) // The command itself reports a failure.
 		return path
 	}
 	for _, c := range fleet.Commands() {
-		if c.Name() == "restore" { // It creates its folder.
+		if c.Name() == "restore" { // It creates its folder, and the recovery file names its fleet.
+			c.PreRun = func(*cobra.Command, []string) { a.WorkOn(dir.Value.String()) }
 			continue
 		}
 		c.PreRunE = func(c *cobra.Command, _ []string) error {
-			if !dir.Changed {
-				if err := dir.Value.Set(a.folderOrRemembered(dir.DefValue)); err != nil {
-					return err
-				}
+			if err := a.chooseFolder(dir); err != nil {
+				return err
 			}
 			if a.IO.InTTY && folder() == a.RememberedFleet() {
 				_ = a.ensureSudo(c.Context()) // Without sudo, the installer reaches this machine over ssh.
@@ -80,4 +71,20 @@ func (a *app) withRememberedFolder(fleet *cobra.Command) *cobra.Command {
 		}
 	}
 	return fleet
+}
+
+// chooseFolder sets the flag --dir to the chosen folder.
+func (a *app) chooseFolder(flag *pflag.Flag) error {
+	var given string
+	if flag.Changed {
+		if given = flag.Value.String(); userinput.Path(given) == "" { // An unset variable in a script must not select another fleet.
+			return shell.Usagef("name the folder that forgeyard init wrote", "--dir is empty")
+		}
+	}
+	dir, err := a.ChooseFolder(given)
+	if err != nil {
+		return err
+	}
+	a.WorkOn(dir)
+	return flag.Value.Set(dir)
 }

@@ -6,7 +6,6 @@ package shell
 import (
 	"context"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -32,6 +31,9 @@ type App struct {
 	// AvoidSocket lets root call the remembered fleet over the network, although its daemon runs on this machine.
 	AvoidSocket bool
 
+	changes bool   // whether the command may change something
+	folder  string // see WorkOn
+
 	calling sync.Mutex
 	api     *client.Client // once it is needed
 }
@@ -50,7 +52,10 @@ func (a *App) Globals(root *cobra.Command) {
 	a.Shown.flags(f)
 	CompleteFlag(root, "output", formats())
 	CompleteFlag(root, "color", []string{"auto", "always", "never"})
-	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return a.checkGlobals(c) }
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
+		a.changes = changesSomething(c)
+		return a.checkGlobals(c)
+	}
 }
 
 func (a *App) checkGlobals(c *cobra.Command) error {
@@ -85,6 +90,9 @@ func (a *App) Client(ctx context.Context) (*client.Client, error) {
 		a.api, err = client.NewWithTransport(a.EndpointNames(), a.Transport)
 		return a.api, err
 	}
+	if err := a.checkCalledFleet(); err != nil {
+		return nil, err
+	}
 	shown, err := a.credentialsToUse()
 	if err != nil {
 		return nil, err
@@ -108,44 +116,6 @@ func (a *App) Close() {
 	if a.api != nil {
 		a.api.Close()
 	}
-}
-
-// namedEndpoints returns the endpoints of the flags, or else those of the environment.
-func (a *App) namedEndpoints() []string {
-	list := slices.Clone(a.endpoints)
-	if len(list) == 0 {
-		for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
-			if name = strings.TrimSpace(name); name != "" {
-				list = append(list, name)
-			}
-		}
-	}
-	return list
-}
-
-// EndpointNames returns the endpoints of the flags, the environment, the remembered fleet or the default.
-func (a *App) EndpointNames() []string {
-	list := a.namedEndpoints()
-	if dir := a.usedFleet(); dir != "" {
-		list, _ = endpointsOf(dir) // Client reports the error.
-	}
-	if len(list) == 0 {
-		list = []string{client.DefaultEndpoint}
-		if onInstalledHost() {
-			list = slices.Insert(list, 0, "unix://"+installedSocket)
-		}
-	}
-	return list
-}
-
-const installedSocket = "/var/lib/forgeyard/admin.sock"
-
-// onInstalledHost reports whether this user can reach the daemon that forgeyard init has installed here. Its API has
-// TLS, so the default endpoint would fail.
-func onInstalledHost() bool {
-	_, noSocket := os.Stat(installedSocket)
-	_, noCertificate := os.Stat("/etc/forgeyard/api.crt")
-	return noSocket == nil && noCertificate == nil
 }
 
 // Add puts commands under a heading of the help; an empty heading is cobra's own.

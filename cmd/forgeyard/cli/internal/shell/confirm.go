@@ -31,6 +31,8 @@ func UntilInterrupted[T any](ctx context.Context, read func() (T, error)) (T, er
 	}
 }
 
+func (a *App) noteFleet() { a.Note("fleet: %s", strings.Join(a.EndpointNames(), ", ")) }
+
 // Confirm asks a person to agree. Without one (no terminal, --no-input) it refuses, with exit code 5.
 func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) error {
 	if yes {
@@ -39,7 +41,13 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return &Refusal{Message: danger, Hint: "add --yes when that is intended"}
 	}
-	if _, err := fmt.Fprintf(a.IO.Err, "%s\n%s [y/N] ", Clean(danger), question); err != nil {
+	if a.folder == "" { // The commands that work on a folder name its machines themselves.
+		a.noteFleet()
+	}
+	for line := range strings.SplitSeq(danger, "\n") {
+		a.Note("%s", line)
+	}
+	if _, err := fmt.Fprintf(a.IO.Err, "%s [y/N] ", question); err != nil {
 		return err
 	}
 	answer, err := UntilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.IO.In).ReadString('\n') })
@@ -56,6 +64,9 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 func (a *App) AskForName(ctx context.Context, danger, name string) (string, error) {
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return "", &Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}
+	}
+	if a.api != nil { // The other commands work on the files of a stopped node, or on a backup.
+		a.noteFleet()
 	}
 	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", Clean(danger), Clean(name)); err != nil {
 		return "", err

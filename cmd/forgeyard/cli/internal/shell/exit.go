@@ -146,6 +146,7 @@ func (a *App) Report(err error) int {
 		return v.Code
 	}
 	code, p := Explain(err)
+	p.Message, p.Hint = a.Advice(p.Message), a.Advice(p.Hint)
 	if a.Format == formatJSON || a.Format == FormatYAML {
 		if err := WriteJSON(a.IO.Err, access.Document{Error: p}, ""); err != nil {
 			return ExitFailed

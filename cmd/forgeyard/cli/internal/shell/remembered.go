@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
 )
 
 // configPath returns the path of a file in the user's configuration, or "" without a home directory.
@@ -52,15 +53,6 @@ func (a *App) RememberedFleet() string {
 	return strings.TrimSpace(string(userinput.Text(text)))
 }
 
-// usedFleet returns the remembered folder if this invocation calls its fleet, and otherwise "". The folder's certificate
-// therefore never reaches an endpoint that the user has named.
-func (a *App) usedFleet() string {
-	if len(a.namedEndpoints()) > 0 || onInstalledHost() && !a.AvoidSocket {
-		return ""
-	}
-	return a.RememberedFleet()
-}
-
 var endpointsLine = regexp.MustCompile(`(?m)^export FORGEYARD_ENDPOINTS='([^']+)'`)
 
 // endpointsOf reads a folder's file env, which the fleet commands keep up to date.
@@ -78,16 +70,17 @@ func endpointsOf(dir string) ([]string, error) {
 }
 
 // credentialsToUse adds those of the remembered fleet to the credentials of the flags. Any that the user gives take precedence.
+// The folder's certificate never reaches an endpoint that the user has named.
 func (a *App) credentialsToUse() (credentials, error) {
-	c, dir := a.Shown, a.usedFleet()
-	if dir == "" {
+	c, called := a.Shown, a.calledFleet()
+	if called.Source != fleetchoice.Remembered {
 		return c, nil
 	}
-	if _, err := endpointsOf(dir); err != nil {
+	if _, err := endpointsOf(called.Dir); err != nil {
 		return c, Usagef(Readable(err, "write the folder's present path into "+a.configPath("fleet")+", or delete that file"),
 			"the remembered fleet's folder cannot be read: %v", err)
 	}
-	admin, variable := filepath.Join(dir, "admin"), a.IO.Getenv
+	admin, variable := filepath.Join(called.Dir, "admin"), a.IO.Getenv
 	if c.ca+variable("FORGEYARD_CA") == "" {
 		c.ca = filepath.Join(admin, "ca.crt")
 	}

@@ -119,7 +119,7 @@ func StampOr(t *time.Time, otherwise string) string {
 
 // Note writes a line for people. A failure to write it harms nothing.
 func (a *App) Note(format string, args ...any) {
-	text := Clean(fmt.Sprintf(format, args...))
+	text := Clean(a.Advice(fmt.Sprintf(format, args...)))
 	_, _ = fmt.Fprintln(a.IO.Err, render.Prose(text, a.IO.ErrWidth))
 }
 

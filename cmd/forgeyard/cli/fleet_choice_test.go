@@ -1,0 +1,62 @@
+// This file runs commands in a shell that knows two fleets.
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// writeFleet writes the folder of a fleet that is not installed, and returns the variables of its file env.
+func writeFleet(t *testing.T, dir, host string) []string {
+	ca, err := pki.NewAuthority(filepath.Join(dir, "pki"), pki.AuthorityOptions{})
+	require.NoError(t, err)
+	_, err = setup.Database{Admin: "postgres://127.0.0.1:1", Name: "shop"}.SQL(dir)
+	require.NoError(t, err)
+	_, err = setup.Init{Fleet: setup.Fleet{Dir: dir, Hosts: []string{host}}, Name: "shop", Binary: os.DevNull}.WriteFiles(ca, true)
+	require.NoError(t, err)
+	return []string{"FORGEYARD_ENDPOINTS=https://" + host + ":7480", "FORGEYARD_CA=" + dir + "/admin/ca.crt"}
+}
+
+func TestCommandsInAShellWithTwoFleets(t *testing.T) {
+	home := t.TempDir()
+	t.Chdir(home)
+	t.Setenv("PATH", home) // Without ssh and sh, a command that is not refused still reaches no machine.
+	production, staging := filepath.Join(home, "production"), filepath.Join(home, "my work", "fleet")
+	writeFleet(t, production, "127.250.0.1")
+	variables := writeFleet(t, staging, "127.250.0.2")
+	_, err := (&shell.App{IO: shell.IO{Environ: []string{"HOME=" + home}}}).RememberFleet(production)
+	require.NoError(t, err)
+	run := func(line string) *screen {
+		return invoke(t, nil, func(s *screen) { s.Environ = append(variables, "HOME="+home) }, strings.Fields(line)...)
+	}
+	refuses := func(lines ...string) {
+		for _, line := range lines {
+			s := run(line)
+			require.Equal(t, shell.ExitRefused, s.code, line)
+			for _, want := range []string{"FY-CLI-008", "127.250.0.1", "127.250.0.2", "'" + staging + "'"} {
+				require.Contains(t, s.err.String(), want, line)
+			}
+		}
+	}
+	refuses("fleet reboot --yes", "fleet remove --all --yes", "fleet apply", "fleet renew", "fleet add agent 127.250.0.3",
+		"fleet move 127.250.0.1=127.250.0.3", "fleet upgrade binary", "fleet backup --off")
+	require.Contains(t, run("fleet plan typo").err.String(), "it has 127.250.0.2")
+	require.Regexp(t, `(?s)it has 127.250.0.1.*forgeyard fleet add --dir production`, run("fleet apply typo --dir production").err.String())
+	require.Equal(t, shell.ExitUsage, run("fleet remove --all --yes --dir=").code)
+
+	variables = nil
+	require.Contains(t, run("fleet apply typo").err.String(), "forgeyard fleet add\n")
+	t.Chdir(filepath.Dir(staging))
+	refuses("fleet remove --all --yes", "env stop shop/production --yes", "token revoke ci", "cluster activate --yes", "gc run")
+	named := fleet{}.serve(t)
+	require.Contains(t, run("token revoke ci --endpoint "+named).err.String(), "no such path", "the named daemon has answered")
+}

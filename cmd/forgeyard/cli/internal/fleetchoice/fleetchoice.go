@@ -1,0 +1,186 @@
+// Package fleetchoice decides which fleet a command acts on. It reads no file and calls no daemon.
+//
+// A command either calls a fleet's API, or works on its machines from the fleet's folder. The first source that names a fleet wins:
+//
+//	API     --endpoint, the variables, the daemon on this machine, the remembered fleet
+//	folder  --dir, --endpoint, the variables, the working directory, the remembered fleet
+//
+// A command that changes something also refuses if the user may have meant another fleet. A flag always settles that doubt.
+package fleetchoice
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+)
+
+// ErrAmbiguous means that the command cannot tell which fleet the user means.
+var ErrAmbiguous = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CLI-008", Message: "it is unclear which fleet is meant"}
+
+// Source is something that can name a fleet. Its value describes it in messages.
+type Source string
+
+// These are the sources.
+const (
+	DirFlag          Source = "--dir"
+	EndpointFlag     Source = "--endpoint"
+	Variables        Source = "FORGEYARD_ENDPOINTS"
+	WorkingDirectory Source = "the working directory"
+	ThisMachine      Source = "this machine's daemon"
+	Remembered       Source = "the remembered folder"
+)
+
+// Fleet is what one source knows about a fleet. The zero value means that no source names one.
+type Fleet struct {
+	Source    Source
+	Dir       string   // the absolute path of its folder, if that is known
+	Cluster   string   // the cluster's id, if that is known
+	Endpoints []string // empty for a folder that cannot be read
+}
+
+// String describes the fleet by its endpoints and its folder.
+func (f Fleet) String() string {
+	endpoints := strings.Join(f.Endpoints, ", ")
+	if endpoints == "" || f.Dir == "" {
+		return endpoints + f.Dir
+	}
+	return fmt.Sprintf("%s (%s)", endpoints, f.Dir)
+}
+
+// Same reports whether both are known to be one fleet. A cluster's id does not suffice, because a fleet that was restored on other
+// machines has the id of the original.
+func (f Fleet) Same(other Fleet) bool {
+	hosts, otherHosts := f.hosts(), other.hosts()
+	switch {
+	case f.Dir != "" && f.Dir == other.Dir:
+		return true
+	case f.Cluster != "" && other.Cluster != "" && f.Cluster != other.Cluster:
+		return false
+	case hosts == nil || otherHosts == nil:
+		return f.Cluster != "" && f.Cluster == other.Cluster
+	}
+	return slices.ContainsFunc(hosts, func(host string) bool { return slices.Contains(otherHosts, host) })
+}
+
+// hosts returns the host names of the endpoints. A Unix socket has none.
+func (f Fleet) hosts() (hosts []string) {
+	for _, endpoint := range f.Endpoints {
+		if !strings.Contains(endpoint, "://") {
+			endpoint = "//" + endpoint
+		}
+		if u, err := url.Parse(endpoint); err == nil && u.Hostname() != "" {
+			hosts = append(hosts, strings.ToLower(strings.TrimSuffix(u.Hostname(), ".")))
+		}
+	}
+	return hosts
+}
+
+// Sources lists the fleets that an invocation's sources name, at most one for each source.
+type Sources []Fleet
+
+// of returns the fleets of the given sources, in the given order.
+func (s Sources) of(order ...Source) (fleets Sources) {
+	for _, source := range order {
+		if i := slices.IndexFunc(s, func(f Fleet) bool { return f.Source == source }); i >= 0 {
+			fleets = append(fleets, s[i])
+		}
+	}
+	return fleets
+}
+
+func (s Sources) first() Fleet {
+	if len(s) == 0 {
+		return Fleet{}
+	}
+	return s[0]
+}
+
+// Command describes what a command needs.
+type Command struct {
+	NeedsFolder bool
+	Changes     bool
+}
+
+// Choice is the result of Choose.
+type Choice struct {
+	Fleet
+	// Overruled is another fleet that a changing command would have called without the variables, or the zero Fleet.
+	Overruled Fleet
+}
+
+// Choose returns the fleet that a command acts on, or an error that matches ErrAmbiguous.
+func Choose(c Command, s Sources) (Choice, error) {
+	if c.NeedsFolder {
+		folder, err := chooseFolder(c.Changes, s)
+		return Choice{Fleet: folder}, err
+	}
+	return chooseAPI(c.Changes, s)
+}
+
+// chooseAPI never chooses the working directory, because a command for a development fleet would then reach the installed one.
+func chooseAPI(changes bool, s Sources) (Choice, error) {
+	choice := Choice{Fleet: s.of(EndpointFlag, Variables, ThisMachine, Remembered).first()}
+	if !changes || choice.Source == EndpointFlag || choice.Cluster == "" {
+		return choice, nil
+	}
+	for _, other := range s.of(ThisMachine, Remembered, WorkingDirectory) {
+		switch {
+		case other.Cluster == "" || choice.Same(other):
+		case choice.Source != Variables:
+			return Choice{}, disagreement(choice.Fleet, other).Hinted("for the first, %s; for the second, %s", howToCall(choice.Fleet), howToCall(other))
+		case other.Source != WorkingDirectory:
+			// This is no refusal, because the variables are the only way to point a script, such as a recipe's, at a second fleet.
+			choice.Overruled = other
+		}
+	}
+	return choice, nil
+}
+
+func chooseFolder(changes bool, s Sources) (Fleet, error) {
+	named := s.of(DirFlag, EndpointFlag, Variables, WorkingDirectory, Remembered)
+	winner := named.first()
+	if winner.Source == EndpointFlag || winner.Source == Variables {
+		// Of two copies of one folder, the user edits the one in the working directory.
+		folders := s.of(WorkingDirectory, EndpointFlag, Variables, Remembered)
+		i := slices.IndexFunc(folders, func(f Fleet) bool { return f.Dir != "" && winner.Same(f) })
+		if i < 0 {
+			return Fleet{}, noFolder(winner, s.of(WorkingDirectory, Remembered).first())
+		}
+		winner.Dir = folders[i].Dir
+	}
+	if !changes || len(named) < 2 {
+		return winner, nil
+	}
+	next := named[1]
+	settledByFlag := winner.Source == EndpointFlag || winner.Source == DirFlag && next.Source != EndpointFlag
+	if gone := next.Endpoints == nil && next.Cluster == ""; gone || settledByFlag || winner.Same(next) {
+		return winner, nil
+	}
+	if winner.Source == DirFlag {
+		return Fleet{}, disagreement(winner, next).Hinted("give only --dir")
+	}
+	return Fleet{}, disagreement(winner, next).Hinted("add --dir %s for the first, or --dir %s for the second", render.Path(winner.Dir), render.Path(next.Dir))
+}
+
+func disagreement(a, b Fleet) *cluster.Error {
+	return ErrAmbiguous.Because("two fleets are named, so nothing was changed:\n  %s: %s\n  %s: %s", a.Source, a, b.Source, b)
+}
+
+func noFolder(named, other Fleet) error {
+	if other.Dir == "" {
+		return ErrAmbiguous.Because("this command needs the folder of %s, which %s names", named, named.Source).
+			Hinted("name the folder with --dir; if it is lost, add --folder-only to: forgeyard fleet restore RECOVERY-FILE")
+	}
+	return disagreement(named, other).Hinted("name the folder of the first with --dir, or add --dir %s for the second", render.Path(other.Dir))
+}
+
+func howToCall(f Fleet) string {
+	if f.Dir == "" {
+		return "add --endpoint " + f.Endpoints[0]
+	}
+	return "load its variables with: . " + render.Path(f.Dir) + "/env"
+}

@@ -1,0 +1,112 @@
+// This file has the table of which fleet a command acts on.
+
+package fleetchoice
+
+import (
+	"cmp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var fleets = map[string]Fleet{
+	"A":        {Dir: "/A", Cluster: "a", Endpoints: []string{"https://a1:7480", "https://a2:7480"}},
+	"B":        {Dir: "/B", Cluster: "b", Endpoints: []string{"https://b:7480"}},
+	"copy":     {Dir: "/copy", Cluster: "a", Endpoints: []string{"https://a1:7480"}},
+	"restored": {Dir: "/restored", Cluster: "a", Endpoints: []string{"https://new:7480"}},
+	"namesake": {Dir: "/namesake", Cluster: "c", Endpoints: []string{"https://a1:7480"}},
+	"gone":     {Dir: "/gone"},
+	"urlA":     {Endpoints: []string{"https://A2./"}},
+	"urlB":     {Endpoints: []string{"b:7480"}},
+	"socketA":  {Cluster: "a", Endpoints: []string{"unix:///admin.sock"}},
+}
+
+// The columns on the left are the sources. Those on the right are the fleets of a command that reads the API, one that changes
+// something through it, one that reads with the folder, and one that changes the machines. A "!" marks a note about another fleet.
+const table = `
+--dir --endpoint variables directory machine remembered | read     change   plan     apply
+-     -          -         -         -       -          | -        -        -        -
+-     -          -         -         -       A          | A        A        A        A
+-     -          -         A         -       -          | -        -        A        A
+-     -          -         A         -       A          | A        A        A        A
+-     -          -         copy      -       A          | A        A        copy     copy
+-     -          -         B         -       A          | A        refused  B        refused
+-     -          -         restored  -       A          | A        refused  restored refused
+-     -          -         namesake  -       A          | A        refused  namesake refused
+-     -          -         A         -       gone       | gone     gone     A        A
+-     -          -         -         socketA -          | socketA  socketA  -        -
+-     -          -         A         socketA A          | socketA  socketA  A        A
+-     -          -         B         socketA -          | socketA  refused  B        B
+-     -          -         -         socketA B          | socketA  refused  B        B
+-     -          A         -         -       -          | A        A        A        A
+-     -          A         -         -       A          | A        A        A        A
+-     -          A         A         -       -          | A        A        A        A
+-     -          A         copy      socketA A          | A        A        copy     copy
+-     -          B         -         -       A          | B        B!       B        refused
+-     -          B         A         -       -          | B        B        B        refused
+-     -          B         A         -       B          | B        B        B        refused
+-     -          B         A         socketA A          | B        B!       B        refused
+-     -          B         B         -       A          | B        B!       B        B
+-     -          restored  A         -       -          | restored restored restored refused
+-     -          urlA      -         -       -          | urlA     urlA     refused  refused
+-     -          urlA      -         -       A          | urlA     urlA     A        A
+-     -          urlB      -         -       A          | urlB     urlB     refused  refused
+-     -          urlB      A         -       -          | urlB     urlB     refused  refused
+-     -          urlB      A         -       B          | urlB     urlB     B        refused
+-     -          socketA   A         socketA -          | socketA  socketA  A        A
+-     urlB       -         -         -       -          | urlB     urlB     refused  refused
+-     urlB       A         A         socketA A          | urlB     urlB     refused  refused
+-     urlB       B         A         -       A          | urlB     urlB     B        B
+-     urlB       A         B         -       A          | urlB     urlB     B        B
+-     urlB       A         A         -       B          | urlB     urlB     B        B
+B     -          -         -         -       -          | -        -        B        B
+B     -          -         A         -       A          | A        A        B        B
+B     -          A         A         socketA A          | A        A        B        B
+gone  -          A         A         -       A          | A        A        gone     gone
+B     urlB       A         A         -       A          | urlB     urlB     B        B
+B     urlA       -         -         -       -          | urlA     urlA     B        refused`
+
+func sourcesOf(names []string) (s Sources) {
+	for i, source := range []Source{DirFlag, EndpointFlag, Variables, WorkingDirectory, ThisMachine, Remembered} {
+		if f, named := fleets[names[i]]; named {
+			f.Source = source
+			s = append(s, f)
+		}
+	}
+	return s
+}
+
+func TestWhichFleetACommandActsOn(t *testing.T) {
+	for _, row := range strings.Split(table, "\n")[2:] {
+		cells := strings.Fields(row)
+		for i, command := range []Command{{}, {Changes: true}, {NeedsFolder: true}, {NeedsFolder: true, Changes: true}} {
+			got, err := Choose(command, sourcesOf(cells))
+			want, noted := strings.CutSuffix(cells[7+i], "!")
+			if want == "refused" {
+				require.ErrorIs(t, err, ErrAmbiguous, "%+v: %s", command, row)
+				continue
+			}
+			require.NoError(t, err, "%+v: %s", command, row)
+			require.Equal(t, cmp.Or(fleets[want].Dir, fleets[want].String()), cmp.Or(got.Dir, got.String()), "%+v: %s", command, row)
+			require.Equal(t, noted, got.Overruled.Source != "", "%+v: %s", command, row)
+		}
+	}
+}
+
+func TestNoCombinationActsAgainstAFlagOrTheVariables(t *testing.T) {
+	for n := range 3 * 3 * 3 * 3 * 3 * 3 {
+		var names []string
+		for ; len(names) < 6; n /= 3 {
+			names = append(names, []string{"", "A", "B"}[n%3])
+		}
+		for command, named := range map[Command]string{{Changes: true}: cmp.Or(names[1:3]...), {NeedsFolder: true, Changes: true}: cmp.Or(names[:3]...)} {
+			if got, err := Choose(command, sourcesOf(names)); err != nil {
+				require.ErrorContains(t, err, fleets["A"].String(), names)
+				require.ErrorContains(t, err, fleets["B"].String(), names)
+			} else if named != "" {
+				require.Equal(t, fleets[named].Dir, got.Dir, names)
+			}
+		}
+	}
+}

@@ -1,0 +1,177 @@
+// This file finds the fleets that an invocation's flags, variables and folders name, and lets package fleetchoice choose one.
+
+package shell
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// DefaultFolder is the name of a fleet's folder in the working directory.
+const DefaultFolder = "fleet"
+
+const installedSocket = "/var/lib/forgeyard/admin.sock"
+
+// readingVerbs are the names of the commands that only read. Any other command counts as a change, so a new one is safe by default.
+var readingVerbs = []string{
+	"actors", "artifacts", "authority", "can-stop", "check", "doctor", "events", "export", "history", "list", "logs", "members", "plan",
+	"queues", "receipt", "role", "roles", "show", "status", "versions", "whatif", "why", cobra.ShellCompRequestCmd,
+}
+
+func changesSomething(c *cobra.Command) bool {
+	isSet := func(flag string) bool { set, err := c.Flags().GetBool(flag); return set && err == nil }
+	return !slices.Contains(readingVerbs, c.Name()) && !isSet("dry-run") && !isSet("list")
+}
+
+// IsFolder reports whether forgeyard init has written dir.
+func IsFolder(dir string) bool {
+	info, err := os.Stat(filepath.Join(dir, "hosts"))
+	return err == nil && info.IsDir()
+}
+
+// folderFleet returns as much as it can read. The command that uses the folder reports what is wrong with it.
+func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
+	f := fleetchoice.Fleet{Source: source}
+	f.Dir, _ = filepath.Abs(dir)
+	f.Endpoints, _ = endpointsOf(dir)
+	text, _ := os.ReadFile(filepath.Join(dir, "admin", pki.CAFile))
+	if authorities, err := pki.ParseAuthorities(text); err == nil {
+		f.Cluster = authorities.Cluster().String()
+	}
+	return f
+}
+
+// endpointsFleet finds the folder of some endpoints by the path of their authority, as a folder's file env sets it.
+func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile string) fleetchoice.Fleet {
+	f := fleetchoice.Fleet{Source: source, Endpoints: endpoints}
+	if slices.Contains(endpoints, "unix://"+installedSocket) {
+		owner, _ := os.ReadFile("/opt/forgeyard/owner") // The first releases recorded none.
+		_, f.Cluster, _ = strings.Cut(strings.TrimSpace(string(owner)), " of cluster ")
+	}
+	if dir := filepath.Dir(filepath.Dir(authorityFile)); authorityFile != "" && IsFolder(dir) {
+		if folder := folderFleet(source, dir); f.Same(folder) {
+			f.Dir, f.Cluster = folder.Dir, folder.Cluster
+		}
+	}
+	return f
+}
+
+// onInstalledHost reports whether this user can reach the daemon that forgeyard init has installed here. Its API has
+// TLS, so the default endpoint would fail.
+func onInstalledHost() bool {
+	_, noSocket := os.Stat(installedSocket)
+	_, noCertificate := os.Stat("/etc/forgeyard/api.crt")
+	return noSocket == nil && noCertificate == nil
+}
+
+func (a *App) authorityVariable() string {
+	return userinput.Path(strings.TrimSpace(a.IO.Getenv("FORGEYARD_CA")))
+}
+
+// shellSources returns the sources that the user's next command has too.
+func (a *App) shellSources() (s fleetchoice.Sources) {
+	var endpoints []string
+	for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			endpoints = append(endpoints, name)
+		}
+	}
+	if endpoints != nil {
+		s = append(s, endpointsFleet(fleetchoice.Variables, endpoints, a.authorityVariable()))
+	}
+	if IsFolder(DefaultFolder) {
+		s = append(s, folderFleet(fleetchoice.WorkingDirectory, DefaultFolder))
+	}
+	remembered := a.RememberedFleet()
+	if remembered != "" {
+		s = append(s, folderFleet(fleetchoice.Remembered, remembered))
+	}
+	if onInstalledHost() && (!a.AvoidSocket || remembered == "") {
+		s = append(s, endpointsFleet(fleetchoice.ThisMachine, []string{"unix://" + installedSocket}, ""))
+	}
+	return s
+}
+
+func (a *App) sources() fleetchoice.Sources {
+	s := a.shellSources()
+	if len(a.endpoints) > 0 {
+		s = append(s, endpointsFleet(fleetchoice.EndpointFlag, slices.Clone(a.endpoints), cmp.Or(a.Shown.ca, a.authorityVariable())))
+	}
+	return s
+}
+
+// calledFleet returns the fleet whose API this invocation calls, unless Client refuses to.
+func (a *App) calledFleet() fleetchoice.Fleet {
+	choice, _ := fleetchoice.Choose(fleetchoice.Command{}, a.sources()) // A read is never refused.
+	return choice.Fleet
+}
+
+// checkCalledFleet refuses a change if the user may mean another fleet.
+func (a *App) checkCalledFleet() error {
+	choice, err := fleetchoice.Choose(fleetchoice.Command{Changes: a.changes}, a.sources())
+	if other := choice.Overruled; other.Source != "" && !a.Structured() {
+		a.Note("note: this calls %s, which %s names, and not %s", choice.Fleet, choice.Source, other)
+	}
+	return err
+}
+
+// EndpointNames returns the endpoints that this invocation calls.
+func (a *App) EndpointNames() []string {
+	f := a.calledFleet()
+	if len(f.Endpoints) == 0 || f.Source == fleetchoice.ThisMachine {
+		return append(f.Endpoints, client.DefaultEndpoint)
+	}
+	return f.Endpoints
+}
+
+// ChooseFolder returns the folder that a command of forgeyard fleet works on. flag is the value of --dir, or "" without it.
+func (a *App) ChooseFolder(flag string) (string, error) {
+	s := a.sources()
+	if flag != "" {
+		s = append(s, folderFleet(fleetchoice.DirFlag, userinput.Path(flag)))
+	}
+	choice, err := fleetchoice.Choose(fleetchoice.Command{NeedsFolder: true, Changes: a.changes}, s)
+	if here, _ := filepath.Abs(DefaultFolder); choice.Dir == here {
+		choice.Dir = DefaultFolder // Messages show the shorter path.
+	}
+	return cmp.Or(userinput.Path(flag), choice.Dir, DefaultFolder), err
+}
+
+// WorkOn records the folder that the command works on, so that its advice names that folder.
+func (a *App) WorkOn(dir string) { a.folder = userinput.Path(dir) }
+
+var folderCommand = regexp.MustCompile(`forgeyard fleet (add|apply|backup|move|plan|reboot|remove|renew|upgrade)\b`)
+
+// Advice adds --dir to the fleet commands in a text, unless they would choose the folder of WorkOn anyway.
+// Notes and errors pass through it.
+func (a *App) Advice(text string) string {
+	if a.folder == "" || !folderCommand.MatchString(text) {
+		return text
+	}
+	next, err := fleetchoice.Choose(fleetchoice.Command{NeedsFolder: true, Changes: true}, a.shellSources())
+	if dir, _ := filepath.Abs(a.folder); err == nil && next.Dir == dir {
+		return text
+	}
+	return folderCommand.ReplaceAllStringFunc(text, func(command string) string { return command + " --dir " + render.Path(a.folder) })
+}
+
+// LoadVariables returns the command after which the user's shell calls the fleet of a folder, or "" if it does so already.
+func (a *App) LoadVariables(dir string) string {
+	next, err := fleetchoice.Choose(fleetchoice.Command{Changes: true}, a.shellSources())
+	if err == nil && next.Same(folderFleet(fleetchoice.DirFlag, dir)) {
+		return ""
+	}
+	return ". " + render.Path(dir) + "/env"
+}
