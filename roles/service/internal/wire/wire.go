@@ -109,6 +109,8 @@ type Order struct {
 	Domains string `json:"domains,omitempty"`
 	// Rules is the digest of the environment's Rules, which the host fetches; "": it has none. See RequireRules.
 	Rules string `json:"rules,omitempty"`
+	// Editions are those of Rules, also if there are no rules. They are set from feature version 10 on.
+	Editions *Editions `json:"editions,omitempty"`
 	// Commands are offered to the host, or run on it. It starts one only once it has claimed it, and reports its end
 	// until the order no longer names it.
 	Commands []string `json:"commands,omitempty"`
@@ -213,6 +215,9 @@ type Report struct {
 	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
 	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
 	Rules         string `json:"rules,omitempty"`          // the digest of those that it enforces
+	// Editions are the newest that the host has accepted. It is nil if the host's order has none.
+	Editions  *Editions `json:"editions,omitempty"`
+	KeptRules KeptRules `json:"kept_rules,omitzero"`
 	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 

@@ -70,8 +70,12 @@ func (a API) Routes() []access.Route {
 	routes := []access.Route{
 		get("/v1/environments", access.JSON(a.listEnvironments), access.Doc{Summary: "List environments", Response: access.JSONOf[model.EnvironmentList]()}),
 		get(environment, access.JSON(a.showEnvironment), access.Doc{Summary: "An environment, with what each host reports", Response: environmentDoc}),
-		manage("/v1/environments", "env.set", access.JSON(a.set),
-			access.Doc{Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc}),
+		manage("/v1/environments", "env.set", access.JSON(a.set), access.Doc{
+			Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc,
+			Parameters: []access.Parameter{
+				access.Query[bool]("replace_access", "Replace an access rule that hosts have kept through a restore, even if the stored one does not change."),
+			},
+		}),
 		manage(environment+"/delete", "env.delete", access.JSON(a.delete), access.Doc{Summary: "Delete a stopped environment", Response: environmentDoc}),
 		get(environment+"/plan", access.JSON(a.plan), access.Doc{Summary: "What a deployment would do now",
 			Response: access.JSONOf[model.Plan](), Parameters: []access.Parameter{

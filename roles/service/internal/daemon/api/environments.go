@@ -65,7 +65,8 @@ func (p place) document() model.Environment {
 	doc.Maintenance = p.Maintenance
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	for _, h := range p.Hosts {
-		if p.AwaitsRules(h.Name) {
+		doc.KeptRules = append(doc.KeptRules, p.KeptRules(h.Name)...)
+		if p.AwaitsRules(h, p.Generation) {
 			doc.AwaitingRules = append(doc.AwaitingRules, h.Name)
 		}
 	}
@@ -180,6 +181,9 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")
 	} else if err != nil {
 		return 0, model.Environment{}, err
+	}
+	if r.URL.Query().Get("replace_access") == "true" {
+		return a.replaceKept(r.Context(), settings.Name, model.AccessRule)
 	}
 	a.Bus.Notify(events.Rollouts)
 	return a.environment(r.Context(), settings.Name)

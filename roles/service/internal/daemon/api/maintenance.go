@@ -106,8 +106,7 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	if _, err := a.Store.Exec(r.Context(), beginMaintenanceSQL, p.Name, "maintenance.began", cause, m, in.Page); err != nil {
 		return 0, model.Environment{}, err
 	}
-	a.Bus.Notify(events.Rollouts)
-	return a.environment(r.Context(), p.Name)
+	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
 func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
@@ -119,6 +118,20 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	if _, err := a.Store.Exec(r.Context(), endMaintenanceSQL, p.Name, "maintenance.ended", "ended by "+caller(r)); err != nil {
 		return 0, model.Environment{}, err
 	}
+	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
+}
+
+// replaceKeptSQL moves the edition of the rule %[1]s into the present generation.
+const replaceKeptSQL = `
+UPDATE forge.environments SET %[1]s_edition = forge.next_edition(%[1]s_edition)
+ WHERE name = $1 AND coalesce((%[1]s_edition->>'generation')::bigint, 1) < (SELECT generation FROM coordination.cluster)`
+
+// replaceKept makes the stored rule replace one that hosts have kept through a restore, even if the request has not changed
+// the stored rule. It returns the environment.
+func (a API) replaceKept(ctx context.Context, name string, rule model.Rule) (int, model.Environment, error) {
+	if _, err := a.Store.Exec(ctx, fmt.Sprintf(replaceKeptSQL, rule), name); err != nil {
+		return 0, model.Environment{}, err
+	}
 	a.Bus.Notify(events.Rollouts)
-	return a.environment(r.Context(), p.Name)
+	return a.environment(ctx, name)
 }

@@ -18,6 +18,10 @@ func (p Place) judgeHosts(j *Judgement) {
 			problem.About = h.Name
 			j.add(problem)
 		}
+		for _, kept := range p.KeptRules(h.Name) {
+			state, fix := kept.Explain(p.Name)
+			j.add(Problem{Code: CodeTroubled, About: h.Name, Detail: state, Fix: fix})
+		}
 		if h.Present || !p.live() || !p.Member(h) {
 			continue
 		}

@@ -33,6 +33,9 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 		if member {
 			wanted.Domains, wanted.Rules = domains, rules
 		}
+		if member && p.term.Feature >= fsm.Feature10 {
+			wanted.HasEditions, wanted.Editions = true, p.RuleEditions()
+		}
 		old, ordered := p.Orders[h.Name]
 		report := p.Reports[h.Name]
 		current := old.Wanted == wanted && old.Generation == p.term.Generation && old.Epoch == p.term.Epoch

@@ -49,6 +49,9 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	if w.Rules != "" {
 		order.RequireRules(w.Rules)
 	}
+	if w.HasEditions {
+		order.Editions = &w.Editions
+	}
 	host := model.Host{Labels: strings.Fields(w.Labels)}
 	if live := rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}

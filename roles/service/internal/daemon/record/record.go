@@ -162,6 +162,9 @@ type Wanted struct {
 	LeftOut bool `json:"left_out,omitempty"`
 	// Rules is the digest of the access rule and the maintenance. They need feature version 9.
 	Rules string `json:"rules,omitempty"`
+	// HasEditions and Editions are set from feature version 10 on.
+	HasEditions bool          `json:"has_editions,omitempty"`
+	Editions    wire.Editions `json:"editions,omitzero"`
 }
 
 // Order is a row of forge.host_orders.
@@ -192,7 +195,8 @@ type Environment struct {
 	HomeRequest        HomeRequest
 	LastBackup         LastBackup
 	Maintenance        *model.Maintenance
-	PasswordVersion    int64 // see PasswordVersionSQL
+	PasswordVersion    int64         // see PasswordVersionSQL
+	StoredEditions     wire.Editions // see RuleEditions
 
 	Live      *Rollout               `db:"-"`
 	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
@@ -285,7 +289,7 @@ const environmentsSQL = `
 SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
-       e.maintenance, ` + PasswordVersionSQL + `
+       e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition)
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (

@@ -40,8 +40,38 @@ func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
 	return append(slices.Clip(needs), wire.CanRules)
 }
 
-// AwaitsRules reports whether a host of the environment has not confirmed the present rules, or their removal.
-func (e *Environment) AwaitsRules(host string) bool {
-	order, ordered := e.Orders[host]
-	return ordered && !order.Wanted.Leave && e.Reports[host].Rules != e.RulesDigest()
+// RuleEditions returns the editions of the environment's rules.
+func (e *Environment) RuleEditions() wire.Editions {
+	return e.StoredEditions.Including(e.Settings.Access != nil, e.Maintenance != nil)
+}
+
+// AwaitsRules reports whether a host that may serve the environment has not confirmed the present rules, or their removal.
+// A report from before the given generation has come out of a backup, and so confirms nothing.
+func (e *Environment) AwaitsRules(h model.Host, generation uint64) bool {
+	order, ordered := e.Orders[h.Name]
+	r, editions := e.Reports[h.Name], e.RuleEditions()
+	switch {
+	case h.LastSeen == nil:
+		return false
+	case !ordered || order.Wanted.Leave: // It gets no rules, but may not have stopped yet.
+		return (ordered || e.Selects(h.Name)) && r.Serving != "" && r.Rules != e.RulesDigest()
+	case r.Editions != nil && (r.Editions.Access.Before(editions.Access) || r.Editions.Maintenance.Before(editions.Maintenance)):
+		return true
+	}
+	return r.Rules != e.RulesDigest() || r.Serving != "" && r.Stamp.Generation < generation
+}
+
+// KeptRules lists the rules that a host enforces because they are newer than those of a restored database.
+func (e *Environment) KeptRules(host string) (kept []model.KeptRule) {
+	r, editions := e.Reports[host], e.RuleEditions()
+	if r.Editions == nil || r.Left || !e.Selects(host) {
+		return nil
+	}
+	if on := r.KeptRules.Access; on != nil && editions.Access.Before(r.Editions.Access) {
+		kept = append(kept, model.KeptRule{Host: host, Rule: model.AccessRule, On: *on})
+	}
+	if on := r.KeptRules.Maintenance; on != nil && editions.Maintenance.Before(r.Editions.Maintenance) {
+		kept = append(kept, model.KeptRule{Host: host, Rule: model.MaintenanceRule, On: *on})
+	}
+	return kept
 }

@@ -176,10 +176,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		e.decision.reset()
 	}
 	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
-	if o.Rules == "" && (holds || o.Leave) { // neither a database that has lost the environment nor the host's departure opens the site
-		o.Rules = e.Rules
-	}
-	e.authority = authority{Stamp: o.Stamp, Cluster: cmp.Or(cluster, e.Cluster), Holds: holds, Leaving: o.Leave && !holds, Rules: o.Rules}
+	e.acceptRules(o, holds)
+	e.Stamp, e.Cluster, e.Holds, e.Leaving = o.Stamp, cmp.Or(cluster, e.Cluster), holds, o.Leave && !holds
 	e.order, e.heard = &o, true
 	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
@@ -199,6 +197,15 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
+// acceptRules takes over an order's rules. Neither the host's departure nor a restored database opens the site.
+func (e *environment) acceptRules(o wire.Order, holds bool) {
+	if o.Leave || holds && o.Rules == "" && o.Editions == nil {
+		return
+	}
+	e.rules.Sync(e.Rules, e.NewestRules, false) // The last order may not have been reconciled yet.
+	e.Rules, e.NewestRules = o.Rules, e.rules.Follow(o.Editions, holds)
+}
+
 // join gives up what an earlier fleet has ordered. That fleet's stamps would refuse the new one's orders, and nobody
 // could stop its service. A state from before stamps named their cluster belongs to the first one that the host meets.
 func (e *environment) join(cluster string) {
@@ -212,14 +219,16 @@ func (e *environment) join(cluster string) {
 		e.decision.reset()
 		e.tasks.Restore(nil)
 		e.data.LeaveFleet()
-		e.authority, e.order, e.heard = authority{Leaving: true, Rules: e.Rules}, &wire.Order{Environment: e.name, Leave: true}, true
+		e.authority = authority{Leaving: true, Rules: e.Rules, NewestRules: e.NewestRules}
+		e.NewestRules.Editions = nil // The editions of two fleets cannot be compared.
+		e.order, e.heard = &wire.Order{Environment: e.name, Leave: true}, true
 	}
 	e.Cluster = cluster
 	e.reconcile()
 }
 
 func (e *environment) reconcile() {
-	e.rules.Sync(e.Rules, e.order != nil && !e.order.Leave) // before any request can be routed to a process
+	e.rules.Sync(e.Rules, e.NewestRules, e.order != nil && !e.order.Leave) // before any request can be routed to a process
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()
@@ -250,6 +259,7 @@ func (e *environment) reconcile() {
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.Rules, r.Problem = e.rules.Enforced(), cmp.Or(r.Problem, e.rules.Problem())
+	r.Editions, r.KeptRules = e.NewestRules.Editions, e.rules.Kept()
 	r.NewerCertificates = e.domains.Newer()
 	e.publishDependencies()
 	e.readiness.SetCopy(e.name, e.copyState())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/rules"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -37,6 +38,8 @@ type authority struct {
 	Holds   bool       `json:"holds,omitempty"`   // the database has lost the decision that the host has adopted
 	Leaving bool       `json:"leaving,omitempty"`
 	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
+
+	NewestRules rules.Newest `json:"newest_rules,omitzero"`
 }
 
 // adopted is the last decision that the host has made its own.

@@ -40,6 +40,7 @@ type Set struct {
 	loaded   bool
 	wanted   string
 	have     stored
+	newest   Newest
 	fetching bool
 	failures int
 	retryAt  time.Time
@@ -47,7 +48,9 @@ type Set struct {
 }
 
 // Sync makes the proxy enforce the rules with a digest, which is "" if there are none. It fetches them only if mayFetch is set.
-func (s *Set) Sync(digest string, mayFetch bool) {
+// The rules that newest keeps take precedence.
+func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
+	s.newest = newest
 	if !s.loaded {
 		s.loaded = true
 		if text, err := os.ReadFile(s.Folder.Rules()); err != nil || json.Unmarshal(text, &s.have) != nil {
@@ -72,8 +75,17 @@ func (s *Set) current() wire.Rules {
 	if s.have.For != s.wanted {
 		return wire.Rules{Unknown: true}
 	}
-	return s.have.Rules
+	return s.newest.over(s.have.Rules)
 }
+
+// Follow returns what the host must store and pass to Sync after an order with the given editions. holds says that the database
+// has lost the host's last deployment.
+func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
+	return s.newest.follow(ordered, s.current(), holds)
+}
+
+// Kept lists the rules that the host enforces in place of the ordered ones.
+func (s *Set) Kept() wire.KeptRules { return s.newest.differences(s.have.Rules) }
 
 // Enforced returns the digest of the rules that the proxy has.
 func (s *Set) Enforced() string { return s.current().Digest }

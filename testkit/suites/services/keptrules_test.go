@@ -1,0 +1,73 @@
+// This file tests that a restored database neither opens nor closes a site whose hosts have survived.
+
+package services
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// keep waits until every host has reported since the restore, and checks how many rules each of them keeps.
+func (w *world) keep(rules int) {
+	w.t.Helper()
+	w.Await("all hosts confirm", func() bool { return w.environment().AwaitingRules == nil })
+	require.Len(w.t, w.environment().KeptRules, rules*len(w.Hosts))
+}
+
+func TestHostsKeepNewerRulesThroughARestore(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		w.deploy()
+		admin := &pipeline{w: w, admin: true}
+		admin.exits(0, "", "env", "maintenance", "on", production)
+		restore := w.backUp()
+		w.try(good, model.Live)
+		admin.exits(0, "", "env", "maintenance", "off", production)
+		w.store("first password")
+		w.protectWithSlowHost()
+
+		w.recoverDatabase(restore)
+		w.keep(2)
+		w.Hosts[0].Reboot()
+		w.answers(http.StatusOK, "first password", w.Hosts...)
+		w.answers(http.StatusUnauthorized, "", w.Hosts...)
+		require.Contains(t, w.finds("FY-SVC-026").Evidence, "keeps an access rule")
+
+		t.Log("a change of maintenance takes effect although the database has it already, and leaves the site private")
+		admin.exits(0, "", "env", "maintenance", "on", production)
+		w.answers(http.StatusServiceUnavailable, "first password", w.Hosts...)
+		admin.exits(0, "", "env", "maintenance", "off", production)
+		w.answers(http.StatusOK, "first password", w.Hosts...)
+		w.keep(1)
+		w.answers(http.StatusUnauthorized, "", w.Hosts...)
+	})
+}
+
+func TestRestoreBringsNoOldPasswordBack(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		w.deploy()
+		w.store("leaked password")
+		w.protectWithSlowHost()
+		restore := w.backUp()
+		w.store("second password")
+		admin := &pipeline{w: w, admin: true}
+		admin.exits(0, "", "env", "maintenance", "on", production)
+
+		w.recoverDatabase(restore)
+		w.keep(2)
+		w.answers(http.StatusUnauthorized, "leaked password", w.Hosts...)
+		w.answers(http.StatusServiceUnavailable, "second password", w.Hosts...)
+		admin.exits(0, "", "env", "maintenance", "off", production)
+		w.store("third password") // It gets the version number of the lost one.
+		w.keep(0)
+		w.answers(http.StatusOK, "third password", w.Hosts...)
+	})
+}
