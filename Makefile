@@ -25,7 +25,7 @@ WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BI
 BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race racebuild e2e ci hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs
+.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs packagetools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -75,6 +75,9 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda actionlint actionlint
 
+packagetools:
+	@.ci/ensure-program lintian lintian + rpm rpm
+
 test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
 
@@ -87,19 +90,36 @@ race: build postgres git ## the tests that run in one process, except the costly
 racebuild:
 	@GOGC=400 go list -race -export -test -deps $$(.ci/packages race) >/dev/null
 
-e2e: build postgres programs ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
+e2e: build postgres programs packagetools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
 	$(NO_INLINING) PACKAGES_AT_ONCE=$(PACKAGES_AT_ONCE) $(WITHPG) .ci/e2e $(TESTFLAGS)
 
-# The tests of e2e often wait, so work without deadlines runs beside them, at the lowest priority.
-ci: ## what continuous integration runs: test, e2e, lint, race and demo
-	@.ci/tiers test e2e+lint+racebuild race demo
+core: build postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
+	FORGEYARD_TEST_TIER=core $(NO_INLINING) $(WITHPG) .ci/selected core -tags e2e -p 2 $(TESTFLAGS)
+
+costly: testbuild postgres git ## the tests in one process that test and race leave out, with a sample of their cases
+	$(WITHPG_AND_TEST_BIN) .ci/selected costly -short -p $(PACKAGES_AT_ONCE) $(TESTFLAGS)
+
+area: ## all tests of an area, such as AREA=services or AREA="recovery cli", including the nightly ones; installs what e2e does
+	@.ci/packages area $(AREA) >/dev/null
+	@$(MAKE) --no-print-directory build postgres programs packagetools
+	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" -tags e2e -p 2 $(TESTFLAGS)
+
+# Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.
+ci: ## what continuous integration runs: test, core, lint, costly, race and demo
+	@RELEASES=last .ci/tiers test core+lint+racebuild costly race demo
+
+nightly: ## every test except those of hosttest and chaos: test, e2e, lint, race, demo and a soak of 20 minutes
+	@SOAK_MINUTES=20 .ci/tiers test e2e+lint+racebuild race demo soak
+
+vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
+	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard
 
 hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
 		+ qemu-system-x86_64 qemu-system-x86
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) ./testkit/internal/neighbours ./testkit/suites/hosts
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)
 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
 	@$(WITHPG_AND_TEST_BIN) .ci/check $(BASE)

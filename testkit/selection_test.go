@@ -55,4 +55,5 @@ func TestE2ESelectsWhatRaceLeavesOut(t *testing.T) {
 	require.Equal(t,
 		[]string{"-run=^(Example|FuzzSeeds|TestContract|TestCostly|TestHelper|TestMethod|TestVariable)$", "mixed", "extended", "skipped"},
 		selected("-rest", "-whole", "^skipped$"))
+	require.Equal(t, []string{"-run=^(Example|FuzzSeeds|TestCostly)$", "mixed", "skipped"}, selected("-costly", "-whole", "^skipped$"))
 }

@@ -1,9 +1,10 @@
-// Command e2etests prints the arguments of go test for one half of make e2e, one on each line.
+// Command e2etests prints the arguments of go test for one half of make e2e or for make costly, one on each line.
 //
-//	e2etests [-rest] [-whole REGEXP] DIRECTORY...
+//	e2etests [-rest | -costly] [-whole REGEXP] DIRECTORY...
 //
 // By default it selects the tests in files with the build tag e2e. With -rest it selects the other tests that make race skips or
-// runs only a sample of. Directories without a selected test are left out, so that their test binaries are not linked.
+// runs only a sample of, and with -costly only those that it skips.
+// Directories without a selected test are left out, so that their test binaries are not linked.
 package main
 
 import (
@@ -18,6 +19,7 @@ import (
 func main() {
 	log.SetFlags(0)
 	rest := flag.Bool("rest", false, "select the tests without the tag e2e that make race does not run completely")
+	costly := flag.Bool("costly", false, "select the tests without the tag e2e that make race skips")
 	whole := flag.String("whole", "^$", "a `regexp` for the directories that make race skips")
 	flag.Parse()
 	skippedByRace, err := regexp.Compile(*whole)
@@ -31,8 +33,11 @@ func main() {
 			log.Fatal(err)
 		}
 		selected := s.tagged
-		if *rest {
-			selected = s.incomplete(skippedByRace.MatchString(dir))
+		switch {
+		case *rest:
+			selected = s.marked(anyMark, s.extended || skippedByRace.MatchString(dir))
+		case *costly:
+			selected = s.marked(costlyMark, skippedByRace.MatchString(dir))
 		}
 		if len(selected) > 0 {
 			names, dirs = append(names, selected...), append(dirs, dir)

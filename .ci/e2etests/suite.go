@@ -14,8 +14,10 @@ import (
 
 var (
 	testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
-	// mark matches the functions that skip a test under make race, or that reduce its cases under -short.
-	mark = regexp.MustCompile(`^(sample\.(Costly|Of|Count|Reaching)|testing\.Short|rapid\.\w*Check)$`)
+	// costlyMark matches the function that skips a test under make race.
+	costlyMark = regexp.MustCompile(`^sample\.Costly$`)
+	// anyMark matches the functions that skip a test under make race, or that reduce its cases under -short.
+	anyMark = regexp.MustCompile(`^(sample\.(Costly|Of|Count|Reaching)|testing\.Short|rapid\.\w*Check)$`)
 )
 
 // suite describes the test files of one directory.
@@ -96,19 +98,19 @@ func (s *suite) record(name string, decl ast.Node) {
 	}
 }
 
-// incomplete returns the untagged tests that make race does not run completely.
-func (s *suite) incomplete(skippedByRace bool) []string {
-	if skippedByRace || s.extended || s.reachesMark("TestMain", map[string]bool{}) {
+// marked returns the untagged tests that reach a mark, or all of them if whole is set.
+func (s *suite) marked(mark *regexp.Regexp, whole bool) []string {
+	if whole || s.reachesMark(mark, "TestMain", map[string]bool{}) {
 		return s.untagged
 	}
-	return slices.DeleteFunc(slices.Clone(s.untagged), func(test string) bool { return !s.reachesMark(test, map[string]bool{}) })
+	return slices.DeleteFunc(slices.Clone(s.untagged), func(test string) bool { return !s.reachesMark(mark, test, map[string]bool{}) })
 }
 
 // reachesMark reports whether a declaration mentions a mark, directly or through other declarations of the test files.
-func (s *suite) reachesMark(name string, seen map[string]bool) bool {
+func (s *suite) reachesMark(mark *regexp.Regexp, name string, seen map[string]bool) bool {
 	if seen[name] {
 		return false
 	}
 	seen[name] = true
-	return mark.MatchString(name) || slices.ContainsFunc(s.mentions[name], func(other string) bool { return s.reachesMark(other, seen) })
+	return mark.MatchString(name) || slices.ContainsFunc(s.mentions[name], func(other string) bool { return s.reachesMark(mark, other, seen) })
 }

@@ -6,27 +6,21 @@ import (
 	"flag"
 	"os"
 	"testing"
-)
 
-// tier is the make target that is running, if it leaves tests out.
-type tier string
-
-const (
-	testTier tier = "test"
-	raceTier tier = "race"
+	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 )
 
 // currentTier returns "" if the flag -run asks for particular tests, so that none of them is skipped.
-func currentTier() tier {
+func currentTier() tier.Tier {
 	if flag.Lookup("test.run").Value.String() != "" {
 		return ""
 	}
-	return tier(os.Getenv("FORGEYARD_TEST_TIER"))
+	return tier.Current()
 }
 
 // Long marks a test that takes seconds. make test skips it, in order to finish within ten minutes on a fresh machine.
 func Long(t *testing.T) {
-	if currentTier() == testTier {
+	if currentTier() == tier.Test {
 		t.Skip("a long test; make race runs it")
 	}
 }
@@ -34,8 +28,8 @@ func Long(t *testing.T) {
 // Costly marks a long test that make race skips too, because the race detector triples its cost. Use it for a scenario whose
 // goroutines other tests already exercise under the detector, and for a computation that has only one goroutine.
 func Costly(t *testing.T) {
-	if tier := currentTier(); tier == testTier || tier == raceTier {
-		t.Skip("a costly test; make e2e runs it")
+	if current := currentTier(); current == tier.Test || current == tier.Race {
+		t.Skip("a costly test; make costly runs it")
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 )
 
 // First is the commit of the first release, which supports only feature version 1.
@@ -44,9 +45,17 @@ func Binary(t testing.TB) string {
 	return BinaryOf(t, features.PreviousRelease)
 }
 
+// InTier reports whether the running tier tests against a released commit. make core builds only the last release.
+func InTier(commit string) bool {
+	return commit == features.PreviousRelease || tier.Current() != tier.Core
+}
+
 // BinaryOf returns the path of a released commit's forgeyard. It is built once, into a cache that all checkouts share.
 func BinaryOf(t testing.TB, commit string) string {
 	t.Helper()
+	if !InTier(commit) {
+		t.Fatalf("make core does not build the release %s; check released.InTier, or remove this test from .ci/core-tests", commit)
+	}
 	mod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		t.Fatalf("find the module: %v", err)

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
+	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -54,8 +55,16 @@ const kindVariable = "FORGEYARD_TEST_RUNTIME"
 var enterScript string
 
 // Each runs test as a parallel subtest for each of kinds; none means all three. It makes t parallel too. It must be all that its caller does,
-// because the caller runs again in each new process. test may call t.Setenv.
+// because the caller runs again in each new process. test may call t.Setenv. make core uses only the first of the kinds.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
+	if tier.Current() == tier.Core {
+		kinds = orAll(kinds)[:1]
+	}
+	EachInEveryTier(t, test, kinds...)
+}
+
+// EachInEveryTier is like Each, but make core uses all the kinds too.
+func EachInEveryTier(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if os.Getenv(kindVariable) == "" {
 		t.Parallel()
 	}

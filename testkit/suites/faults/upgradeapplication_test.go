@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of the last release is upgraded while it has a container with a stored secret, a domain, a task, and a
+// A fleet of an earlier release is upgraded while it has a container with a stored secret, a domain, a task, and a
 // promotion that waits at its gate. It also has a tcp service with a volume, whose image a job has pushed.
 
 package faults
@@ -25,6 +25,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
@@ -41,7 +42,7 @@ tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
 `
 )
 
-// The database notes each start in its volume. Its file uses the volume's name twice, which the last release has accepted.
+// The database notes each start in its volume. Its file uses the volume's name twice, which the fifth release has accepted.
 const (
 	upgradedDatabase = "db/production"
 	pushDatabase     = `jobs:
@@ -59,7 +60,15 @@ const (
 )
 
 func TestUpgradeKeepsAnApplication(t *testing.T) {
-	previous := released.BinaryOf(t, released.Fifth) // it cannot be built without a network, so the first process builds it for the second
+	for name, commit := range map[string]string{"fifth release": released.Fifth, "last release": features.PreviousRelease} {
+		if released.InTier(commit) {
+			t.Run(name, func(t *testing.T) { upgradeApplication(t, commit) })
+		}
+	}
+}
+
+func upgradeApplication(t *testing.T, commit string) {
+	previous := released.BinaryOf(t, commit) // it cannot be built without a network, so the first process builds it for the second
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{
@@ -117,8 +126,10 @@ func TestUpgradeKeepsAnApplication(t *testing.T) {
 		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
 		o.run("env", "tasks", staging, "--run", "check", "--wait")
 		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"shm_size: 2GiB"))
-		refusal, _ := o.try("env", "deploy", staging, "3")
-		require.Contains(t, unwrapped(refusal), "needs feature version 6")
+		if commit == released.Fifth {
+			refusal, _ := o.try("env", "deploy", staging, "3")
+			require.Contains(t, unwrapped(refusal), "needs feature version 6")
+		}
 
 		o.activate(o.Nodes()[0])
 		require.Equal(t, "Pending", promotion())

@@ -30,6 +30,9 @@ func TestUpgradeKeepsAHomeAndItsSnapshots(t *testing.T) {
 		"eighth release":  {commit: released.Eighth, recorded: `"files"`, hasHistory: true},
 		"last release":    {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
 	} {
+		if !released.InTier(from.commit) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			upgradeHome(t, from)

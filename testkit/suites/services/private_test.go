@@ -58,6 +58,9 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 // replaceKeeperByOlder follows visitPrivateSite. The host's link is down at first, and the keeper is the last one without access rules.
 func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	const withoutRules = released.Eighth
+	if !released.InTier(withoutRules) {
+		return
+	}
 	t, binary := m.t, released.BinaryOf(m.t, withoutRules)
 	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.Keeper.PID()))
 	require.NoError(t, err)

@@ -53,7 +53,7 @@ func (m *team) awaitServed(version string) {
 }
 
 func TestEachRuntime(t *testing.T) {
-	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+	runtimes.EachInEveryTier(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := newSoloTeam(t, rt, fleet.Options{}, "")
 		m.checkJobsWithServices(rt)
 

@@ -1,0 +1,126 @@
+//go:build e2e
+
+// This file checks that no test of the repository is lost between the tiers or the areas.
+
+package testkit
+
+import (
+	"go/build"
+	"go/parser"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// declaredTest is a test, an example or a fuzz target.
+type declaredTest struct {
+	name   string
+	dir    string // relative to the root of the module
+	file   string
+	costly bool
+}
+
+// compiledWith reports whether the test's file is part of a build with these tags.
+func (d declaredTest) compiledWith(t *testing.T, tags ...string) bool {
+	context := build.Default
+	context.BuildTags = tags
+	matches, err := context.MatchFile(filepath.Split(d.file))
+	require.NoError(t, err)
+	return matches
+}
+
+// declaredTests reads the files directly, so that it shares no mistake with the tools that select tests.
+func declaredTests(t *testing.T) (tests []declaredTest) {
+	// This is another module. TestAnotherModuleFollowsALogAcrossAFailover runs its example.
+	const consumer = "testkit/suites/api/consumer"
+	root, signature := moduleRoot(t), regexp.MustCompile(`^func ((?:Test|Fuzz|Example)\w*)\(`)
+	for _, path := range outputLines(t, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!"+consumer) {
+		file := filepath.Join(root, path)
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		syntax, err := parser.ParseFile(token.NewFileSet(), file, source, parser.SkipObjectResolution)
+		require.NoError(t, err)
+		for _, declaration := range syntax.Decls {
+			function := string(source[declaration.Pos()-syntax.FileStart : declaration.End()-syntax.FileStart])
+			if match := signature.FindStringSubmatch(function); match != nil && match[1] != "TestMain" {
+				tests = append(tests, declaredTest{match[1], filepath.Dir(path), file, strings.Contains(function, "\tsample.Costly(")})
+			}
+		}
+	}
+	require.NotEmpty(t, tests)
+	return tests
+}
+
+// outputLines runs a command in the root of the module.
+func outputLines(t *testing.T, name string, args ...string) []string {
+	cmd := exec.Command(name, args...)
+	cmd.Dir, cmd.Stderr = moduleRoot(t), t.Output()
+	out, err := cmd.Output()
+	require.NoError(t, err)
+	return strings.Split(strings.TrimSpace(string(out)), "\n")
+}
+
+// rowsOf returns the words of each line of a table in the folder .ci.
+func rowsOf(t *testing.T, name string) (rows [][]string) {
+	text, err := os.ReadFile(filepath.Join(moduleRoot(t), ".ci", name))
+	require.NoError(t, err)
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) > 0 && words[0] != "#" {
+			rows = append(rows, words)
+		}
+	}
+	return rows
+}
+
+// selectedBy returns a function that reports whether go test runs a test when it gets the arguments that .ci/packages prints.
+func selectedBy(t *testing.T, selection ...string) func(declaredTest) bool {
+	args, names := outputLines(t, ".ci/packages", selection...), regexp.MustCompile("")
+	if pattern, ok := strings.CutPrefix(args[0], "-run="); ok {
+		args, names = args[1:], regexp.MustCompile(pattern)
+	}
+	dirs := outputLines(t, "go", append([]string{"list", "-find", "-tags", "e2e,hosts", "-f", "{{.Dir}}"}, args...)...)
+	return func(d declaredTest) bool {
+		return slices.Contains(dirs, filepath.Dir(d.file)) && names.MatchString(d.name)
+	}
+}
+
+func TestEveryTestBelongsToATier(t *testing.T) {
+	inRace, inRest, inTagged, inHosts := selectedBy(t, "race"), selectedBy(t, "rest"), selectedBy(t, "tagged"), selectedBy(t, "hosts")
+	tests, suites := declaredTests(t), rowsOf(t, "chaos-tests")
+	for _, d := range tests {
+		race := d.compiledWith(t, "race") && inRace(d) && !d.costly
+		e2e := d.compiledWith(t, "e2e") && (inTagged(d) || inRest(d))
+		hosts := d.compiledWith(t, "hosts") && inHosts(d)
+		chaos := d.compiledWith(t, "chaos") && slices.ContainsFunc(suites, func(row []string) bool {
+			return row[1] == d.dir && regexp.MustCompile(row[2]).MatchString(d.name)
+		})
+		assert.True(t, race || e2e || hosts || chaos, "no tier runs %s of %s", d.name, d.dir)
+	}
+	scripts := strings.Join(outputLines(t, "cat", ".ci/chaos", ".ci/soak"), "\n")
+	for _, row := range suites {
+		assert.True(t, strings.Contains(scripts, "packages pattern "+row[0]+")"), "no script runs the suite %s", row[0])
+	}
+	for _, row := range rowsOf(t, "core-tests") {
+		exists := slices.ContainsFunc(tests, func(d declaredTest) bool { return d.dir == row[0] && d.name == row[1] && inTagged(d) })
+		assert.True(t, exists, ".ci/core-tests names %s, but %s has no such test with the tag e2e", row[1], row[0])
+	}
+}
+
+func TestEveryTestedPackageBelongsToAnArea(t *testing.T) {
+	selection := []string{"area"}
+	for _, row := range rowsOf(t, "areas") {
+		selection = append(selection, row[0])
+	}
+	inArea := selectedBy(t, selection...)
+	for _, d := range declaredTests(t) {
+		require.True(t, inArea(d) || !d.compiledWith(t, "e2e"), "add %s to .ci/areas", d.dir)
+	}
+}
