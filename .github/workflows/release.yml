@@ -1,4 +1,4 @@
-# Publishes the archives and packages of make dist for a tag such as v0.9.0, once the tests have passed.
+# Publishes the archives and packages of make dist for a tag such as v0.10.0, once make nightly and make vulncheck have passed on it.
 name: release
 on:
   push:
@@ -6,10 +6,10 @@ on:
 permissions:
   contents: read
 jobs:
-  test:
-    uses: ./.github/workflows/test.yml
+  nightly:
+    uses: ./.github/workflows/nightly.yml
   publish:
-    needs: test
+    needs: nightly
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     permissions:
@@ -20,7 +20,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true   # go.mod names the first patch, which lacks security fixes
           cache: false   # a release is built from the sources alone
       - run: make dist VERSION="${GITHUB_REF_NAME#v}"
       - env:

@@ -1,10 +1,9 @@
-# Runs the quick tests and the linters. The other tiers take hours or need root; docs/contributing.md describes them.
+# Runs the quick tests and the linters. nightly.yml runs the other tests.
 name: test
 on:
   push:
     branches: [main]
   pull_request:
-  workflow_call:
 permissions:
   contents: read
 jobs:
@@ -22,5 +21,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true   # go.mod names the first patch, which lacks security fixes
       - run: make ${{ matrix.target }}

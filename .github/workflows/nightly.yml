@@ -1,0 +1,45 @@
+# Runs make nightly and govulncheck each night, and before each release.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+  workflow_call:
+permissions:
+  contents: read
+jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    # The tests install Debian's packages, and create namespaces as root. Their containers cannot be stored on overlayfs.
+    container:
+      image: debian:12
+      options: --privileged --init --shm-size 2g --volume /tmp --volume /var/tmp --volume /var/lib/containers
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git npm procps sudo
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0   # the tests of upgrades build the released commits
+          persist-credentials: false
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true   # go.mod names the first patch, which lacks security fixes
+          cache: false   # no result may come from an earlier run
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make nightly
+  vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true   # go.mod names the first patch, which lacks security fixes
+      - run: make vulncheck
