@@ -2,10 +2,11 @@
 # They have no scripts and no units. A fleet runs its own copy of the binary, so a package neither starts, upgrades nor stops one.
 name: forgeyard
 version: ${VERSION}
+version_schema: none
 arch: ${ARCH}
 platform: linux
 section: admin
-maintainer: The Forgeyard project
+maintainer: ${MAINTAINER}
 homepage: https://github.com/forgeyard/forgeyard
 license: Apache-2.0
 description: |-
@@ -27,6 +28,8 @@ contents:
   - {src: completions/forgeyard.zsh, dst: /usr/share/zsh/site-functions/_forgeyard, packager: rpm}
   - {src: README.md, dst: /usr/share/doc/forgeyard/README.md}
   - {src: docs, dst: /usr/share/doc/forgeyard/docs, type: tree}
-  - {src: LICENSE, dst: /usr/share/doc/forgeyard/copyright, packager: deb}
+  - {src: ../copyright, dst: /usr/share/doc/forgeyard/copyright, packager: deb}
+  - {src: ../changelog.gz, dst: /usr/share/doc/forgeyard/changelog.gz, packager: deb}
+  - {src: ../lintian-overrides, dst: /usr/share/lintian/overrides/forgeyard, packager: deb}
   - {src: LICENSE, dst: /usr/share/doc/forgeyard/LICENSE, type: license, packager: rpm}
   - {src: licenses, dst: /usr/share/doc/forgeyard/licenses, type: tree}
