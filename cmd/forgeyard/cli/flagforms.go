@@ -25,6 +25,11 @@ func acceptUsualForms(c *cobra.Command) {
 			if f.DefValue == "0s" {
 				f.DefValue = "0" // or help would show it: pflag knows "0s" as zero only for its own type
 			}
+		case kind == "stringSlice":
+			f.Value = listFlag{f.Value}
+			if f.DefValue == "[]" {
+				f.DefValue = ""
+			}
 		case isPath && (kind == "string" || kind == "stringArray"):
 			f.Value = pathFlag{f.Value}
 			if f.DefValue == "[]" {
@@ -36,6 +41,22 @@ func acceptUsualForms(c *cobra.Command) {
 	for _, child := range c.Commands() {
 		acceptUsualForms(child)
 	}
+}
+
+// listFlag reads every line of a value, as in --allow "$(cat FILE)". By itself, pflag drops all lines but the first.
+type listFlag struct{ pflag.Value }
+
+func (f listFlag) Set(text string) error {
+	lines := strings.FieldsFunc(strings.TrimPrefix(text, "\ufeff"), func(r rune) bool { return r == '\n' || r == '\r' })
+	if len(lines) == 0 {
+		return f.Value.Set("")
+	}
+	for _, line := range lines {
+		if err := f.Value.Set(strings.TrimSpace(line)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type durationFlag struct{ pflag.Value }
