@@ -52,10 +52,28 @@ func (s Settings) checkAccess() error {
 	case len(a.User) > 128 || strings.Contains(a.User, ":") || strings.ContainsFunc(a.User, unicode.IsControl):
 		return errors.New("access.user: it may have up to 128 bytes, and no colon or control character")
 	}
-	if _, err := ParseRanges(a.Addresses); err != nil {
+	if err := checkRanges(a.Addresses); err != nil {
 		return fmt.Errorf("access.addresses: %w", err)
 	}
 	return nil
+}
+
+// checkRanges also refuses one address with a prefix so short that it must be a mistake for /32 or /128. ParseRanges accepts
+// that, because hosts must go on enforcing the rules that are stored.
+func checkRanges(entries []string) error {
+	const shortestPlausible = 8
+	ranges, err := ParseRanges(entries)
+	for _, r := range ranges {
+		if r.Bits() >= shortestPlausible || r == r.Masked() {
+			continue
+		}
+		admitted := "a large part of the internet"
+		if r.Bits() == 0 {
+			admitted = "everybody"
+		}
+		return fmt.Errorf("%s would admit %s; write %s for this one address, or %s if you mean that range", r, admitted, r.Addr(), r.Masked())
+	}
+	return err
 }
 
 // ParseRanges reads a list of up to 256 IP addresses and CIDR ranges.
@@ -99,7 +117,7 @@ func (r MaintenanceRequest) Validate() error {
 	case len(r.Reason) > 400 || strings.ContainsFunc(r.Reason, unicode.IsControl):
 		return errors.New("reason: write one line of up to 400 bytes")
 	}
-	if _, err := ParseRanges(r.Allow); err != nil {
+	if err := checkRanges(r.Allow); err != nil {
 		return fmt.Errorf("allow: %w", err)
 	}
 	return within("retry_after", r.RetryAfter, 24*time.Hour)

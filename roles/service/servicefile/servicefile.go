@@ -29,8 +29,8 @@ func ReadService(path string, r io.Reader, check func(model.Service) error) (mod
 
 // ReadEnvironment reads and checks an environment's settings; path is "-" for standard input.
 func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
-	kind := yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}
-	return readDocument(path, r, kind, checkAsWritten, model.Settings.Validate)
+	file, err := ReadEnvironmentFile(path, r)
+	return file.Settings, err
 }
 
 // readDocument lets prepare see the document as it is written, and check see it decoded.
@@ -70,7 +70,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 func checkAsWritten(environment *ron.Value) error {
 	for _, f := range environment.Fields {
 		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // an empty field would otherwise leave the site open
-			return f.Value.Errorf("access: write it like access: {password_secret: SITE_PASSWORD, addresses: [203.0.113.7]}")
+			return f.Value.Errorf("access: write it like access: {password_secret: SITE_PASSWORD, addresses: [203.0.113.7]}, or access: none to open the site")
 		}
 	}
 	return checkLimitsHaveProcesses(environment)

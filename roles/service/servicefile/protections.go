@@ -1,0 +1,79 @@
+// This file lists the settings that protect an environment, and reads the word with which a file removes one.
+
+package servicefile
+
+import (
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
+	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Protection is a setting that must not be lost merely because a file omits it.
+type Protection struct {
+	Field string // its path in the file, with dots between the levels
+	Loss  string // what happens without it
+	// IsSet reports whether the settings have it.
+	IsSet func(model.Settings) bool
+	// Copy copies it, or its absence, between settings.
+	Copy func(to *model.Settings, from model.Settings)
+}
+
+// Protections lists all protective settings.
+func Protections() []Protection {
+	return []Protection{{
+		Field: "access", Loss: "everybody may visit the site",
+		IsSet: func(s model.Settings) bool { return s.Access != nil },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Access = from.Access },
+	}, {
+		Field: "backup", Loss: "its data is no longer backed up",
+		IsSet: func(s model.Settings) bool { return s.Backup != nil },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Backup = from.Backup },
+	}, {
+		Field: "follow", Loss: "versions no longer come through the channel, with its gate and approvals",
+		IsSet: func(s model.Settings) bool { return s.Follow != "" },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Follow = from.Follow },
+	}}
+}
+
+// EnvironmentFile is the content of an environment's file.
+type EnvironmentFile struct {
+	Settings model.Settings
+	// Removes has the Field of each protection that the file sets to "none".
+	Removes []string
+}
+
+// ReadEnvironmentFile is like [ReadEnvironment], but distinguishes a protection that is set to "none" from one that is omitted.
+func ReadEnvironmentFile(path string, r io.Reader) (file EnvironmentFile, err error) {
+	kind := yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}
+	file.Settings, err = readDocument(path, r, kind, func(v *ron.Value) error {
+		for _, p := range Protections() {
+			if deleteIfNone(v, p.Field) {
+				file.Removes = append(file.Removes, p.Field)
+			}
+		}
+		return checkAsWritten(v)
+	}, model.Settings.Validate)
+	return file, err
+}
+
+// deleteIfNone deletes the field at a path if its value is "none", and reports whether it did.
+func deleteIfNone(v *ron.Value, path string) bool {
+	key, rest, nested := strings.Cut(path, ".")
+	i := slices.IndexFunc(v.Fields, func(f ron.Field) bool { return yamlfile.Key(f) == key })
+	if i < 0 {
+		return false
+	}
+	value := &v.Fields[i].Value
+	if nested {
+		return deleteIfNone(value, rest)
+	}
+	if value.Kind != ron.String || !strings.EqualFold(value.Text, "none") {
+		return false
+	}
+	v.Fields = slices.Delete(v.Fields, i, i+1)
+	return true
+}
