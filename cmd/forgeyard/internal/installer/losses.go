@@ -46,7 +46,9 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	commands, notes := plan.Losses(list.Environments, hosts)
 	outcome.Commands = commands
 	outcome.Notes = append(outcome.Notes, notes...)
-	return nil
+	rules, err := r.describeRules(ctx)
+	outcome.Notes = append(outcome.Notes, rules...)
+	return err
 }
 
 // formerName returns the name under which the fleet knows a replaced machine.

@@ -1,0 +1,67 @@
+// This file tells the operator who may visit each site after a restore.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// reportsWithin is how long a restore waits for the connected hosts to report their rules.
+const reportsWithin = 15 * time.Second
+
+var errNotReported = errors.New("a connected host has not reported its rules")
+
+// describeRules waits for the hosts' first reports, because the restored database has only those of the snapshot.
+func (r *Restore) describeRules(ctx context.Context) ([]string, error) {
+	var list service.EnvironmentList
+	err := poll(ctx, reportsWithin, func() (final bool, err error) {
+		list, err = call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
+		for _, e := range list.Environments {
+			if slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Present && slices.Contains(e.AwaitingRules, h.Name) }) {
+				return false, errNotReported
+			}
+		}
+		return false, err
+	})
+	if err != nil && !errors.Is(err, errNotReported) {
+		return nil, err
+	}
+	return ruleNotes(list.Environments), nil
+}
+
+// ruleNotes lists the newer rules that hosts have kept, and the rules of the snapshot, which are all that a new host gets.
+func ruleNotes(environments []service.Environment) (notes []string) {
+	var open, private []string
+	for _, e := range environments {
+		kept := map[service.Rule]bool{}
+		for _, k := range e.KeptRules {
+			state, fix := k.Explain(e.Name)
+			notes, kept[k.Rule] = append(notes, fmt.Sprintf("%s: %s; %s", e.Name, state, fix)), true
+		}
+		if e.Maintenance != nil && !kept[service.MaintenanceRule] {
+			notes = append(notes, fmt.Sprintf("%s is in maintenance, as it was at the snapshot; to end that: forgeyard env maintenance off %[1]s", e.Name))
+		}
+		switch s := e.Settings; {
+		case s.Access != nil:
+			private = append(private, e.Name)
+		case len(s.Domains) > 0 || s.Listen != "" && !service.ListensPrivately(s.Listen):
+			open = append(open, e.Name)
+		}
+	}
+	if len(open) > 0 {
+		notes = append(notes, "a new or replaced host lets everybody visit "+strings.Join(open, ", ")+
+			", as at the snapshot; if a site has become private since, apply its file again: forgeyard env set FILE")
+	}
+	if len(private) > 0 {
+		notes = append(notes, "a new or replaced host has the snapshot's access rule and password for "+strings.Join(private, ", ")+
+			"; repeat any later change of those")
+	}
+	return notes
+}
