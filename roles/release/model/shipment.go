@@ -5,6 +5,7 @@ package model
 import (
 	"regexp"
 	"strings"
+	"time"
 	"unicode"
 
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
@@ -64,6 +65,17 @@ type ShipmentPlan struct {
 
 	RolledBack *RolledBackVersion `json:"rolled_back,omitempty"` // set if the environment has rolled the given commit back
 	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or on their way, if they have a commit
+
+	// Images are those of the environment's stored rollouts. The one that first went live most recently comes first.
+	Images []DeployedImage `json:"images,omitempty"`
+}
+
+// DeployedImage is an image that has been live in an environment.
+type DeployedImage struct {
+	ID      string    `json:"id"`             // the ID of an uploaded image, or the name of one in a registry
+	Version string    `json:"version"`        // the last version that had it
+	Since   time.Time `json:"since"`          // when its first release was created
+	Live    bool      `json:"live,omitempty"` // whether it is live, or was until a stop
 }
 
 // RolledBackVersion is the last version of a commit that was live.

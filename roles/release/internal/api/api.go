@@ -29,6 +29,7 @@ const (
 // Database is the unfenced part of roles/store.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
+	Confirmation() func(context.Context) error
 }
 
 // Config is what the routes use.

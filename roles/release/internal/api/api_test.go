@@ -63,3 +63,8 @@ func TestAdmissionIsAskedOnceForEachPromotion(t *testing.T) {
 		Project: "app", Channel: "stable", Version: "1", Action: model.Promote, Files: []model.File{{Name: "app", Size: 1}}, RequestedBy: "anonymous",
 	}, asked[1])
 }
+
+// Confirmation succeeds at once, because the session's server has no standby.
+func (session) Confirmation() func(context.Context) error {
+	return func(context.Context) error { return nil }
+}

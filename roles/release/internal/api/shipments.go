@@ -86,7 +86,28 @@ SELECT version, commit FROM forge.releases WHERE project = $2 AND commit IS NOT 
   UNION ALL SELECT version FROM forge.channels WHERE project = $2 AND name = $3)
  ORDER BY ordinal DESC`
 
+// imagesSQL selects the images that have been live in environment $1.
+const imagesSQL = `
+SELECT image, (array_agg(version ORDER BY number DESC))[1], min(since), bool_or(id = (SELECT forge.last_served($1))) FROM (
+  SELECT r.id, r.version, r.number, coalesce(x.created_at, r.requested_at) AS since,
+         coalesce(x.image->>'id', CASE WHEN r.revision ? 'pull' THEN r.revision->'service'->>'image' END) AS image
+    FROM forge.rollouts r LEFT JOIN forge.releases x ON (x.project, x.version, x.ordinal) = (r.project, r.version, r.release_ordinal)
+   WHERE r.environment = $1 AND r.number IS NOT NULL AND r.ordinal > (SELECT since FROM forge.environments WHERE name = $1 AND NOT deleted)
+   ORDER BY r.number DESC LIMIT 1000) live
+ WHERE image IS NOT NULL GROUP BY image ORDER BY min(number) DESC`
+
+// planShipment answers only once PostgreSQL's synchronous standby has everything that is visible. A repeated job finds its
+// release by reading, and would otherwise report a release that a failover loses.
 func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, error) {
+	confirm := a.DB.Confirmation()
+	status, plan, err := a.readShipmentPlan(r)
+	if err == nil {
+		err = confirm(r.Context())
+	}
+	return status, plan, err
+}
+
+func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 	ctx, view := r.Context(), a.View()
 	project, channel, commit := r.PathValue("project"), r.URL.Query().Get("channel"), r.URL.Query().Get("commit")
 	environment := project + "/" + r.PathValue("environment")
@@ -121,6 +142,9 @@ func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, err
 	}
 	recent, err := a.recentFiles(ctx, project)
 	plan.Files, plan.Layers = slices.Collect(maps.Keys(recent.holders)), recent.layers
+	if err == nil {
+		err = a.DB.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &plan.Images, imagesSQL, environment) })
+	}
 	if err != nil || commit == "" {
 		return http.StatusOK, plan, err
 	}

@@ -60,6 +60,8 @@ type Shipment struct {
 	ImageFolder string
 	// Port is the port in a generated service's file.
 	Port int
+	// Implied is nil unless the image is named only by the service's file.
+	Implied *ImpliedImage
 
 	exposed   []int
 	platforms release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
@@ -172,6 +174,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if from.Generate {
 		return s.completeGenerated(text, from)
 	}
+	s.Implied = s.impliedImage(from, source)
 	return nil
 }
 

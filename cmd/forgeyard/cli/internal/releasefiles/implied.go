@@ -1,0 +1,58 @@
+// This file recognizes an old image that the command line has not asked for.
+
+package releasefiles
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// ImpliedImage is an image that only the service's file names.
+type ImpliedImage struct {
+	Source  string    // the value of --image that names it
+	Pulled  bool      // whether the hosts pull it from a registry
+	id      string    // as in model.DeployedImage
+	written time.Time // when its archive or layout was written, or else the file that has its name; zero if that is not known
+}
+
+// impliedImage returns nil if --image names the image, or if its ID is not known. source is where it was read from.
+func (s *Shipment) impliedImage(from Sources, source string) *ImpliedImage {
+	switch {
+	case from.Image != "":
+		return nil
+	case s.Pulled != "":
+		return &ImpliedImage{Source: s.Pulled, Pulled: true, id: s.Pulled, written: writtenAt(from.Service)}
+	case s.platforms == nil:
+		return nil
+	}
+	return &ImpliedImage{Source: source, id: s.platforms.ID().String(), written: writtenAt(source)}
+}
+
+func writtenAt(path string) time.Time {
+	info, err := os.Stat(path)
+	if err == nil && info.IsDir() {
+		info, err = os.Stat(filepath.Join(path, "index.json"))
+	}
+	if err != nil || info.ModTime().Unix() <= 1 { // Reproducible builds give their files the time 0 or 1.
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+// ReplacedBy returns the live version if its image is newer than this one, and otherwise "". The order of the deployments
+// decides. If they lack this image, as after its release was pruned, the time of its file decides.
+func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
+	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
+	if live < 0 {
+		return ""
+	}
+	own := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.ID == i.id })
+	if own > live || own < 0 && !i.written.IsZero() && i.written.Before(deployed[live].Since) {
+		return deployed[live].Version
+	}
+	return ""
+}
