@@ -5,6 +5,7 @@ package client
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -25,6 +26,11 @@ func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (servi
 	return post[service.Environment](ctx, c, v1("environments"), "", in)
 }
 
+// ReplaceEnvironment is like SetEnvironment, but also replaces an access rule that hosts have kept through a restore.
+func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
+	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true", "", in)
+}
+
 // DeleteEnvironment deletes a stopped environment.
 func (c *Client) DeleteEnvironment(ctx context.Context, name string) (service.Environment, error) {
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/delete", noFields{})
@@ -33,6 +39,12 @@ func (c *Client) DeleteEnvironment(ctx context.Context, name string) (service.En
 // BeginEnvironmentMaintenance makes the environment's hosts answer visitors with a maintenance page.
 func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error) {
 	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on", in)
+}
+
+// AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but a maintenance in progress keeps some of its settings.
+// keep has their names in the request's JSON.
+func (c *Client) AmendEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest, keep []string) (service.Environment, error) {
+	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on?"+query("keep", strings.Join(keep, ",")).Encode(), in)
 }
 
 // EndEnvironmentMaintenance lets visitors reach the environment's application again.

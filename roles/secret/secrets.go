@@ -72,7 +72,8 @@ func withoutQuotes(err error) error {
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
-       CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END,
+       CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END ||
+       CASE WHEN e.settings->'access'->>'password_secret' = s.name THEN ARRAY['` + model.UsedByAccess + `'] END,
        live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
   FROM forge.secrets s
   LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
@@ -215,6 +216,8 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 		}
 		switch users := strings.Join(doc.Secrets[i].UsedBy, ", "); users {
 		case "":
+		case model.UsedByAccess:
+			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; no password is accepted without it", name, users))
 		case usedByBackup:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; backups and restores fail without it", name, users))
 		default:

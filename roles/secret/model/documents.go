@@ -144,3 +144,6 @@ type Trust struct {
 	Trusted  bool     `json:"trusted"`
 	Warnings []string `json:"warnings"`
 }
+
+// UsedByAccess is the entry of Secret.UsedBy for the password of an environment's access rule.
+const UsedByAccess = "the access rule"

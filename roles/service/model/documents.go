@@ -263,6 +263,8 @@ type Environment struct {
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
 	// AwaitingRules lists the hosts that have not confirmed the last change of the access rule or of maintenance.
 	AwaitingRules []string `json:"awaiting_rules,omitempty"`
+	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains and certificates.
+	AwaitingDomains []string `json:"awaiting_domains,omitempty"`
 	// KeptRules lists the rules that hosts enforce in place of Settings.Access and Maintenance, after a restore of the database.
 	KeptRules []KeptRule `json:"kept_rules,omitempty"`
 	// PasswordMissing is true if the access rule names a secret that is not stored, so that no password is accepted.

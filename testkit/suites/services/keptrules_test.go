@@ -45,7 +45,14 @@ func TestHostsKeepNewerRulesThroughARestore(t *testing.T) {
 		admin.exits(0, "", "env", "maintenance", "off", production)
 		w.answers(http.StatusOK, "first password", w.Hosts...)
 		w.keep(1)
-		w.answers(http.StatusUnauthorized, "", w.Hosts...)
+
+		t.Log("a pipeline with an older file leaves it private too, and an operator can open it")
+		admin.exits(0, "keeping access", w.shipping(good, "--settings", w.settingsFile("env: {A: b}"))...)
+		w.answerNow(http.StatusUnauthorized, w.Hosts...)
+		admin.exits(0, "web1 keeps an access rule", "env", "status", production)
+		admin.exits(0, "everybody may visit", "env", "set", w.settingsFile("env: {A: b}", "access: none"))
+		w.answerNow(http.StatusOK, w.Hosts...)
+		w.keep(0)
 	})
 }
 
@@ -63,6 +70,8 @@ func TestRestoreBringsNoOldPasswordBack(t *testing.T) {
 
 		w.recoverDatabase(restore)
 		w.keep(2)
+		admin.exits(5, "brings back the password", "env", "set", w.settingsFile("access: {password_secret: PASSWORD}"))
+		admin.exits(5, "brings back the password", w.shipping(good, "--settings", w.settingsFile("access: {password_secret: PASSWORD, user: team}"))...)
 		w.answers(http.StatusUnauthorized, "leaked password", w.Hosts...)
 		w.answers(http.StatusServiceUnavailable, "second password", w.Hosts...)
 		admin.exits(0, "", "env", "maintenance", "off", production)

@@ -37,6 +37,7 @@ type pipeline struct {
 	uploaded int64
 	columns  int // of the terminal; 0: there is none
 	environ  []string
+	typed    string     // what a person types at a terminal; "" means that there is none
 	mu       sync.Mutex // files are uploaded concurrently
 }
 
@@ -72,7 +73,9 @@ func (p *pipeline) try(ctx context.Context, args ...string) (code int, out strin
 	for _, n := range p.w.Nodes {
 		args = append(args, "--endpoint", "http://"+n.Name)
 	}
-	code = cli.Run(ctx, cli.IO{In: strings.NewReader(""), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}, cli.Deps{Transport: p}, args)
+	streams := cli.IO{In: strings.NewReader(p.typed), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}
+	streams.InTTY, streams.OutTTY = p.typed != "", p.typed != ""
+	code = cli.Run(ctx, streams, cli.Deps{Transport: p}, args)
 	p.w.t.Logf("forgeyard %s: %d\n%s", strings.Join(args[:2], " "), code, &text)
 	return code, text.String()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/servicecmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
@@ -95,7 +96,8 @@ func (a *app) listCommand() *cobra.Command {
 
 func (a *app) removeCommand() *cobra.Command {
 	var in model.RemoveRequest
-	return scopeFlags(&cobra.Command{
+	var absent uint
+	c := scopeFlags(&cobra.Command{
 		Use: "remove NAME…", Short: "Remove secrets", Args: shell.Args(1, -1, "NAME…"),
 		Long:    "Remove secrets. A service that runs keeps its values, and a rollback returns to those that its revision had.",
 		Example: "  forgeyard secret remove NPM_TOKEN --repo acme/shop",
@@ -109,6 +111,10 @@ func (a *app) removeCommand() *cobra.Command {
 				return err
 			}
 			defer a.warn(change.Warnings)
+			if err := a.awaitPassword(c.Context(), change, absent); err != nil {
+				faultOf(err).Hint = "the hosts catch up when they connect; see: forgeyard env status " + in.Scope.Environment // A removal cannot be repeated.
+				return err
+			}
 			return a.Print(shell.Result{Doc: change, Names: namesOf(change.Secrets), Draw: func(p *shell.Painter) {
 				for _, s := range change.Secrets {
 					p.Line("removed %s", s.Name)
@@ -116,4 +122,5 @@ func (a *app) removeCommand() *cobra.Command {
 			}})
 		},
 	}, &in.Scope)
+	return servicecmd.AbsentFlag(c, &absent)
 }

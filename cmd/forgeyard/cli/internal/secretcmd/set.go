@@ -27,11 +27,12 @@ const maxInput = 1 << 20
 type storing struct {
 	scope   model.Scope
 	restart bool
+	absent  uint
 }
 
 func (s *storing) flags(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&s.restart, "restart", false, "apply it to the running service now, as env restart --wait does")
-	return scopeFlags(c, &s.scope)
+	return scopeFlags(servicecmd.AbsentFlag(c, &s.absent), &s.scope)
 }
 
 func (s *storing) check() error {
@@ -219,6 +220,9 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		}
 	}})
 	a.warn(change.Warnings)
+	if err == nil {
+		err = a.awaitPassword(c.Context(), change, s.absent)
+	}
 	switch waits := slices.ContainsFunc(change.Secrets, func(x model.Secret) bool { return x.Waits }); {
 	case err != nil:
 	case waits && s.restart:
@@ -231,6 +235,16 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
 	}
 	return err
+}
+
+// awaitPassword waits for the hosts if one of the secrets is the password of a site.
+func (a *app) awaitPassword(ctx context.Context, change model.Change, absent uint) error {
+	for _, x := range change.Secrets {
+		if slices.Contains(x.UsedBy, model.UsedByAccess) {
+			return servicecmd.AwaitPassword(ctx, a.App, x.Scope.Environment, absent)
+		}
+	}
+	return nil
 }
 
 // ReadVariables reads a .env file as secret import does.

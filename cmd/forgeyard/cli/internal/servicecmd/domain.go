@@ -112,9 +112,10 @@ func readPEM(path string) (string, error) {
 
 func (a *app) domainSetCommand() *cobra.Command {
 	var chain, key string
+	var absent uint
 	c := &cobra.Command{
 		Use: "set NAME --cert FILE --key FILE", Short: "Store a certificate for the domains with tls: own", Args: shell.Args(1, 1, "NAME"),
-		Long:    "NAME is a domain, or a wildcard that then serves every domain below it. Hosts switch to the certificate at once.",
+		Long:    "NAME is a domain, or a wildcard that then serves every domain below it. The command waits until the hosts serve the certificate.",
 		Example: "  forgeyard domain set '*.example.org' --cert fullchain.pem --key privkey.pem",
 		RunE: func(c *cobra.Command, given []string) error {
 			name, err := domainName(given[0])
@@ -133,6 +134,9 @@ func (a *app) domainSetCommand() *cobra.Command {
 				return err
 			}
 			l, err := shell.Call2(c.Context(), a.App, (*client.Client).SetCertificate, name, in)
+			if err == nil {
+				err = a.awaitCertificate(c.Context(), l.Domains, absent)
+			}
 			if err != nil {
 				return err
 			}
@@ -146,7 +150,7 @@ func (a *app) domainSetCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&chain, "cert", "", "PEM `file` with the certificate and its intermediates")
 	c.Flags().StringVar(&key, "key", "", "PEM `file` with its key (default: that of --cert)")
-	return c
+	return AbsentFlag(c, &absent)
 }
 
 func (a *app) domainRemoveCommand() *cobra.Command {

@@ -1,4 +1,4 @@
-// forgeyard env: the command group, and set, list, status, logs and delete.
+// forgeyard env: the command group, and list, status, logs and delete.
 
 package servicecmd
 
@@ -6,19 +6,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
 func (a *app) envCommand(read VariablesReader) *cobra.Command {
@@ -26,7 +23,7 @@ func (a *app) envCommand(read VariablesReader) *cobra.Command {
 		Use: "env", Short: "Deploy your applications, and back up and restore their data",
 		Long: "An environment is one project's service on the hosts that carry its labels.\nENV is PROJECT/NAME, such as shop/production.",
 	})
-	shell.Add(c, "Describe:", a.envSetCommand(), a.envDeleteCommand())
+	shell.Add(c, "Describe:", a.envSetCommand(), a.envSettingsCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
 		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
@@ -49,61 +46,6 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 	}
 }
 
-const environmentExample = `  name: shop/production
-  hosts: [env=production, role=web]  # a host must carry all these labels
-  domains: [shop.example.org]        # for an HTTP service, with HTTPS
-  listen: ":8080"                    # or a port of its own, or both
-  access: {password_secret: SITE_PW} # only visitors with that password
-  env: {LOG_LEVEL: info}
-  follow: shop/stable                # deploy what this channel publishes
-  rollout: {canary: 1, soak: 2m}     # the default is all at once
-  uses: {db: db/production}          # sets DB_HOST and DB_PORT
-  backup:                            # of its volumes, with restic
-    repository: s3:https://s3.example.org/backups/shop
-    keep: {daily: 30}
-    secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
-
-func (a *app) envSetCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
-		Long: "Store an environment's settings from a YAML file, or from standard input with -. " +
-			"A running service gets them with its next deployment, and its domains, access rule and backup at once. " +
-			"With an access rule, the command waits until every connected host has confirmed it.",
-		RunE: func(c *cobra.Command, given []string) error {
-			settings, err := a.readSettings(given[0])
-			if err != nil {
-				return err
-			}
-			e, err := shell.Call1(c.Context(), a.App, (*client.Client).SetEnvironment, settings)
-			if err != nil {
-				return err
-			}
-			if settings.Access != nil {
-				return a.printOnceEnforced(c.Context(), e)
-			}
-			return a.Print(environmentResult(e))
-		},
-	}
-}
-
-// readSettings reads an environment's file, or standard input for "-".
-func (a *app) readSettings(file string) (model.Settings, error) {
-	in := a.IO.In
-	if file != "-" {
-		f, err := os.Open(userinput.Path(file))
-		if err != nil {
-			return model.Settings{}, shell.Usagef("what a file holds: forgeyard env set --help", "the environment's file cannot be read: %s", err.Error())
-		}
-		defer f.Close()
-		in = f
-	}
-	settings, err := servicefile.ReadEnvironment(file, in)
-	if err != nil {
-		return settings, shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
-	}
-	return settings, nil
-}
-
 func (a *app) envDeleteCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
@@ -115,7 +57,7 @@ func (a *app) envDeleteCommand() *cobra.Command {
 			}
 			stay := volumesStay(e)
 			warning := strings.TrimSuffix("the hosts delete its revisions and its output; "+stay, "; ")
-			if err := a.Confirm(c.Context(), yes, warning, "Delete "+e.Name+"?"); err != nil {
+			if err := a.Confirm(c.Context(), yes, warning+whereItRuns(e), "Delete "+e.Name+"?"); err != nil {
 				return err
 			}
 			if e, err = shell.Call1(c.Context(), a.App, (*client.Client).DeleteEnvironment, name); err != nil {

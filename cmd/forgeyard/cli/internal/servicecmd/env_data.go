@@ -185,6 +185,9 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			"The old volumes are set aside. If a step fails, they serve again.",
 		Example: "  forgeyard env restore db/production --to 10.0.0.32\n  forgeyard env restore db/staging --from db/production",
 		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
+			if err := refuseEmpty(c, "to", "from", "version"); err != nil {
+				return err
+			}
 			in.Snapshot, in.To = shell.First(snapshot), hostName(in.To)
 			if err := in.Validate(); err != nil {
 				return err
@@ -194,7 +197,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 				which = "the snapshot " + in.Snapshot
 			}
 			warning := fmt.Sprintf("the data goes back to %s of %s; the present volumes are set aside", which, cmp.Or(in.From, name))
-			if err := a.Confirm(c.Context(), yes, warning, "Restore "+name+"?"); err != nil {
+			if err := a.confirmFor(c.Context(), name, yes, warning, "Restore "+name+"?"); err != nil {
 				return err
 			}
 			r, err := confirmingOldHome(c.Context(), a, yes, func(off bool) (model.Rollout, error) {
@@ -249,7 +252,7 @@ func (a *app) envHomeCommand() *cobra.Command {
 		RunE: withEnv(func(c *cobra.Command, name string, host []string) error {
 			ctx, in := c.Context(), model.HomeRequest{Host: hostName(host[0])}
 			warning := "nothing is copied, so the service starts on what " + in.Host + " has, or on empty volumes"
-			if err := a.Confirm(ctx, yes, warning, fmt.Sprintf("Make %s the home of %s?", in.Host, name)); err != nil {
+			if err := a.confirmFor(ctx, name, yes, warning, fmt.Sprintf("Make %s the home of %s?", in.Host, name)); err != nil {
 				return err
 			}
 			e, err := confirmingOldHome(ctx, a, yes, func(off bool) (model.Environment, error) {
@@ -258,6 +261,9 @@ func (a *app) envHomeCommand() *cobra.Command {
 			})
 			if err == nil {
 				e, err = a.awaitHome(ctx, e, in.Host)
+			}
+			if err == nil {
+				e, err = a.awaitServing(ctx, name, in.Host)
 			}
 			if err != nil {
 				return err
@@ -288,6 +294,27 @@ func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (
 		}
 	}
 	return e, nil
+}
+
+// awaitServing returns the environment once its new home runs the live version, if there is one to run.
+func (a *app) awaitServing(ctx context.Context, name, home string) (e model.Environment, err error) {
+	began := time.Now()
+	err = a.poll(ctx, name, func() (done bool, status string, err error) {
+		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || e.Live == nil || e.Live.Action == model.Stop {
+			return true, "", err
+		}
+		var h model.HostStatus
+		if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == home }); i >= 0 {
+			h = e.Hosts[i]
+		}
+		h.Current = h.Present && h.Healthy && (h.Current || h.Holds)
+		if h.Current || mayYetSwitch(model.Rollout{State: model.Live, Hosts: []model.HostStatus{h}}, time.Since(began)) {
+			return h.Current, "waiting for " + home + " to start the service", nil
+		}
+		return false, "", errNotSwitched.Because("%s is the home now, but does not serve: %s", home, cmp.Or(h.Problem, "it has not reported")).
+			Hinted("see: forgeyard env status %s", name)
+	})
+	return e, err
 }
 
 // dataFacts returns the lines of the status about volumes, the home and backups. d may be nil.

@@ -3,10 +3,8 @@
 package servicecmd
 
 import (
-	"context"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -17,11 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
-
-// rulesPatience is how long a command waits for the connected hosts to confirm an access rule or a change of maintenance.
-const rulesPatience = 30 * time.Second
 
 func (a *app) envMaintenanceCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
@@ -29,25 +23,28 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 		Long: "During maintenance all hosts answer visitors with 503 and a page. " +
 			"The processes keep running, and deployments, tasks and env exec work as usual.",
 	})
-	c.AddCommand(a.maintenanceOnCommand(), &cobra.Command{
+	var absent uint
+	c.AddCommand(a.maintenanceOnCommand(), AbsentFlag(&cobra.Command{
 		Use: "off ENV", Short: "Let visitors reach the application again", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).EndEnvironmentMaintenance, name)
 			if err != nil {
 				return err
 			}
-			return a.printOnceEnforced(c.Context(), e)
+			return a.printOnceEnforced(c.Context(), e, absent)
 		}),
-	})
+	}, &absent))
 	return c
 }
 
 func (a *app) maintenanceOnCommand() *cobra.Command {
 	var in model.MaintenanceRequest
 	var page string
+	var absent uint
 	c := &cobra.Command{
 		Use: "on ENV", Short: "Answer visitors with 503 and a maintenance page", Args: shell.Args(1, 1, "ENV"),
-		Long:    "Begin maintenance, and wait until every connected host has confirmed it. Repeating the command replaces the page and the addresses.",
+		Long: "Begin maintenance, and wait until every host has confirmed it. " +
+			"During a maintenance, a flag that is left out keeps its value, and \"\" removes the page, the addresses or the reason.",
 		Example: "  forgeyard env maintenance on shop/production --page back-soon.html",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
 			if in.Page, err = readPage(page); err != nil {
@@ -56,18 +53,24 @@ func (a *app) maintenanceOnCommand() *cobra.Command {
 			if err := in.Validate(); err != nil {
 				return shell.Usagef("nothing was changed", "--%s", strings.Replace(err.Error(), "retry_after", "retry-after", 1))
 			}
-			e, err := shell.Call2(c.Context(), a.App, (*client.Client).BeginEnvironmentMaintenance, name, in)
+			var keep []string
+			for _, flag := range []string{"page", "allow", "retry-after", "reason"} {
+				if !c.Flags().Changed(flag) {
+					keep = append(keep, strings.ReplaceAll(flag, "-", "_"))
+				}
+			}
+			e, err := shell.Call3(c.Context(), a.App, (*client.Client).AmendEnvironmentMaintenance, name, in, keep)
 			if err != nil {
 				return err
 			}
-			return a.printOnceEnforced(c.Context(), e)
+			return a.printOnceEnforced(c.Context(), e, absent)
 		}),
 	}
 	c.Flags().StringVar(&page, "page", "", "the HTML `file` that visitors get, with its styles and images inline")
 	c.Flags().StringSliceVar(&in.Allow, "allow", nil, "an IP `address` or CIDR range that still reaches the application; may be repeated")
 	c.Flags().DurationVar((*time.Duration)(&in.RetryAfter), "retry-after", model.DefaultRetryAfter, "when clients should try again")
 	c.Flags().StringVar(&in.Reason, "reason", "", "a `text` for the team; visitors do not see it")
-	return c
+	return AbsentFlag(c, &absent)
 }
 
 // readPage reads one byte more than a page may have, so that validation refuses a larger one.
@@ -85,26 +88,6 @@ func readPage(file string) (string, error) {
 		return string(text), err
 	}
 	return string(userinput.Text(text)), nil
-}
-
-// printOnceEnforced waits for the connected hosts, so that a script can rely on the change when the command has succeeded.
-func (a *app) printOnceEnforced(ctx context.Context, e model.Environment) (err error) {
-	awaited := func(h model.HostStatus) bool { return h.Present && slices.Contains(e.AwaitingRules, h.Name) }
-	for began := time.Now(); slices.ContainsFunc(e.Hosts, awaited); {
-		if time.Since(began) > rulesPatience {
-			return &shell.Refusal{
-				Message: "the change is stored, but it has not been confirmed by " + strings.Join(e.AwaitingRules, ", "),
-				Hint:    "see: forgeyard env status " + e.Name,
-			}
-		}
-		if err := backoff.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return err
-		}
-		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, e.Name); err != nil {
-			return err
-		}
-	}
-	return a.Print(environmentResult(e))
 }
 
 // maintenanceFacts come first in an environment's status.
@@ -128,6 +111,10 @@ func accessFacts(e model.Environment) (facts [][2]string) {
 				"password", "none is accepted until you store it: forgeyard secret set " + rule.PasswordSecret + " --env " + e.Name,
 			})
 		}
+	}
+	for _, kept := range e.KeptRules {
+		state, fix := kept.Explain(e.Name)
+		facts = append(facts, [2]string{"kept", state + "; " + fix})
 	}
 	if len(e.AwaitingRules) > 0 {
 		facts = append(facts, [2]string{"pending", "the last change of access or maintenance has not reached " + strings.Join(e.AwaitingRules, ", ")})

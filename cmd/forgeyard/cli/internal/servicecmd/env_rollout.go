@@ -38,6 +38,9 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 	var key string
 	var absent int
 	c.RunE = withEnv(func(c *cobra.Command, name string, version []string) error {
+		if err := refuseEmpty(c, "to"); err != nil {
+			return err
+		}
 		if len(version) > 0 {
 			in.Version = version[0]
 		}
@@ -96,12 +99,12 @@ func (a *app) envStopCommand() *cobra.Command {
 	c := a.rolloutCommand(model.Stop,
 		&cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: shell.Args(1, 1, "ENV")}, &model.RolloutRequest{})
 	request := c.RunE
-	c.RunE = func(c *cobra.Command, given []string) error {
-		if err := a.Confirm(c.Context(), yes, "the service stops on every host", "Stop "+given[0]+"?"); err != nil {
+	c.RunE = withEnv(func(c *cobra.Command, name string, _ []string) error {
+		if err := a.confirmFor(c.Context(), name, yes, "the service stops on every host", "Stop "+name+"?"); err != nil {
 			return err
 		}
-		return request(c, given)
-	}
+		return request(c, []string{name})
+	})
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	return c
 }

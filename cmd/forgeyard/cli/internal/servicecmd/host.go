@@ -88,7 +88,8 @@ func (a *app) hostListCommand() *cobra.Command {
 }
 
 func (a *app) hostLabelCommand() *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	c := &cobra.Command{
 		Use: "label HOST LABEL...", Short: "Give a host labels, or take them away", Args: shell.Args(2, 65, "HOST LABEL..."),
 		Long:    "KEY=VALUE sets a label, and KEY- removes it. A host starts the services whose labels it gains, and stops those whose labels it loses.",
 		Example: "  forgeyard host label web1 env=production role=web\n  forgeyard host label web1 role-",
@@ -101,6 +102,11 @@ func (a *app) hostLabelCommand() *cobra.Command {
 					in.Add = append(in.Add, label)
 				}
 			}
+			if !yes {
+				if err := a.confirmReplacedLabels(c.Context(), hostName(given[0]), in); err != nil {
+					return err
+				}
+			}
 			h, err := shell.Call2(c.Context(), a.App, (*client.Client).LabelHost, hostName(given[0]), in)
 			if err != nil {
 				return err
@@ -111,6 +117,8 @@ func (a *app) hostLabelCommand() *cobra.Command {
 			return a.Print(hostsResult(h, h))
 		},
 	}
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before a new value of a label stops an environment on its last host")
+	return c
 }
 
 func (a *app) hostRemoveCommand() *cobra.Command {
@@ -123,6 +131,10 @@ func (a *app) hostRemoveCommand() *cobra.Command {
 			}
 			return a.Print(shell.Result{Doc: h, Names: []string{"host/" + h.Name}, Draw: func(p *shell.Painter) {
 				p.Prose("%s is removed. If it connects again, it has no labels, and stops only the services whose home has moved.", h.Name)
+				if len(h.Environments) > 0 {
+					p.Prose("If it is only cut off, it still serves %s, and gets no new version, access rule or maintenance.",
+						strings.Join(h.Environments, ", "))
+				}
 			}})
 		},
 	}

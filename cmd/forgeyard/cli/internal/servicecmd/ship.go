@@ -12,12 +12,14 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -32,8 +34,10 @@ type shipper struct {
 	commit           *release.Commit // nil if it is not known
 	noDeploy         bool
 	absent           *int
-	domains          []string        // of --domain
-	fromFile         *model.Settings // nil without --settings
+	domains          []string                     // of --domain
+	fromFile         *servicefile.EnvironmentFile // nil without --settings
+	applied          model.Settings               // what the file has made of an existing environment
+	flags            *pflag.FlagSet               // for advice that repeats the command
 }
 
 func (a *app) shipCommand() *cobra.Command {
@@ -48,9 +52,11 @@ func (a *app) shipCommand() *cobra.Command {
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
 			"With --domain, an environment that does not exist is created on all hosts, and an image needs no service.yaml: " +
-			"its own command runs, and gets requests on its only exposed port. Only --settings changes an existing environment.\n\n" +
+			"its own command runs, and gets requests on its only exposed port. Only --settings changes an existing environment. " +
+			"It keeps each protection (" + fieldsOf(servicefile.Protections()) + ") that the file does not set to none.\n\n" +
 			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
-			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken. " +
+			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken, " +
+			"and an old image that only service.yaml names. " +
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
 			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
@@ -102,6 +108,7 @@ func (a *app) shipCommand() *cobra.Command {
 		}),
 	}
 	f := c.Flags()
+	s.flags = f
 	f.StringVar(&sources.Image, "image", "", "an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry")
 	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
@@ -128,7 +135,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 		return s.explainDenial(err)
 	}
 	s.project, s.channel = wanted.Project(), followedChannel(model.Environment{Settings: wanted.Settings})
-	if s.channel != "" && s.absent != nil {
+	if s.channel != "" && s.absent != nil && (s.fromFile == nil || !statesAccess(*s.fromFile)) {
 		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", s.environment)
 	}
 	if sources.Generate, err = s.mayGenerateService(ctx, sources, wanted.Settings, existing); err != nil {
@@ -140,6 +147,9 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	created, err := s.release(ctx, sources, wanted.Settings)
 	if err == nil && (existing == nil || s.fromFile != nil) {
 		err = s.applySettings(ctx, wanted)
+	}
+	if err == nil && s.fromFile != nil && s.fromFile.Settings.Access != nil {
+		err = s.awaitAccess(ctx, "nothing was deployed. The access rule")
 	}
 	if err != nil {
 		return s.explainDenial(err)
@@ -158,6 +168,11 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	}
 	if err := s.printWatched(c, r, func() error { return s.confirm(ctx) }); err != nil {
 		return err
+	}
+	if s.fromFile != nil && len(s.fromFile.Removes) > 0 {
+		if err := s.removeProtections(ctx); err != nil {
+			return err
+		}
 	}
 	if s.fromFile != nil && s.channel != "" {
 		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {

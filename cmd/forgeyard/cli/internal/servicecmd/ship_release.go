@@ -64,6 +64,9 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if err := shipment.Gather(ctx, s.App, from, to); err != nil {
 		return r, err
 	}
+	if err := s.checkImplied(shipment.Implied, plan.Images, from); err != nil {
+		return r, err
+	}
 	if from.Generate {
 		s.progress("there is no service.yaml, so the image's own command runs, and gets requests on its port %d", shipment.Port)
 	}
@@ -109,6 +112,11 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 	if !shipment.Matches(r) {
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
+	}
+	if s.noDeploy { // No write follows, and only the plan shows that the release has reached PostgreSQL's standby.
+		if _, err := s.readPlan(ctx); err != nil {
+			return r, err
+		}
 	}
 	s.progress("release %s %s exists already", s.project, s.version)
 	if shipment.Pulled != "" {

@@ -36,8 +36,8 @@ func (s *shipper) readSettingsFile(file string) error {
 	if err != nil {
 		return err
 	}
-	if settings.Name != s.environment {
-		return shell.Usagef("name the file of "+s.environment, "--settings: %s describes %s", file, settings.Name)
+	if settings.Settings.Name != s.environment {
+		return shell.Usagef("name the file of "+s.environment, "--settings: %s describes %s", file, settings.Settings.Name)
 	}
 	s.fromFile = &settings
 	return nil
@@ -47,7 +47,8 @@ func (s *shipper) readSettingsFile(file string) error {
 func (s *shipper) wantedSettings(ctx context.Context, existing *model.Environment) (target, error) {
 	switch {
 	case s.fromFile != nil:
-		return target{Settings: *s.fromFile}, nil
+		settings, err := s.protectedSettings(existing)
+		return target{Settings: settings}, err
 	case existing != nil:
 		return target{Settings: existing.Settings}, s.checkHasDomains(existing.Settings)
 	}
@@ -73,8 +74,8 @@ func (s *shipper) checkHasDomains(settings model.Settings) error {
 		if !slices.Contains(settings.Domains, name) {
 			return &shell.Refusal{
 				Message: fmt.Sprintf("%s exists without the domain %s, and --domain changes no environment", s.environment, name),
-				Hint: "list the domain in the environment's file, and ship with --settings FILE instead. If you have no such file, write one: " +
-					"forgeyard recipe app " + s.environment + " --domain " + name + " --port NUMBER",
+				Hint: "list the domain in the environment's file, and ship with --settings FILE instead. If you have no such file, this prints one: " +
+					"forgeyard env settings " + s.environment,
 			}
 		}
 	}
@@ -119,11 +120,25 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 	}
 	done := fmt.Sprintf("created %s on the hosts with %s", s.environment, strings.Join(t.Hosts, ", "))
 	if existing != nil {
-		changed := changedFields(existing.Settings, t.Settings)
-		if s.fromFile == nil || len(changed) == 0 {
+		if s.fromFile == nil {
 			return s.checkHasDomains(existing.Settings)
 		}
-		done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
+		if t.Settings, err = s.protectedSettings(existing); err != nil {
+			return err
+		}
+		s.applied, s.channel = t.Settings, followedChannel(model.Environment{Settings: t.Settings})
+		removes := s.announceProtections(*existing)
+		oldPassword := oldPasswordWarning(*existing, t.Access)
+		switch changed := changedFields(existing.Settings, t.Settings); {
+		case oldPassword != "" && slices.Contains(changed, string(model.AccessRule)):
+			return &shell.Refusal{Message: oldPassword, Hint: "if it has not changed, apply the file once: forgeyard env set FILE --keep-protections --yes"}
+		case len(changed) > 0:
+			done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
+		case removes: // Storing the same settings finds a missing permission before anything is deployed.
+			done = ""
+		default:
+			return nil
+		}
 	}
 	if err := s.recheckCommit(ctx); err != nil {
 		return err
@@ -138,7 +153,7 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 			refusal.Problem.Hint = "let an admin run this command once"
 		}
 	}
-	if err == nil {
+	if err == nil && done != "" {
 		s.progress("%s", done)
 	}
 	return err

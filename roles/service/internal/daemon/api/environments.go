@@ -64,7 +64,11 @@ func (p place) document() model.Environment {
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
 	doc.Maintenance = p.Maintenance
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
+	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {
+		if r := p.Reports[h.Name]; p.Member(h) && r.Serving != "" && r.Domains != domains {
+			doc.AwaitingDomains = append(doc.AwaitingDomains, h.Name)
+		}
 		doc.KeptRules = append(doc.KeptRules, p.KeptRules(h.Name)...)
 		if p.AwaitsRules(h, p.Generation) {
 			doc.AwaitingRules = append(doc.AwaitingRules, h.Name)

@@ -26,6 +26,7 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 			Audit: "env.maintenance.on", Handler: access.JSON(a.beginMaintenance),
 			Doc: &access.Doc{
 				Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc,
+				Parameters: []access.Parameter{access.Query[string]("keep", "The fields, separated by commas, that a maintenance in progress keeps.")},
 			},
 		},
 		{
@@ -68,7 +69,7 @@ SELECT gen_random_uuid(), jsonb_build_object('kind', $2::text, 'project', split_
 const beginMaintenanceSQL = `
 WITH old AS (SELECT name, maintenance FROM forge.environments WHERE name = $1 AND NOT deleted FOR NO KEY UPDATE),
 changed AS (
-  UPDATE forge.environments e SET maintenance_page = nullif($5::text, ''),
+  UPDATE forge.environments e SET maintenance_page = CASE WHEN $4::jsonb ? 'page_digest' THEN coalesce(nullif($5::text, ''), e.maintenance_page) END,
          maintenance = $4::jsonb || jsonb_build_object('since', coalesce(old.maintenance->'since', to_jsonb(coordination.clock())))
     FROM old WHERE e.name = old.name RETURNING e.name, old.maintenance IS NULL AS began)` + announceSQL + ` WHERE began`
 
@@ -102,11 +103,35 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	if in.Page != "" {
 		m.PageDigest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(in.Page)))
 	}
+	if err := keepFields(&m, p.Maintenance, r.URL.Query().Get("keep")); err != nil {
+		return 0, model.Environment{}, err
+	}
 	cause := strings.TrimSuffix("begun by "+m.By+": "+m.Reason, ": ")
 	if _, err := a.Store.Exec(r.Context(), beginMaintenanceSQL, p.Name, "maintenance.began", cause, m, in.Page); err != nil {
 		return 0, model.Environment{}, err
 	}
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
+}
+
+// keepFields copies the named fields from the maintenance in progress, which may be nil.
+func keepFields(m, inProgress *model.Maintenance, fields string) error {
+	from := cmp.Or(inProgress, m)
+	for field := range strings.SplitSeq(fields, ",") {
+		switch field {
+		case "":
+		case "page":
+			m.PageDigest = cmp.Or(m.PageDigest, from.PageDigest)
+		case "allow":
+			m.Allow = from.Allow
+		case "retry_after":
+			m.RetryAfter = from.RetryAfter
+		case "reason":
+			m.Reason = from.Reason
+		default:
+			return model.ErrInvalid.Because("keep: %.40q is not page, allow, retry_after or reason", field)
+		}
+	}
+	return nil
 }
 
 func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {

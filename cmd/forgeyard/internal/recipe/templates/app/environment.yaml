@@ -1,4 +1,7 @@
-# Where the application runs. Keep this file in Git, and apply it with: forgeyard ship {{.Environment}} --settings {{.SettingsFile}}
+# Where the application runs. Keep this file in Git. To apply a change to the version that is live:
+#   forgeyard env set {{.SettingsFile}} --keep-protections && forgeyard env deploy {{.Environment}} --wait-for-watch
+# To apply it together with a new image:
+#   forgeyard ship {{.Environment}} --settings {{.SettingsFile}} --image IMAGE
 
 name: {{.Environment}}
 

@@ -1,6 +1,7 @@
 # How the application runs. Keep this file in Git; forgeyard ship puts it into each release.
 
 # An archive beside this file, or a registry's name. The flag --image of ship takes precedence.
+# Without that flag, ship refuses this image once a newer one is live.
 image: {{printf "%q" .Image}}
 
 {{if .Port -}}

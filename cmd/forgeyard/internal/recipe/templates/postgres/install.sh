@@ -18,7 +18,7 @@ fail() {
 forgeyard env status $application >/dev/null || fail "create $application first, with forgeyard ship or forgeyard env set; nothing was changed"
 
 echo "== storing the settings and the secrets of $database"
-forgeyard env set "$here/environment.yaml" >/dev/null
+forgeyard env set "$here/environment.yaml" --keep-protections >/dev/null
 stored=$(forgeyard secret list --env $database -o name 2>&1) || fail "the secrets of $database cannot be listed: $stored"
 
 if [ -z "$keys" ] && grep -q '^backup:' "$here/environment.yaml" && ! grep -qx secret/RESTIC_PASSWORD <<<"$stored"; then

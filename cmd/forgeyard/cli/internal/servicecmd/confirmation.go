@@ -1,0 +1,118 @@
+// This file waits until the hosts have confirmed a change that needs no rollout: a rule, a password or a certificate.
+
+package servicecmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// confirmationPatience is how long a connected host may take to confirm a change.
+const confirmationPatience = 30 * time.Second
+
+var errUnconfirmed = &access.Fault{Code: "FY-SVC-015", Message: "the change is stored, but a host has not confirmed it"}
+
+// AbsentFlag adds --absent to a command that waits for the hosts' confirmation.
+func AbsentFlag(c *cobra.Command, allowed *uint) *cobra.Command {
+	c.Flags().UintVar(allowed, "absent", 0, "succeed although this `number` of absent hosts have not confirmed the change")
+	return c
+}
+
+// awaitConfirmation reads an environment until pending names no host, apart from the allowed number of absent ones.
+// change names what the hosts must confirm.
+func (a *app) awaitConfirmation(
+	ctx context.Context, name, change string, allowed uint, pending func(model.Environment) []string,
+) (e model.Environment, err error) {
+	began := time.Now()
+	err = a.poll(ctx, name, func() (done bool, status string, err error) {
+		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil {
+			return false, "", err
+		}
+		connected, absent := splitByPresence(e, pending(e))
+		switch waited := time.Since(began); {
+		case len(connected) == 0 && uint(len(absent)) <= allowed:
+			a.NoteNames("warning: these absent hosts may serve visitors as before until they connect again: %s", absent)
+			return true, "", nil
+		case len(connected) == 0 && waited > absentPatience:
+			return false, "", errUnconfirmed.Because("%s is stored, but these hosts are absent, and may serve visitors as before: %s",
+				change, strings.Join(absent, ", ")).
+				Hinted("they get it when they connect again; if no visitor reaches them, repeat the command with --absent %d", len(absent))
+		case waited > confirmationPatience:
+			return false, "", errUnconfirmed.Because("%s is stored, but it has not been confirmed by %s", change, strings.Join(pending(e), ", ")).
+				Hinted("see: forgeyard env status %s", name)
+		case len(connected) == 0:
+			status = fmt.Sprintf("waiting for %s to connect", strings.Join(absent, ", "))
+		}
+		return false, status, nil
+	})
+	return e, err
+}
+
+func splitByPresence(e model.Environment, hosts []string) (connected, absent []string) {
+	for _, name := range hosts {
+		if slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present }) {
+			connected = append(connected, name)
+		} else {
+			absent = append(absent, name)
+		}
+	}
+	return connected, absent
+}
+
+func awaitingRules(e model.Environment) []string { return e.AwaitingRules }
+
+// printOnceEnforced waits for the hosts, so that a script can rely on a change of the rules when the command has succeeded.
+func (a *app) printOnceEnforced(ctx context.Context, e model.Environment, absent uint) (err error) {
+	if len(e.AwaitingRules) > 0 {
+		if e, err = a.awaitConfirmation(ctx, e.Name, "the change", absent, awaitingRules); err != nil {
+			return err
+		}
+	}
+	return a.Print(environmentResult(e))
+}
+
+// AwaitPassword waits until the hosts of an environment enforce the stored password of its access rule.
+func AwaitPassword(ctx context.Context, invocation *shell.App, environment string, absent uint) error {
+	a := &app{invocation}
+	e, err := a.awaitConfirmation(ctx, environment, "the change of the site's password", absent, awaitingRules)
+	if refusedAs(err, access.ErrDenied) {
+		a.Note("warning: without the permission %s, this command cannot wait for the hosts to confirm the password", limited(access.EnvRead, environment))
+		return nil
+	}
+	a.warnOfKeptRules(e)
+	return err
+}
+
+func (a *app) warnOfKeptRules(e model.Environment) {
+	for _, kept := range e.KeptRules {
+		state, fix := kept.Explain(e.Name)
+		a.Note("warning: %s; %s", state, fix)
+	}
+}
+
+// awaitCertificate waits until the hosts serve the stored certificate of each domain, and updates the domains' states.
+func (a *app) awaitCertificate(ctx context.Context, domains []model.Domain, absent uint) error {
+	for i, d := range domains {
+		if d.Environment == "" { // No environment uses the certificate yet.
+			continue
+		}
+		e, err := a.awaitConfirmation(ctx, d.Environment, "the certificate", absent, func(e model.Environment) []string { return e.AwaitingDomains })
+		if err != nil {
+			return err
+		}
+		if j := slices.IndexFunc(e.Domains, func(now model.Domain) bool { return now.Name == d.Name }); j >= 0 {
+			domains[i] = e.Domains[j]
+		}
+	}
+	return nil
+}

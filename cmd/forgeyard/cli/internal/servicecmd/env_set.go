@@ -1,0 +1,154 @@
+// This file implements forgeyard env set and env settings.
+
+package servicecmd
+
+import (
+	"context"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+const environmentExample = `  name: shop/production
+  hosts: [env=production, role=web]  # a host must carry all these labels
+  domains: [shop.example.org]        # for an HTTP service, with HTTPS
+  listen: ":8080"                    # or a port of its own, or both
+  access: {password_secret: SITE_PW} # only visitors with that password
+  env: {LOG_LEVEL: info}
+  follow: shop/stable                # deploy what this channel publishes
+  rollout: {canary: 1, soak: 2m}     # the default is all at once
+  uses: {db: db/production}          # sets DB_HOST and DB_PORT
+  backup:                            # of its volumes, with restic
+    repository: s3:https://s3.example.org/backups/shop
+    keep: {daily: 30}
+    secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
+
+// settingsSetter has the flags of env set.
+type settingsSetter struct {
+	*app
+	yes, keep bool
+	absent    uint
+}
+
+func (a *app) envSetCommand() *cobra.Command {
+	s := settingsSetter{app: a}
+	c := &cobra.Command{
+		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
+		Long: "Replace an environment's settings by those of a YAML file, or of standard input with -. " +
+			"A running service gets them with its next deployment, and its domains, access rule and backup at once. " +
+			"The command waits until every host has confirmed an access rule or its removal.\n\n" +
+			"It names each protection (" + fieldsOf(servicefile.Protections()) + ") that it removes. " +
+			"In a terminal it asks first, unless the file sets that field to none.",
+		RunE: func(c *cobra.Command, given []string) error {
+			file, err := a.readSettings(given[0])
+			if err != nil {
+				return err
+			}
+			return s.set(c.Context(), file)
+		},
+	}
+	c.Flags().BoolVar(&s.keep, "keep-protections", false, "keep the protections that the file omits, as ship --settings does")
+	c.Flags().BoolVarP(&s.yes, "yes", "y", false, "do not ask")
+	return AbsentFlag(c, &s.absent)
+}
+
+func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFile) error {
+	before, err := s.readBefore(ctx, file.Settings.Name)
+	if err != nil {
+		return err
+	}
+	settings := file.Settings
+	omitted, removed := missingProtections(file, before)
+	if s.keep {
+		if settings, err = withProtections(settings, before.Settings, omitted); err != nil {
+			return err
+		}
+		s.noteKept(omitted)
+		omitted = nil
+	}
+	for _, p := range slices.Concat(omitted, removed) {
+		s.Note("warning: this removes %s from %s, so %s", p.Field, settings.Name, p.Loss)
+	}
+	if len(omitted) > 0 && s.IO.InTTY && s.IO.OutTTY && !s.NoInput {
+		danger := "the file omits " + fieldsOf(omitted) + ", which --keep-protections would keep" + whereItRuns(before)
+		if err := s.Confirm(ctx, s.yes, danger, "Remove "+fieldsOf(omitted)+"?"); err != nil {
+			return err
+		}
+	}
+	if warning := oldPasswordWarning(before, file.Settings.Access); warning != "" {
+		if err := s.Confirm(ctx, s.yes, warning, "Is the backup's password still right?"); err != nil {
+			return err
+		}
+	}
+	store := (*client.Client).SetEnvironment
+	replacesKept := hostsKeepAccess(before) && (!s.keep || statesAccess(file))
+	if replacesKept {
+		store = (*client.Client).ReplaceEnvironment
+	}
+	e, err := shell.Call1(ctx, s.App, store, settings)
+	if err != nil {
+		return err
+	}
+	if statesAccess(file) || before.Settings.Access != nil || replacesKept {
+		return s.printOnceEnforced(ctx, e, s.absent)
+	}
+	return s.Print(environmentResult(e))
+}
+
+// readBefore returns the zero value for a new environment. Unless protections must be kept, it does so too if the caller may
+// not read the environment or if its row is damaged, because env set is the way to repair that.
+func (s *settingsSetter) readBefore(ctx context.Context, name string) (model.Environment, error) {
+	e, err := shell.Call1(ctx, s.App, (*client.Client).Environment, name)
+	switch {
+	case refusedAs(err, model.ErrNoEnvironment):
+		return model.Environment{}, nil
+	case !s.keep && (refusedAs(err, access.ErrDenied) || refusedAs(err, model.ErrState)):
+		s.Note("warning: the present settings cannot be read, so any protection that the file omits is removed")
+		return model.Environment{}, nil
+	}
+	return e, err
+}
+
+// readSettings reads an environment's file, or standard input for "-".
+func (a *app) readSettings(file string) (servicefile.EnvironmentFile, error) {
+	in := a.IO.In
+	if file != "-" {
+		f, err := os.Open(userinput.Path(file))
+		if err != nil {
+			return servicefile.EnvironmentFile{}, shell.Usagef("what a file holds: forgeyard env set --help", "the environment's file cannot be read: %s", err.Error())
+		}
+		defer f.Close()
+		in = f
+	}
+	settings, err := servicefile.ReadEnvironmentFile(file, in)
+	if err != nil {
+		return settings, shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
+	}
+	return settings, nil
+}
+
+func (a *app) envSettingsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "settings ENV", Short: "Print an environment's settings as a file for env set", Args: shell.Args(1, 1, "ENV"),
+		Example: "  forgeyard env settings shop/production > production.yaml",
+		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			e, err := shell.Call1(c.Context(), a.App, (*client.Client).Environment, name)
+			if err != nil {
+				return err
+			}
+			a.warnOfKeptRules(e)
+			if a.Structured() || a.Format == shell.FormatName {
+				return a.Print(shell.Result{Doc: e.Settings, Names: []string{"environment/" + name}})
+			}
+			return shell.WriteYAML(a.IO.Out, e.Settings)
+		}),
+	}
+}

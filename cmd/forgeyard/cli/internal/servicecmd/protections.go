@@ -1,0 +1,83 @@
+// This file compares the protective settings of an environment with those of a file.
+
+package servicecmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// missingProtections returns the protections that an environment has and a file lacks: those that the file does not mention,
+// and those that it sets to "none". An access rule that only the hosts have, after a restore, counts too.
+func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (omitted, removed []servicefile.Protection) {
+	if slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule && k.On }) {
+		e.Settings.Access = &model.Access{}
+	}
+	for _, p := range servicefile.Protections() {
+		switch {
+		case !p.IsSet(e.Settings) || p.IsSet(file.Settings):
+		case slices.Contains(file.Removes, p.Field):
+			removed = append(removed, p)
+		default:
+			omitted = append(omitted, p)
+		}
+	}
+	return omitted, removed
+}
+
+// withProtections adds some protections of the stored settings to those of a file, and refuses a result that is invalid.
+func withProtections(settings, stored model.Settings, kept []servicefile.Protection) (model.Settings, error) {
+	for _, p := range kept {
+		p.Copy(&settings, stored)
+	}
+	if err := settings.Validate(); err != nil {
+		return settings, &shell.Refusal{
+			Message: fmt.Sprintf("the file does not fit the protections that %s has (%s), so no setting was changed: %v", stored.Name, fieldsOf(kept), err),
+			Hint:    "compare it with the stored settings: forgeyard env settings " + stored.Name,
+		}
+	}
+	return settings, nil
+}
+
+func (a *app) noteKept(omitted []servicefile.Protection) {
+	for _, p := range omitted {
+		a.Note("keeping %s, which the file omits; to remove it, set it to none there", p.Field)
+	}
+}
+
+func fieldsOf(protections []servicefile.Protection) string {
+	var fields []string
+	for _, p := range protections {
+		fields = append(fields, p.Field)
+	}
+	return strings.Join(fields, ", ")
+}
+
+func removesAccess(file servicefile.EnvironmentFile) bool {
+	return slices.Contains(file.Removes, string(model.AccessRule))
+}
+
+func statesAccess(file servicefile.EnvironmentFile) bool {
+	return file.Settings.Access != nil || removesAccess(file)
+}
+
+// hostsKeepAccess reports whether a host has a newer access rule than a restored database.
+func hostsKeepAccess(e model.Environment) bool {
+	return slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule })
+}
+
+// oldPasswordWarning returns a warning if a rule would replace one that hosts have kept through a restore, and would bring
+// the backup's password with it. Otherwise it returns "".
+func oldPasswordWarning(e model.Environment, rule *model.Access) string {
+	stored := e.Settings.Access
+	if !hostsKeepAccess(e) || e.PasswordMissing || rule == nil || stored == nil || rule.PasswordSecret == "" || rule.PasswordSecret != stored.PasswordSecret {
+		return ""
+	}
+	return fmt.Sprintf("this brings back the password of the restored backup; if that has changed since, first run: forgeyard secret set %s --env %s",
+		rule.PasswordSecret, e.Name)
+}

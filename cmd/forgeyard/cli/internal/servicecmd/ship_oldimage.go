@@ -1,0 +1,61 @@
+// This file keeps forgeyard ship from going back to an old image that the command line does not name.
+
+package servicecmd
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image of service.yaml is older than the live one"}
+
+// checkImplied refuses an image that is older than the live one, and names the two commands that the user may have meant.
+func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {
+	if image == nil || s.noDeploy {
+		return nil
+	}
+	live := image.ReplacedBy(deployed)
+	if live == "" {
+		return nil
+	}
+	ship := s.commandLine(from)
+	forward := "to ship a newer image: " + ship + " --image IMAGE"
+	if s.fromFile != nil {
+		forward = fmt.Sprintf("to apply only the settings: forgeyard env set %s --keep-protections && forgeyard env deploy %s --wait-for-watch",
+			s.flagValue("settings"), s.environment)
+	}
+	back := ship + " --image " + render.Path(image.Source)
+	if image.Pulled && from.From == "" { // After --image, a short name would mean a local image.
+		back += " --from " + string(releasefiles.Registry)
+	}
+	return errOldImage.Because("the service's file names %s, which is older than the image of version %s in %s; nothing was changed\n"+
+		"  %s\n  to go back to the old image: %s", image.Source, live, s.environment, forward, back).Hinted("run the command that you have meant")
+}
+
+// commandLine returns this command with the flags that decide what it ships.
+func (s *shipper) commandLine(from releasefiles.Sources) string {
+	words := []string{"forgeyard ship", s.environment}
+	for _, name := range []string{"service", "settings", "from", "version", "commit", "absent"} {
+		if s.flags.Changed(name) {
+			words = append(words, "--"+name, s.flagValue(name))
+		}
+	}
+	for _, file := range from.Files {
+		words = append(words, "--file", render.Path(file))
+	}
+	return strings.Join(words, " ")
+}
+
+// flagValue returns a flag's value as one word of a shell.
+func (s *shipper) flagValue(name string) string {
+	value := s.flags.Lookup(name).Value.String()
+	if value == "-" { // It means standard input.
+		return value
+	}
+	return render.Path(value)
+}

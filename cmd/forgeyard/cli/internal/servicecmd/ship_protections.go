@@ -1,0 +1,77 @@
+// This file orders the changes of protections in forgeyard ship --settings. A new protection is in force before the version
+// is deployed, and one that the file removes stays until the version has passed its watch.
+
+package servicecmd
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// protectedSettings returns the file's settings together with all protections of the environment, which may be nil.
+func (s *shipper) protectedSettings(existing *model.Environment) (model.Settings, error) {
+	if existing == nil {
+		return s.fromFile.Settings, nil
+	}
+	return withProtections(s.fromFile.Settings, existing.Settings, slices.Concat(missingProtections(*s.fromFile, *existing)))
+}
+
+// announceProtections says what becomes of the protections that the file lacks, and reports whether it removes any.
+func (s *shipper) announceProtections(existing model.Environment) (removes bool) {
+	omitted, removed := missingProtections(*s.fromFile, existing)
+	s.noteKept(omitted)
+	if len(removed) > 0 {
+		s.progress("keeping %s until this version has passed its watch", fieldsOf(removed))
+	}
+	return len(removed) > 0
+}
+
+// awaitAccess waits until the hosts have confirmed the stored access rule. change names it in an error.
+func (s *shipper) awaitAccess(ctx context.Context, change string) error {
+	var absent uint
+	if s.absent != nil {
+		absent = uint(*s.absent)
+	}
+	e, err := s.awaitConfirmation(ctx, s.environment, change, absent, awaitingRules)
+	s.warnOfKeptRules(e)
+	if e.PasswordMissing {
+		s.Note("warning: no password is accepted until you store it: forgeyard secret set %s --env %s", e.Settings.Access.PasswordSecret, e.Name)
+	}
+	return err
+}
+
+// removeProtections removes the protections that the file sets to "none". It leaves them if somebody has changed the
+// environment during the rollout, because that change is newer than the file.
+func (s *shipper) removeProtections(ctx context.Context) error {
+	var e model.Environment
+	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {
+		return err
+	}
+	if _, removed := missingProtections(*s.fromFile, e); len(removed) > 0 {
+		if e.Live == nil || e.Live.Version != s.version || len(changedFields(s.applied, e.Settings)) > 0 {
+			return model.ErrState.Because("%s went live, but %s was changed meanwhile, so it keeps %s", s.version, e.Name, fieldsOf(removed)).
+				Hinted("see: forgeyard env settings %s", e.Name)
+		}
+		for _, p := range removed {
+			p.Copy(&e.Settings, model.Settings{})
+		}
+		store := (*client.Client).SetEnvironment
+		if removesAccess(*s.fromFile) {
+			store = (*client.Client).ReplaceEnvironment
+		}
+		if err := s.persist(ctx, func() error { _, err := shell.Call1(ctx, s.App, store, e.Settings); return err }); err != nil {
+			return err
+		}
+		for _, p := range removed {
+			s.Note("removed %s from %s, so %s", p.Field, e.Name, p.Loss)
+		}
+	}
+	if !removesAccess(*s.fromFile) {
+		return nil
+	}
+	return s.awaitAccess(ctx, "the version is live. The removal of the access rule")
+}

@@ -1,0 +1,171 @@
+// This file tests that no omission removes a protection, and that a command succeeds only once the hosts have confirmed it.
+
+package services
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+const officeOnly = "access: {addresses: [203.0.113.7]}"
+
+func (w *world) fileWith(text string) string {
+	file := filepath.Join(w.t.TempDir(), "file")
+	require.NoError(w.t, os.WriteFile(file, []byte(text), 0o600))
+	return file
+}
+
+// settingsFile writes the environment's plain settings and some more lines.
+func (w *world) settingsFile(lines ...string) string {
+	return w.fileWith("name: " + production + "\nhosts: [" + rollouts.Label + "]\nlisten: 8080\nrollout: {watch: 5s}\n" + strings.Join(lines, "\n"))
+}
+
+// answerNow checks the status that a stranger gets, without waiting for it.
+func (w *world) answerNow(status int, hosts ...*hosttest.Host) {
+	w.t.Helper()
+	for _, h := range hosts {
+		got, _ := h.Request(production)
+		require.Equal(w.t, status, got, h.Name)
+	}
+}
+
+func TestShipOpensASiteOnlyForNoneAndAfterTheWatch(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		admin, ci := &pipeline{w: w, admin: true}, w.withToken("ci", "--ship", production)
+		admin.exits(0, passed, w.shipping(good, "--settings", w.settingsFile(officeOnly))...)
+		ci.exits(0, "keeping access, which the file omits", w.shipping(good, "--settings", w.settingsFile())...)
+		admin.exits(5, "does not fit", w.shipping(good, "--settings", w.fileWith("{name: shop/production, hosts: web}"))...)
+		open := w.settingsFile("access: none")
+		ci.exits(cli.ExitDenied, "nothing was deployed", w.shipping(good, "--settings", open)...)
+		require.Equal(t, 2, w.rolloutCount())
+		admin.exits(1, "was rolled back", w.shipping(diesLate, "--settings", open)...)
+		w.answerNow(http.StatusForbidden, w.Hosts...)
+
+		t.Log("a rule that is set during the rollout is newer than the file")
+		admin.answered = func(r *http.Request) error {
+			if r.URL.Path == envPath+"/deploy" {
+				w.set(func(s *model.Settings) { s.Access = &model.Access{Addresses: []string{"203.0.113.8"}} })
+			}
+			return nil
+		}
+		job := w.shipping(good, "--settings", open)
+		admin.exits(1, "was changed meanwhile", job...)
+		w.answerNow(http.StatusForbidden, w.Hosts...)
+		w.Net.Lag(w.Hosts[0].Address(), 500*time.Millisecond)
+		admin.exits(0, "everybody may visit", job...)
+		w.answerNow(http.StatusOK, w.Hosts...)
+		ci.exits(0, passed, job...)
+	})
+}
+
+func TestOlderFileKeepsTheBackupAndTheChannel(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.follow(w.withBackup())
+		admin, older, before := &pipeline{w: w, admin: true}, w.settingsFile(), w.environment().Settings
+		require.Contains(t, admin.exits(0, "has published", w.shipping(dumping, "--settings", older)...), "keeping backup")
+		admin.exits(0, "keeping follow", "env", "set", older, "--keep-protections")
+		(&pipeline{w: w, typed: "n\n"}).exits(5, "Remove backup, follow?", "env", "set", older)
+		require.Equal(t, before, w.environment().Settings)
+
+		saved := w.fileWith(admin.exits(0, "", "env", "settings", production))
+		for _, operator := range []*pipeline{admin, {w: w, typed: "y\n"}} {
+			operator.exits(0, "no longer backed up", "env", "set", older)
+			require.Nil(t, w.environment().Settings.Backup)
+			admin.exits(0, "", "env", "set", saved)
+			require.Equal(t, before, w.environment().Settings)
+		}
+	})
+}
+
+func TestAbsentHostConfirmsNothing(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		certificate := w.fileWith(w.storeCertificate(90 * 24 * time.Hour))
+		w.storeCertificate(60 * 24 * time.Hour)
+		w.set(func(s *model.Settings) { s.Domains, s.TLS = []string{ownName}, model.TLSOwn })
+		w.deploy()
+		w.Await("the hosts have the certificate", func() bool { return w.environment().AwaitingDomains == nil })
+		w.Net.Isolate(w.Hosts[2].Address())
+		admin := &pipeline{w: w, admin: true}
+		for _, step := range []struct {
+			args   []string
+			status int
+		}{
+			{[]string{"domain", "set", ownName, "--cert", certificate}, http.StatusOK},
+			{[]string{"env", "maintenance", "on", production}, http.StatusServiceUnavailable},
+			{[]string{"env", "maintenance", "off", production}, http.StatusOK},
+			{w.shipping(good, "--settings", w.settingsFile(officeOnly)), http.StatusForbidden},
+			{[]string{"env", "set", w.settingsFile("access: {password_secret: PASSWORD}")}, http.StatusUnauthorized},
+			{[]string{"secret", "set", "PASSWORD", "--env", production, "--from-file", w.fileWith("a long password")}, http.StatusUnauthorized},
+		} {
+			before := w.rolloutCount()
+			require.Contains(t, admin.exits(1, "as before: web3", step.args...), "repeat the command with --absent 1")
+			require.Equal(t, before, w.rolloutCount())
+			w.answerNow(step.status, w.Hosts[:2]...)
+			w.answerNow(http.StatusOK, w.Hosts[2])
+			admin.exits(0, "connect again: web3", append(step.args, "--absent", "1")...)
+		}
+		admin.exits(1, "as before: web3", "secret", "remove", "PASSWORD", "--env", production)
+		w.Heal()
+		w.answers(http.StatusUnauthorized, "a long password", w.Hosts...)
+	})
+}
+
+func TestMissingFlagsAndEmptyValuesLoseNothing(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		version, admin := w.deploy(), &pipeline{w: w, admin: true}
+		on := func(flags ...string) []string {
+			return append([]string{"env", "maintenance", "on", production}, flags...)
+		}
+		page := func() string {
+			return w.Hosts[0].Send(production, httptest.NewRequest(http.MethodGet, "/", nil)).Body.String()
+		}
+		admin.exits(cli.ExitUsage, "would admit everybody", on("--allow", "203.0.113.7/0")...)
+		admin.exits(0, "", on("--page", w.fileWith("back soon"), "--allow", "\ufeff203.0.113.7\r\n\r\n 203.0.113.8,203.0.113.9\r")...)
+		admin.exits(0, "203.0.113.7, 203.0.113.8, 203.0.113.9", on("--reason", "it takes longer")...)
+		require.Equal(t, "back soon", page())
+		require.NotContains(t, admin.exits(0, "it takes longer", on("--page", "", "--allow", "")...), "203.0.113")
+		require.Contains(t, page(), "Down for maintenance")
+		admin.exits(0, "", "env", "maintenance", "off", production)
+
+		admin.exits(cli.ExitUsage, "is empty", "env", "deploy", production, "")
+		admin.exits(cli.ExitUsage, "--to is empty", "env", "rollback", production, "--to", "")
+		admin.exits(cli.ExitUsage, "--from is empty", "env", "restore", production, "--from", "", "--yes")
+		admin.exits(5, "hosts: web1, web2, web3; served at :8080", "env", "stop", production)
+
+		t.Log("a new value of a label does not take the last host away")
+		key, _, _ := strings.Cut(rollouts.Label, "=")
+		admin.exits(0, "", "host", "label", "web3", key+"=staging")
+		admin.exits(0, "", "host", "label", "web2", key+"=staging")
+		admin.exits(5, "no host would run "+production, "host", "label", "web1", key+"=staging")
+		w.serve(version, w.Hosts[0])
+		admin.exits(0, key+"=staging", "host", "label", "web1", key+"=staging", "--yes")
+	})
+}
+
+func TestEnvHomeReturnsOnceTheNewHomeServes(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(tcpWithVolumes)
+		w.giveLabel(w.Hosts[1])
+		(&pipeline{w: w, admin: true}).exits(0, "", "env", "home", production, "web2", "--yes")
+		require.True(t, w.Hosts[1].Serves(production))
+	})
+}
