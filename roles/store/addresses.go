@@ -1,4 +1,4 @@
-// Where the store looks for PostgreSQL.
+// This file lists the PostgreSQL hosts that the store connects to.
 
 package store
 

@@ -1,4 +1,4 @@
-// The names of this package's documents, which cluster/model declares so that a client can use them alone.
+// This file aliases types that cluster/model declares, so that a client can use them without importing the store.
 
 package store
 

@@ -1,4 +1,4 @@
-// Audit records in PostgreSQL: append-only, the app role can neither change nor remove them.
+// This file stores audit records. The app role can append them, but cannot change or delete them.
 
 package store
 
@@ -15,12 +15,11 @@ type audit struct{ s *Store }
 // Audit returns the writer of audit records.
 func (s *Store) Audit() cluster.Audit { return audit{s} }
 
-// maxAuditText bounds each text of a record, in bytes; what is longer is cut.
+// maxAuditText limits each text field of a record, in bytes. Longer text is truncated.
 const maxAuditText = 1024
 
-// auditable makes any text one that PostgreSQL stores. Targets and details are
-// as a caller sent them: none of his spellings may keep his act out of the record.
-// One that was cut ends with "…".
+// auditable converts s to text that PostgreSQL accepts, and ends it with "…" if it was truncated. Targets and details
+// come from clients, which must not be able to evade the audit log by sending invalid text.
 func auditable(s string) string {
 	const cut = "…"
 	text := Text(s, maxAuditText+utf8.UTFMax)
@@ -30,7 +29,7 @@ func auditable(s string) string {
 	return Text(text, maxAuditText-len(cut)) + cut
 }
 
-// Record appends one record under the database's clock.
+// Record appends one record, with a timestamp from the database's clock.
 func (a audit) Record(ctx context.Context, r cluster.AuditRecord) error {
 	_, err := a.s.Exec(ctx, `INSERT INTO coordination.audit (at, actor, action, target, outcome, detail, node, epoch)
 		VALUES (coordination.clock(), $1, $2, $3, $4, $5, $6, $7)`,

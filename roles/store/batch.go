@@ -1,4 +1,5 @@
-// Sending a batch: its preamble, and one retry when a table has changed under a prepared statement.
+// This file sends a batch with its preamble, and retries it once if a schema change has invalidated a prepared
+// statement.
 
 package store
 
@@ -14,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// stalePlan reports the error of a prepared statement whose result columns have changed type.
+// stalePlan reports whether err means that the result columns of a prepared statement have changed type.
 func stalePlan(err error) bool {
 	var pg *pgconn.PgError
 	return errors.As(err, &pg) && pg.Code == "0A000" && pg.Routine == "RevalidateCachedQuery"
@@ -22,10 +23,11 @@ func stalePlan(err error) bool {
 
 var (
 	writeWord = regexp.MustCompile(`(?i)\b(insert|update|delete|merge|call)\b`)
-	writing   sync.Map // SQL text → bool; the texts are constants of the program
+	writing   sync.Map // Caches the results of writes by SQL text. The texts are constants, so it stays small.
 )
 
-// writes reports whether a statement may write. A write inside a function is not seen; the probe witnesses it later.
+// writes reports whether a statement may write. It misses writes inside SQL functions, which the commit witness covers
+// at the next periodic probe.
 func writes(sql string) bool {
 	if known, ok := writing.Load(sql); ok {
 		return known.(bool)

@@ -1,4 +1,4 @@
-// What the fence costs a write, and what live stale writers cost a takeover, with fsync on.
+// These benchmarks measure the overhead of a fenced write, and how much stale writers delay a takeover, with fsync on.
 
 package store
 
@@ -22,8 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// Two tables of leases that differ in nothing but the fence: the fenced one has
-// the guard trigger and takes its epoch from the fence.
+// benchTables creates two lease tables that differ only in fencing. The fenced one has the guard trigger, and takes its
+// epoch from the fence.
 const benchTables = `
 	CREATE TABLE lease_fenced (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, job text NOT NULL, agent text NOT NULL,
 		epoch bigint NOT NULL DEFAULT coordination.fenced_epoch(), generation bigint NOT NULL DEFAULT coordination.fenced_generation(),
@@ -36,7 +36,7 @@ const benchTables = `
 	CREATE TRIGGER guard BEFORE INSERT OR UPDATE OF job, agent, epoch, generation ON lease_fenced FOR EACH STATEMENT EXECUTE FUNCTION coordination.require_fence('1');
 	GRANT SELECT, INSERT ON lease_fenced, lease_plain TO forgeyard_app;`
 
-// durable is a store on a server of its own with fsync on.
+// durable returns a store on a dedicated server with fsync on.
 func durable(b *testing.B, conns int) *Store {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fypgbench")
@@ -70,7 +70,7 @@ func lease(table string, jobs []string) func(*pgx.Batch) {
 // throughput runs write on conns goroutines for a while and returns writes per second.
 func throughput(b *testing.B, conns int, write func() error) float64 {
 	b.Helper()
-	const span = 50 * time.Millisecond // short, so that both sides of a round meet the same load
+	const span = 50 * time.Millisecond // A short span exposes both sides of a round to the same load.
 	var done atomic.Int64
 	var group sync.WaitGroup
 	start := time.Now()
@@ -89,9 +89,9 @@ func throughput(b *testing.B, conns int, write func() error) float64 {
 	return float64(done.Load()) / time.Since(start).Seconds()
 }
 
-// BenchmarkFencedWrite compares a fenced lease statement with the same statement
-// unfenced, in interleaved rounds, so that the machine's noise meets both.
-// Goal: geometric mean of the ratios ≥ 0.95, no cell < 0.85.
+// BenchmarkFencedWrite compares a fenced lease statement with the same statement unfenced. The rounds are interleaved,
+// so that noise affects both equally. The goal is a geometric mean of the ratios of at least 0.95, with none below
+// 0.85.
 func BenchmarkFencedWrite(b *testing.B) {
 	const rounds = 33
 	s := durable(b, 32)
@@ -117,7 +117,7 @@ func BenchmarkFencedWrite(b *testing.B) {
 					lease("lease_plain", jobs)(q)
 					return s.use(b.Context(), s.fenced, func(ctx context.Context, c *pgx.Conn) error { return send(ctx, c, q) })
 				}
-				throughput(b, conns, fenced) // connects and prepares
+				throughput(b, conns, fenced) // Open the connections and prepare the statements.
 				throughput(b, conns, plain)
 				var f, p, ratios []float64
 				for r := range rounds {

@@ -1,4 +1,4 @@
-// How many connections a node needs, and how many the server has for the fleet.
+// This file divides a node's connections among its pools, and counts those that the server has available.
 
 package store
 
@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// reservedConns serve raising, asserting and probing alone, so that no amount of other work can keep a role from its fence.
+	// reservedConns are used only to raise and assert fences and to probe, so that other work cannot delay a role's
+	// activation.
 	reservedConns = 5
 	// leaseConns serve only the agents' reports, so that neither logs nor reads can delay a heartbeat until its lease expires.
 	leaseConns  = 3

@@ -1,4 +1,4 @@
-// The division of a node's connections, and the count of those that a server has for the fleet.
+// These tests cover the sizes of the pools, and the count of the server's available connections.
 
 package store
 
@@ -23,7 +23,7 @@ func TestPoolsFitEveryAllowedLimit(t *testing.T) {
 	}
 }
 
-func TestSessionsAskTheServerToNoticeADeadMachine(t *testing.T) {
+func TestSessionsEnableTCPKeepalives(t *testing.T) {
 	s := open(t, pgtest.New(t))
 	listening, err := s.Session(t.Context())
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// The channels of releases, for those who compare them with the publishers' pointers.
+// This file lists the release channels, so that they can be compared with the publishers' pointers.
 
 package store
 

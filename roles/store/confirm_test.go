@@ -1,4 +1,4 @@
-// A commit whose wait for the standby was cancelled.
+// This test covers a commit whose wait for the standby was cancelled.
 
 package store
 

@@ -1,4 +1,4 @@
-// Connecting: what every session must show before it is used.
+// This file opens the pools, checks each new session before it is used, and runs migrations.
 
 package store
 
@@ -20,13 +20,12 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 )
 
-// Bounds of every session. The server ends what a client forgot.
+// These timeouts apply to every session, so that the server cleans up after a client that hangs.
 //
-// A server that nobody hears is found by dialling. One that accepts, and then is
-// slow to begin a session, has too much to do: giving up early would throw away
-// what it did, and the next attempt would make it slower still. Whoever waits
-// for the session has a deadline of his own, and the session is for the next one.
-// Several hosts are in hosts.go.
+// An unreachable server is detected by the short timeout for dialling. A server that accepts the connection but starts
+// the session slowly is overloaded, and gets a longer timeout: giving up early would waste its work, and the retry
+// would add more load. The waiting caller has its own deadline, and a late session serves the next caller. See hosts.go
+// for DSNs with several hosts.
 const (
 	connectTimeout   = 3 * time.Second
 	beginTimeout     = 10 * time.Second
@@ -34,8 +33,8 @@ const (
 	idleInTxTimeout  = 5 * time.Second
 )
 
-// burstIdle is how long the app pool keeps a session that nobody uses. Requests come in bursts; were it minutes, each
-// daemon would hold as many of the server's sessions as its worst moment needed. The other pools are small and must be warm.
+// burstIdle is how long the app pool keeps an idle session. It is short, because otherwise each daemon would keep as
+// many sessions as its largest burst of requests needed. The other pools are small, and keep their sessions ready.
 const burstIdle = 15 * time.Second
 
 var errReadOnlyServer = errors.New("the server is read-only")
@@ -44,15 +43,15 @@ var errReadOnlyServer = errors.New("the server is read-only")
 type poolSpec struct {
 	is          **pgxpool.Pool
 	kind        string
-	size, idle  int  // idle sessions stay open, so that a role which comes to this node does not begin by connecting
-	direct      bool // it uses the direct DSN
+	size, idle  int  // size is the maximum number of sessions. idle sessions stay open, so that a newly assigned role need not connect first.
+	direct      bool // The pool uses the direct DSN.
 	warm        bool
-	queues      bool // it polls indexes of rows that come and go
-	planOnce    bool // its statements are written for a generic plan
+	queues      bool // The pool polls indexes of short-lived rows.
+	planOnce    bool // The pool's statements are written for a generic plan.
 	lockTimeout time.Duration
 }
 
-// openPool prepares a pool whose sessions are each admitted once.
+// openPool creates a pool that checks each new session with admit.
 func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	kind, size, idle, dsn := spec.kind, spec.size, spec.idle, s.cfg.App
 	if spec.direct {
@@ -71,19 +70,19 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	cfg.MaxConnIdleTime = 10 * time.Minute
 	if kind == "app" {
 		cfg.MaxConnIdleTime, cfg.HealthCheckPeriod = burstIdle, burstIdle/3
-		cfg.MinConns = int32(idle) // or a quiet daemon would replace its last session as often
+		cfg.MinConns = int32(idle) // Otherwise an idle daemon would keep closing and reopening its last session.
 	}
 	cfg.PingTimeout = connectTimeout
 	cfg.ConnConfig.LookupFunc = s.names.Host
-	ownBound := cfg.ConnConfig.ConnectTimeout == 0 // the DSN has none
-	if ownBound {
+	useDefaultTimeout := cfg.ConnConfig.ConnectTimeout == 0 // The DSN sets no connect_timeout.
+	if useDefaultTimeout {
 		cfg.ConnConfig.ConnectTimeout = beginTimeout
 		cfg.ConnConfig.DialFunc = (&net.Dialer{Timeout: connectTimeout}).DialContext
 	}
 	if s.cfg.Dial != nil {
 		cfg.ConnConfig.DialFunc = s.cfg.Dial
 	}
-	if dsn == "" { // the driver would try libpq's default socket, and whatever server is there
+	if dsn == "" { // The driver would connect to whatever server is on libpq's default socket.
 		cfg.ConnConfig.Host, cfg.ConnConfig.Fallbacks = "/not-configured", nil
 		cfg.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, errNoDSN }
 	}
@@ -92,26 +91,26 @@ func (s *Store) openPool(ctx context.Context, spec poolSpec) error {
 	if _, ok := cfg.ConnConfig.RuntimeParams["application_name"]; !ok {
 		cfg.ConnConfig.RuntimeParams["application_name"] = strings.Join(strings.Fields("forgeyard "+s.cfg.Name+" "+kind), " ")
 	}
-	// Only an app DSN with a direct one beside it may lead through a transaction pooler.
+	// The app DSN may lead through a transaction pooler only if a separate direct DSN is configured.
 	mayPool := dsn != s.cfg.Direct
 	set := takeSettings(cfg.ConnConfig, spec, mayPool)
 	if spec.direct {
 		s.directSettings = set
 	}
-	// With several hosts in the DSN this is what finds the writable one; with
-	// one it keeps a demoted server's sessions out of the pool.
+	// With several hosts in the DSN, this selects the writable one. With one host, it keeps a demoted server's sessions
+	// out of the pool.
 	cfg.ConnConfig.ValidateConnect = s.validate
 	if severalHosts {
 		s.order.watch(cfg.ConnConfig)
 	}
-	if ownBound && severalHosts {
-		(&patience{}).of(cfg)
+	if useDefaultTimeout && severalHosts {
+		(&adaptiveTimeout{}).install(cfg)
 	}
 	before := cfg.BeforeConnect
 	cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
 		s.order.sort(c)
 		if mayPool && s.behindPooler.Load() {
-			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // unnamed statements, which need no session
+			c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // Unnamed statements need no session state.
 		}
 		if before == nil {
 			return nil
@@ -138,23 +137,24 @@ func writable(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// admitDirect admits a session of the direct DSN that belongs to no pool.
+// admitDirect calls admit for a session on the direct DSN that belongs to no pool.
 func (s *Store) admitDirect(ctx context.Context, c *pgx.Conn) error {
 	return s.admit(ctx, c, s.directSettings, false, false)
 }
 
 // admit checks a new session and applies its settings.
 func (s *Store) admit(ctx context.Context, c *pgx.Conn, set settings, mayPool, warm bool) error {
-	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // the pool sets no bound
+	ctx, cancel := context.WithTimeout(ctx, beginTimeout) // The pool sets no deadline.
 	defer cancel()
 	pid, err := s.checkDatabase(ctx, c)
 	switch proxied := pid != c.PgConn().PID(); {
 	case err != nil:
 		return err
 	case mayPool && c.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheDescribe && s.behindPooler.Load():
-		return nil // each transaction brings its settings
+		return nil // Behind a pooler, each transaction applies the settings.
 	case mayPool && proxied:
-		// No test tells the modes of a busy pooler apart for sure, and what works in transaction mode works in all.
+		// A busy pooler's mode cannot be detected reliably, so assume transaction mode. What works there works in every
+		// mode.
 		s.behindPooler.Store(true)
 		return errUsePoolerMode
 	case proxied:
@@ -181,8 +181,8 @@ SELECT pg_backend_pid(), current_user, n.nspowner::regrole::text, pg_has_role(cu
        (SELECT cluster_id FROM coordination.cluster), to_regclass('coordination.witness') IS NOT NULL
   FROM pg_namespace n WHERE n.nspname = 'coordination'`
 
-// checkDatabase wants the right database, of this cluster, and a user that cannot switch the fence off. It returns the
-// backend's process id.
+// checkDatabase verifies that the database belongs to this cluster, and that the user cannot disable the fence. It
+// returns the backend's process ID.
 func (s *Store) checkDatabase(ctx context.Context, c *pgx.Conn) (pid uint32, err error) {
 	if err := checkEncoding(c); err != nil {
 		return 0, err
@@ -226,10 +226,9 @@ func checkEncoding(c *pgx.Conn) error {
 	return ErrEncoding.Because("the database %q has the encoding %s, not UTF8", c.Config().Database, database)
 }
 
-// rejectPooler decides about a session whose backend id is not the one that the
-// connection was given: something stands between. It is a transaction pooler
-// when the backend changes between two transactions while another session
-// keeps the first one busy; a plain proxy is fine.
+// rejectPooler returns an error if the session goes through a transaction pooler. It is called when the backend's
+// process ID differs from the one in the handshake, which a harmless proxy can also cause. It is a pooler if the
+// backend changes between two transactions while another session keeps the first backend busy.
 func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 	cfg := c.Config().Copy()
 	other, err := pgx.ConnectConfig(ctx, cfg)
@@ -258,7 +257,7 @@ func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 	return nil
 }
 
-// rollback ends a transaction with a context of its own, so that a cancelled request leaks no session.
+// rollback rolls a transaction back even if ctx is cancelled, so that a cancelled request leaks no session.
 func rollback(ctx context.Context, tx pgx.Tx) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
@@ -273,7 +272,7 @@ func (s *Store) Migrate(ctx context.Context) error { return s.MigrateWith(ctx) }
 
 // MigrateWith is Migrate, followed by the migrations of further modules.
 func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) error {
-	if err := s.claimed(ctx, false); err != nil {
+	if err := s.checkOwnership(ctx, false); err != nil {
 		return err
 	}
 	ran, err := migrations.UpWith(ctx, migrations.Config{Owner: s.cfg.Owner, Direct: cmp.Or(s.cfg.Direct, s.cfg.Owner), Name: s.cfg.Name}, extra...)
@@ -283,16 +282,16 @@ func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) err
 	if ran > 0 {
 		s.cfg.Logger.Info("database migrated", "migrations", ran)
 	}
-	if err := s.claimed(ctx, true); err != nil {
+	if err := s.checkOwnership(ctx, true); err != nil {
 		return err
 	}
 	s.probe.kick()
 	return nil
 }
 
-// claimed checks whose database this is, over the owner's connection; with
-// claim an unclaimed one becomes this cluster's.
-func (s *Store) claimed(ctx context.Context, claim bool) error {
+// checkOwnership checks, over the owner's connection, that the database belongs to no other cluster. If claim is set, it
+// claims an unclaimed database for this cluster.
+func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 	conn, err := migrations.Connect(ctx, s.cfg.Owner)
 	if err != nil {
 		return explain(err)
@@ -304,7 +303,7 @@ func (s *Store) claimed(ctx context.Context, claim bool) error {
 	} else {
 		err = conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&owner)
 		if code := state(err); code == "42P01" || code == "3F000" || errors.Is(err, pgx.ErrNoRows) {
-			return checkEncoding(conn) // nobody's yet, so nothing has been written in a wrong encoding
+			return checkEncoding(conn) // The database is unclaimed, so nothing has been written in a wrong encoding yet.
 		}
 	}
 	if err != nil {

@@ -1,4 +1,4 @@
-// Databases that must be refused, each with its code and untouched.
+// These tests check that an unsuitable database is refused with the right code, and is left unchanged.
 
 package store
 
@@ -27,10 +27,10 @@ import (
 func TestWrongDatabase(t *testing.T) {
 	ours, theirs := cluster.NewClusterID(), cluster.NewClusterID()
 	for name, c := range map[string]struct {
-		prepare string // by a superuser, in the database
+		prepare string // SQL that a superuser runs in the database first
 		change  func(*Config, *pgtest.Database)
-		migrate *cluster.Error // of Migrate; nil = succeeds
-		use     *cluster.Error // of a query; nil = succeeds
+		migrate *cluster.Error // the expected error of Migrate, or nil
+		use     *cluster.Error // the expected error of a query, or nil
 	}{
 		"ours":                 {},
 		"another cluster's":    {prepare: "SELECT coordination.claim('" + theirs.String() + "')", migrate: ErrOtherCluster, use: ErrOtherCluster},
@@ -85,7 +85,7 @@ func is(t *testing.T, want *cluster.Error, err error) {
 	require.NotEqual(t, cluster.Internal, cluster.KindOf(err))
 }
 
-// contents describes whose the database is and which schema it has.
+// contents describes the database's cluster and schema.
 func contents(t *testing.T, db *pgtest.Database) string {
 	t.Helper()
 	return one[string](t, db, `SELECT concat_ws(' ', (SELECT string_agg(cluster_id, ',') FROM coordination.cluster),
@@ -93,8 +93,8 @@ func contents(t *testing.T, db *pgtest.Database) string {
 		(SELECT count(*) FROM pg_class))`)
 }
 
-// An empty database is refused until it was migrated; two nodes that start at once both succeed.
-func TestMigrateTogether(t *testing.T) {
+// An empty database is refused until it is migrated. Two nodes that migrate it at the same time both succeed.
+func TestConcurrentMigrationsSucceed(t *testing.T) {
 	db := pgtest.NewEmpty(t)
 	id := cluster.NewClusterID()
 	var stores []*Store
@@ -129,7 +129,7 @@ func TestMigrationErrorsHaveCodes(t *testing.T) {
 	require.Equal(t, cluster.IncompatibleVersion, cluster.KindOf(err))
 }
 
-func TestPgConnectionTransactionPoolerIsRefused(t *testing.T) {
+func TestTransactionPoolerIsRefused(t *testing.T) {
 	db := newDatabase(t)
 	direct := open(t, db)
 	for name, c := range map[string]struct {
@@ -150,8 +150,8 @@ func TestPgConnectionTransactionPoolerIsRefused(t *testing.T) {
 	}
 }
 
-// newPooler is a proxy that, like a pooler, gives each client an id of its own;
-// with swap it also changes the backend after each transaction.
+// newPooler starts a proxy that, like a pooler, gives each client a made-up backend ID. If swap is set, it also changes
+// the backend after each transaction.
 func newPooler(t *testing.T, db *pgtest.Database, swap bool) (dsn string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -221,7 +221,7 @@ func serveClient(conn net.Conn, socket string, swap bool) error {
 	}
 }
 
-// relay passes answers on until the server is ready again.
+// relay reads the server's messages until it is ready for the next query, and forwards them if pass is set.
 func relay(client *pgproto3.Backend, b *pgproto3.Frontend, pass bool) error {
 	for {
 		msg, err := b.Receive()
@@ -240,13 +240,13 @@ func relay(client *pgproto3.Backend, b *pgproto3.Frontend, pass bool) error {
 	}
 }
 
-// A server that answers before a commit is on its disk takes it back when it crashes: that is not left to it.
-func TestCommitsAreWaitedFor(t *testing.T) {
+// With synchronous_commit off, a crash loses acknowledged commits, so the store overrides that setting.
+func TestSessionsEnableSynchronousCommit(t *testing.T) {
 	for set, want := range map[string]string{"off": "on", "local": "local", "remote_apply": "remote_apply"} {
 		db := newDatabase(t)
 		_, err := session(t, db.Super).Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Name}.Sanitize()+" SET synchronous_commit = '"+set+"'")
 		require.NoError(t, err)
-		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // as a daemon has it
+		s := open(t, db, func(c *Config) { c.Warm = []string{"SELECT 1"} }) // A daemon warms its sessions too.
 		for kind, pool := range map[string]*pgxpool.Pool{"app": s.app, "fenced": s.fenced, "reserved": s.reserved, "leases": s.leases} {
 			var is string
 			require.NoError(t, pool.QueryRow(t.Context(), "SHOW synchronous_commit").Scan(&is))
@@ -255,7 +255,7 @@ func TestCommitsAreWaitedFor(t *testing.T) {
 	}
 }
 
-// A server whose default isolation level would break the fence does not decide it.
+// The store overrides a default isolation level that would break the fence.
 func TestSessionsAreReadCommitted(t *testing.T) {
 	db := newDatabase(t)
 	_, err := session(t, db.Super).Exec(t.Context(), "ALTER DATABASE "+pgx.Identifier{db.Name}.Sanitize()+" SET default_transaction_isolation = 'serializable'")

@@ -1,4 +1,4 @@
-// Parsing connection strings, with errors that reveal no password.
+// This file parses connection strings, with errors that reveal no password.
 
 package store
 
@@ -35,13 +35,13 @@ func parseDSN(dsn string) (*pgxpool.Config, error) {
 	return cfg, nil
 }
 
-// CheckDSN says why the driver cannot read a connection string. The error shows no password.
+// CheckDSN returns an error if the driver cannot parse a connection string. The error contains no password.
 func CheckDSN(dsn string) error {
 	_, err := parseDSN(dsn)
 	if err == nil {
 		return nil
 	}
-	// The driver's text repeats the string, and pieces of it that a malformed password was taken for.
+	// The driver's error quotes the connection string, and may quote parts of a malformed password.
 	if _, cause, ok := strings.Cut(err.Error(), "`: "); ok && !strings.ContainsAny(cause, "\"`") && !strings.Contains(cause, "port") {
 		return errors.New(cause)
 	}

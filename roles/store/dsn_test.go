@@ -1,4 +1,4 @@
-// Connection strings whose passwords have special characters.
+// These tests cover connection strings whose passwords have special characters.
 
 package store
 

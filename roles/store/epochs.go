@@ -1,4 +1,4 @@
-// The highest epochs that the database holds, to compare with the committed ones.
+// This file reads the highest epochs in the database, for comparison with those that Raft has committed.
 
 package store
 
@@ -11,13 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Stored is what the database holds of one role; the zero Stamp means nothing.
+// Stored holds the highest stamps of one role in the database. A zero Stamp means that there is none.
 type Stored struct {
-	Fence Stamp // where the role's fence stands
-	Rows  Stamp // the highest stamp of the rows that are in use: tick, active leases, open dispatches
+	Fence Stamp // Fence is the generation and epoch of the role's fence.
+	Rows  Stamp // Rows is the highest stamp of the scheduler's tick, active leases and open dispatches.
 }
 
-// Highest is the later of the two.
+// Highest returns the later of Fence and Rows.
 func (s Stored) Highest() Stamp {
 	if s.Rows.Above(s.Fence) {
 		return s.Rows
@@ -25,19 +25,17 @@ func (s Stored) Highest() Stamp {
 	return s.Fence
 }
 
-// epochsSQL reads one row a role, the tick, and what partial indexes hold:
-// active leases and open dispatches, which the fleet's slots bound. Ended rows
-// are not read, for they cannot be above: a row takes its stamp from a fence
-// that was equal while the row was written, and a fence only rises.
+// epochsSQL reads the fences, the tick, the active leases and the open dispatches. The last two have partial indexes,
+// and the fleet's slots limit their number. It skips finished rows, which cannot be above the fence: a row gets the
+// fence's stamp when it is written, and a fence only rises.
 const epochsSQL = `
 SELECT role, generation, epoch, true AS fence FROM coordination.fence
 UNION ALL (SELECT 1, generation, epoch, false FROM forge.leases WHERE state = 'active' ORDER BY generation DESC, epoch DESC LIMIT 1)
 UNION ALL (SELECT 1, generation, epoch, false FROM forge.dispatch WHERE state = 'open' ORDER BY generation DESC, epoch DESC LIMIT 1)
 UNION ALL SELECT 1, generation, epoch, false FROM forge.tick WHERE epoch > 0`
 
-// HighestEpochs returns, for each role of which the database holds anything,
-// the highest (generation, epoch) of its fence and of its rows. Its cost follows
-// the work in progress, not the size of the tables.
+// HighestEpochs returns the highest generation and epoch of the fence and the rows of each role in the database. Its
+// cost depends on the work in progress, not on the size of the tables.
 func (s *Store) HighestEpochs(ctx context.Context) (map[fsm.Role]Stored, error) {
 	rows, err := s.Query(ctx, epochsSQL)
 	if err != nil {

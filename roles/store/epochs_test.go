@@ -1,4 +1,4 @@
-// The highest stored epochs, and that reading them costs nothing for ended rows.
+// These tests cover the results and the cost of HighestEpochs.
 
 package store
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// ended is leases as they are after a long time, all ended but one. It is run
-// past triggers and foreign keys, so that it says nothing of jobs and agents.
+// ended inserts a long history of leases, of which only one is active. It bypasses triggers and foreign keys, so that
+// it needs no jobs or agents.
 const ended = `
 	INSERT INTO forge.leases (job_id, attempt, agent_id, epoch, generation, expires_at, state, ended_at, outcome)
 		SELECT lpad(n::text, 26, '0'), 1, 'agent', 3, 1, now(), 'done', now(), 'succeeded' FROM generate_series(1, 5000) n;
@@ -49,7 +49,7 @@ func TestHighestEpochs(t *testing.T) {
 		fsm.ReleaseCoordinator: {Fence: Stamp{Generation: 1, Epoch: 8}},
 	}, stored())
 
-	// Rows above the fence, each place in turn: a second fleet, or a restored backup.
+	// Put a row above the fence in each table in turn, as a second fleet or a restored backup would.
 	for _, step := range []struct {
 		sql  string
 		want Stamp
@@ -68,8 +68,7 @@ func TestHighestEpochs(t *testing.T) {
 	require.Equal(t, Stamp{Generation: 3, Epoch: 1}, stored()[fsm.SchedulerLeader].Highest(), "the generation is compared first")
 }
 
-// The read must not walk the ended rows, however many there are.
-func TestHighestEpochsReadNoEndedRows(t *testing.T) {
+func TestHighestEpochsSkipsFinishedRows(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
 	_, err := super.Exec(t.Context(), "SET session_replication_role = replica;"+ended, pgx.QueryExecModeSimpleProtocol)

@@ -1,4 +1,4 @@
-// The store's errors and how a database error becomes one of them.
+// This file defines the store's errors, and maps database errors to them.
 
 package store
 
@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 )
 
-// The errors of the store, all of kind StorageFailure unless said otherwise.
-// None is retried blindly; Retryable tells which may be.
+// These errors have the kind StorageFailure unless noted otherwise. Use Retryable to decide whether to retry a call.
 var (
 	// ErrUnavailable (FY-DB-001): PostgreSQL did not answer, or not in time; nothing was written.
 	ErrUnavailable = &cluster.Error{
@@ -60,7 +59,7 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown",
 		Hint: "read the truth before retrying", OutcomeUnknown: true,
 	}
-	// ErrMigrationLocked (FY-DB-009): another migrator kept the lock.
+	// ErrMigrationLocked (FY-DB-009): another process held the migration lock for too long.
 	ErrMigrationLocked = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-009", Message: "another migration is running", Hint: "wait for it, or end the session that is named",
 	}
@@ -79,7 +78,7 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-012", Message: "PostgreSQL refuses the DSN",
 		Hint: "check user, password and database name; migrations/roles.sql makes the roles",
 	}
-	// ErrRaiseBlocked (FY-DB-013): sessions of an older owner could not be ended in time.
+	// ErrRaiseBlocked (FY-DB-013): the sessions of a previous owner could not be terminated in time.
 	ErrRaiseBlocked = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "sessions under an older fence do not end",
 		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
@@ -95,7 +94,7 @@ var (
 	}
 	// ErrCommitsLost (FY-DB-030): the server lacks commits that PostgreSQL had acknowledged.
 	ErrCommitsLost = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-DB-030", Message: "the database lacks acknowledged commits", Hint: recoverHint}
-	// ErrOwnerPrivileges (FY-DB-031): the owner role could not end the sessions of the app role.
+	// ErrOwnerPrivileges (FY-DB-031): the owner role lacks the privilege to terminate the app role's sessions.
 	ErrOwnerPrivileges = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-031", Message: "the owner role is not a member of the app role",
 		Hint: "run the GRANT that the message names; the daemon continues by itself",
@@ -113,7 +112,7 @@ type notSent struct{ err error }
 func (e *notSent) Error() string { return e.err.Error() }
 func (e *notSent) Unwrap() error { return e.err }
 
-// state returns the SQLSTATE of an error, "" for none.
+// state returns the SQLSTATE of an error, or "" if it has none.
 func state(err error) string {
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) {
@@ -122,8 +121,8 @@ func state(err error) string {
 	return ""
 }
 
-// explain gives a failed call its place in the error model. Errors that say
-// something about the statement (no rows, a violated constraint) pass through.
+// explain maps a driver error to one of the store's errors. Errors about the statement itself, such as no rows or a
+// violated constraint, are returned unchanged.
 func explain(err error) error {
 	var known *cluster.Error
 	switch {
@@ -149,20 +148,20 @@ func explain(err error) error {
 		return ErrDSN.Wrap(err, "")
 	case Classify(err) == Unknown:
 		return ErrUnknown.Wrap(err, "")
-	case unreached(err), strings.HasPrefix(code, "53"):
+	case failedBeforeSending(err), strings.HasPrefix(code, "53"):
 		return ErrUnavailable.Wrap(err, "")
 	}
 	return err
 }
 
-// unreached reports whether a call ended before anything was sent.
-func unreached(err error) bool {
+// failedBeforeSending reports whether a call failed before anything was sent.
+func failedBeforeSending(err error) bool {
 	var ns *notSent
 	var ce *pgconn.ConnectError
 	return errors.As(err, &ns) || errors.As(err, &ce) || pgconn.SafeToRetry(err)
 }
 
-// explainMigration does the same for a failed migration.
+// explainMigration maps the error of a migration to one of the store's errors.
 func explainMigration(err error) error {
 	var newer *migrations.NewerSchemaError
 	var locked *migrations.LockedError

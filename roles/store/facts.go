@@ -1,4 +1,4 @@
-// What the database knows of coordination, for the reconciler that compares it with the committed view.
+// This file reads the coordination state in the database, which the reconciler compares with the committed view.
 
 package store
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Class 0x46590001 is that of the fences' locks; see coordination.fence.
+// locksSQL lists the fences' advisory locks, which have the class 0x46590001. See coordination.fence.
 const locksSQL = `
 SELECT l.objid::int, l.pid, extract(epoch FROM coordination.clock() - coalesce(a.xact_start, coordination.clock()))::float8
   FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
@@ -25,13 +25,13 @@ const staleSQL = `
 SELECT count(*) FROM forge.dispatch d, coordination.fence f
  WHERE d.state = 'open' AND f.role = 1 AND (d.generation, d.epoch) < (f.generation, f.epoch)`
 
-// The events of the leaders are the database's only record of maintenance.
+// maintenanceSQL reads the maintenance state from the leaders' events, which are the database's only record of it.
 const maintenanceSQL = `
 SELECT e.data->>'state', (e.data->>'epoch')::bigint FROM coordination.events e, coordination.cluster c
  WHERE e.id > 'maintenance/' AND e.id < 'maintenance/~' AND (e.data->>'generation')::bigint = c.generation ORDER BY 2 DESC LIMIT 1`
 
-// CoordinationFacts reads the stored epochs, the fence locks that are held now,
-// the undelivered orders below the scheduler's fence, and the recorded maintenance.
+// CoordinationFacts reads the stored epochs, the fence locks that are held now, the undelivered dispatches of earlier
+// scheduler epochs, and the recorded maintenance state.
 func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) {
 	stored, err := s.HighestEpochs(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) 
 			var recorded reconcile.RecordedMaintenance
 			var state string
 			_, err := pgx.ForEachRow(rows, []any{&state, &recorded.Epoch}, func() error {
-				if recorded.State.UnmarshalText([]byte(state)) == nil { // a later build may know more states
+				if recorded.State.UnmarshalText([]byte(state)) == nil { // A newer release may have recorded an unknown state.
 					facts.Maintenance = &recorded
 				}
 				return nil

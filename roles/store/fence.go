@@ -1,4 +1,4 @@
-// Fenced work: the only writes of leader-owned columns.
+// This file raises fences and runs fenced transactions, which are the only way to write leader-owned columns.
 
 package store
 
@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// authority is what the database compares: a guard without its life.
+// authority holds the values of a guard that the database compares with the fence. Unlike a guard, it cannot be
+// revoked.
 type authority struct {
 	role        int16
 	generation  int64
@@ -53,21 +54,18 @@ func QueueFence(ctx context.Context, b *pgx.Batch) {
 	}
 }
 
-// Fenced runs what fill queues in one transaction and one round trip, admitted
-// by the guard's fence: if the fence row is not exactly at the guard's
-// generation and epoch, nothing happens and the error is cluster.ErrFenced.
-// The method's name means "protected by the fence", and the error's name "refused by it".
+// Fenced runs the statements that fill queues in one transaction and one round trip. Unless the role's fence is exactly
+// at the guard's generation and epoch, nothing is written and the error is cluster.ErrFenced. The method's name means
+// "protected by the fence", and the error's name "refused by it".
 //
-// nil means committed, and only then may anything be acknowledged, dispatched
-// or woken: the results that callbacks of the queued queries saw before are not
-// yet true. On FENCED and on an unknown outcome the guard is revoked before
-// Fenced returns (Classify tells which it was); any other error left nothing
-// behind and the guard goes on.
+// A nil error means that the transaction has committed. The queries' callbacks see uncommitted results, so the caller
+// must not acknowledge, dispatch or notify anything before Fenced returns nil. If the fence refuses the write or the
+// outcome is unknown, Fenced revokes the guard; Classify distinguishes the two cases. After any other error, nothing
+// was written and the guard stays valid.
 //
-// fill must not queue BEGIN, COMMIT or a statement that changes the isolation
-// level. A callback that returns an error (pgx.ErrNoRows among them) hides the
-// commit's answer, so it makes the outcome unknown: let callbacks note what
-// they saw and return nil.
+// fill must not queue BEGIN, COMMIT or a statement that changes the isolation level. An error from a callback,
+// including pgx.ErrNoRows, hides the result of the commit and makes the outcome unknown. Callbacks should therefore
+// record their results and return nil.
 func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) (err error) {
 	op, end := s.operation(ctx, OperationWrite, g)
 	defer func() { end(err) }()
@@ -76,9 +74,9 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	}
 	ctx, cancel := underGuard(ctx, g)
 	defer cancel()
-	wait, enough := s.bounded(ctx)
+	wait, cancelWait := s.withTimeout(ctx)
 	release, err := s.shares.take(wait, g.Role())
-	enough()
+	cancelWait()
 	if err != nil {
 		if revoked := g.Check(); revoked != nil {
 			return revoked
@@ -95,19 +93,17 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	return err
 }
 
-// sendFenced sends the fence and then what fill queues as one batch without
-// BEGIN and COMMIT: one implicit transaction, a fresh snapshot for every
-// statement (the fence row is read after its lock was granted), and a session
-// that is idle again after an error. still is asked once more when a connection
-// has been waited for.
-func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, still func() error, fill func(*pgx.Batch)) error {
+// sendFenced sends the fence check and the statements of fill as one batch, without BEGIN and COMMIT. The batch is one
+// implicit transaction, so the session is idle again after an error. Each statement gets a new snapshot, so the fence
+// row is read after its lock is granted. recheck is called after the wait for a connection, and can abort the write.
+func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	a.queueFence(b)
 	if fill != nil {
 		fill(b)
 	}
 	return s.use(ctx, p, func(ctx context.Context, c *pgx.Conn) error {
-		if err := still(); err != nil {
+		if err := recheck(); err != nil {
 			return err
 		}
 		if err := s.failedOver(fsm.Role(a.role)); err != nil {
@@ -117,7 +113,7 @@ func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, st
 	})
 }
 
-// underGuard ends ctx also when the guard is revoked.
+// underGuard returns a copy of ctx that is also cancelled when the guard is revoked.
 func underGuard(ctx context.Context, g cluster.RoleGuard) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(g.Context(), func() { cancel(context.Cause(g.Context())) })
@@ -146,19 +142,17 @@ func (s *Store) AssertFence(ctx context.Context, g cluster.RoleGuard) (err error
 	return err
 }
 
-// Bounds of a raise.
+// These constants limit how long RaiseFence takes.
 const (
-	raiseBudget = 5 * time.Second // over all attempts
+	raiseBudget = 5 * time.Second // the total for all attempts
 	raiseRetry  = 50 * time.Millisecond
 )
 
-// RaiseFence moves the role's fence up to the guard's epoch; nothing may be
-// read or written for the role before it returned nil. It repeats an
-// attempt whose reply was lost, for the raise is idempotent, and takes at most
-// about 5 s.
+// RaiseFence raises the role's fence to the guard's epoch. The role must not read or write until it returns nil.
+// Raising is idempotent, so RaiseFence retries when a reply is lost, for about 5 s in total.
 //
-// ErrDatabaseAhead and ErrDatabaseHistory are final until an operator acts: the
-// role must stay unassigned. cluster.ErrFenced: a later owner exists.
+// It returns cluster.ErrFenced if a later owner exists. ErrDatabaseAhead and ErrDatabaseHistory need an operator, and
+// the role must stay unassigned until then.
 func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error) {
 	op, end := s.operation(ctx, OperationRaise, g)
 	defer func() { end(err) }()
@@ -166,15 +160,15 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 	defer cancel()
 	ctx, cancelBudget := context.WithTimeout(ctx, raiseBudget)
 	defer cancelBudget()
-	var why error // of the last attempt that had its time
+	var lastErr error // the error of the last attempt that the deadline did not interrupt
 	for {
 		if err := g.CheckGranted(); err != nil {
 			return err
 		}
 		op.Sent = true
 		err := s.raise(ctx, authorityOf(g))
-		if why == nil || ctx.Err() == nil {
-			why = err
+		if lastErr == nil || ctx.Err() == nil {
+			lastErr = err
 		}
 		switch code := state(err); {
 		case err == nil:
@@ -183,18 +177,19 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 			g.Lost(err)
 			return err
 		case code == "FY003":
-			return s.ahead(ctx, g, err)
+			return s.explainHigherFence(ctx, g, err)
 		case code == "55P03":
 			return ErrRaiseBlocked.Wrap(err, "")
 		case s.Refusal() != nil:
-			// Not as ErrDatabaseHistory, which would keep the role unassigned even after the right server is back.
+			// Do not return ErrDatabaseHistory, which would keep the role unassigned even after the right server is
+			// back.
 			return ErrUnavailable.Because("%v", s.Refusal())
 		case code == "FY004", Classify(err) == NotApplied && !Retryable(err):
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return errors.Join(why, context.Cause(ctx))
+			return errors.Join(lastErr, context.Cause(ctx))
 		case <-time.After(raiseRetry):
 		}
 	}
@@ -211,11 +206,10 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 	})
 }
 
-// ahead decides what a fence above the guard's epoch means. Usually the next
-// owner was quicker and this node has not heard of it yet. If the guard is
-// still good some time after a quorum has confirmed the view anew, then the
-// committed view itself is behind the database.
-func (s *Store) ahead(ctx context.Context, g cluster.RoleGuard, cause error) error {
+// explainHigherFence chooses the error for a fence that is above the guard's epoch. Usually a later owner has raised it, and this
+// node's view has not caught up yet. If the guard is still valid some time after a quorum has reconfirmed the view,
+// then Raft's committed state itself is behind the database.
+func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cause error) error {
 	if g.AwaitConfirmation(ctx) != nil {
 		return cluster.ErrFenced.Wrap(cause, "the next owner has raised the fence")
 	}

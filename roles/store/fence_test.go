@@ -1,4 +1,4 @@
-// The executable spec of a guard against the real database: which (generation, epoch, owner) may do what.
+// These tests specify which generation, epoch and owner may write and raise a fence, against a real database.
 
 package store
 
@@ -15,9 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// The fence stands at generation 2, epoch 7, owner a. Everyone else is refused,
-// whatever it is that differs, and leaves nothing behind.
-func TestFenceEqualityOnly(t *testing.T) {
+// The fence is at generation 2, epoch 7 and owner a. A writer that does not match it is refused, and writes nothing.
+func TestFenceAcceptsOnlyAnExactMatch(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	holder := at(7, "a")
@@ -51,7 +50,7 @@ func TestFenceEqualityOnly(t *testing.T) {
 	require.EqualValues(t, 7, one[int64](t, db, "SELECT epoch FROM work WHERE note = 'holder'"), "the row's epoch is the fence's")
 }
 
-// Who may raise the fence, and to what: rows run in this order on one fence.
+// The cases run in order against the same fence.
 func TestFenceRaiseMonotonic(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -61,7 +60,7 @@ func TestFenceRaiseMonotonic(t *testing.T) {
 	for _, step := range []struct {
 		name  string
 		who   authority
-		state string // SQLSTATE, "" = raised
+		state string // the expected SQLSTATE, or "" for success
 	}{
 		{"zero epoch", next(1, 0, "a", "a1"), "FY003"},
 		{"first", next(1, 5, "a", "a1"), ""},
@@ -97,9 +96,8 @@ func TestFenceRefusesOtherIsolation(t *testing.T) {
 	}
 }
 
-// A database that was promoted or restored is on another history: the operator
-// decides by raising the generation.
-func TestFenceOnAnotherHistory(t *testing.T) {
+// A promoted or restored database has a different history. The operator must accept it by raising the generation.
+func TestFenceRefusesARestoredDatabase(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(3, "a")))
@@ -122,8 +120,7 @@ func TestFenceOnAnotherHistory(t *testing.T) {
 	require.ErrorIs(t, s.raise(t.Context(), never), ErrDatabaseHistory, "also for a role that was never raised here")
 }
 
-// A guard's whole way: no write before the fence, writes under it, and one
-// FENCED ends it for every copy.
+// A guard can write only after its fence is raised. A single FENCED error then revokes every copy of the guard.
 func TestEveryGuardedMutationFenced(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -149,7 +146,7 @@ func TestEveryGuardedMutationFenced(t *testing.T) {
 	}
 	require.Equal(t, 1, one[int](t, db, "SELECT count(*) FROM work WHERE epoch = 5"))
 
-	// Another process takes over; this one has not heard of it.
+	// Another process takes over without this one noticing.
 	for name, mutate := range mutations {
 		epoch := int64(g.Epoch())
 		require.NoError(t, s.raise(t.Context(), at(epoch+1, "other")))
@@ -165,7 +162,7 @@ func TestEveryGuardedMutationFenced(t *testing.T) {
 	require.Equal(t, 1, one[int](t, db, "SELECT count(*) FROM work"))
 }
 
-// The commit's own error appears last; nothing is true before it.
+// A commit can fail after every statement has succeeded, and Fenced must return that error.
 func TestAckOnlyAfterCommit(t *testing.T) {
 	db := newDatabase(t)
 	_, err := session(t, db.Super).Exec(t.Context(), `CREATE TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); GRANT INSERT, SELECT ON late TO forgeyard_app`)
@@ -189,7 +186,7 @@ func TestAckOnlyAfterCommit(t *testing.T) {
 	require.NoError(t, s.Fenced(t.Context(), g, insert("next")), "and the session is usable")
 }
 
-// locked holds the table of work until its transaction ends.
+// locked returns a transaction that holds a lock on the work table.
 func locked(t *testing.T, db *pgtest.Database) pgx.Tx {
 	t.Helper()
 	tx, err := session(t, db.Super).Begin(t.Context())
@@ -199,8 +196,7 @@ func locked(t *testing.T, db *pgtest.Database) pgx.Tx {
 	return tx
 }
 
-// A batch whose statements could not be planned was never sent: that costs no epoch,
-// though its time was over while the server waited for a lock.
+// A batch that times out on a lock while its statements are being prepared was never sent, so the guard stays valid.
 func TestUnplannedBatchIsNotApplied(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -217,14 +213,13 @@ func TestUnplannedBatchIsNotApplied(t *testing.T) {
 	require.Equal(t, "after", one[string](t, db, "SELECT string_agg(note, ',') FROM work"))
 }
 
-// Somebody holds a table for longer than a batch has time: the server says so before
-// the time is over, also to the batch that waited for the session of another one
-// first, and the epoch goes on.
-func TestLockedTableCostsNoEpoch(t *testing.T) {
+// A table stays locked for longer than a batch's timeout. The server reports a lock timeout first, so the outcome is
+// known and the guard stays valid. That also holds for a batch that had to wait for a connection.
+func TestLockTimeoutKeepsTheGuardValid(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.FencedConns, c.Timeout = 1, 2*time.Second })
 	g := newHolder(t).fenced(t, s, 1)
-	require.NoError(t, s.Fenced(t.Context(), g, insert("before"))) // its statements are planned
+	require.NoError(t, s.Fenced(t.Context(), g, insert("before"))) // This prepares the statements.
 	tx := locked(t, db)
 	both := make(chan error, 2)
 	for range cap(both) {
@@ -241,7 +236,7 @@ func TestLockedTableCostsNoEpoch(t *testing.T) {
 	require.Equal(t, "before,after", one[string](t, db, "SELECT string_agg(note, ',' ORDER BY note DESC) FROM work"))
 }
 
-// A callback's own error hides the commit's answer.
+// An error from a callback hides the result of the commit.
 func TestCallbackErrorIsUnknown(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)

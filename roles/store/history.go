@@ -1,4 +1,4 @@
-// Judging a server: does it still hold what the fleet was told it holds?
+// This file checks that a server still has every commit that PostgreSQL has acknowledged to the fleet.
 
 package store
 
@@ -34,7 +34,7 @@ INSERT INTO coordination.witness AS w VALUES ($1, 1, clock_timestamp())
 
 const assertSQL = "SELECT coordination.assert_witness($1, $2, $3)"
 
-// server is the answer of serverSQL.
+// server is the result of serverSQL.
 type server struct {
 	Witnessed
 	Cluster         string `json:"cluster"`
@@ -46,9 +46,9 @@ type server struct {
 	Synchronous     bool   `json:"synchronous"`
 }
 
-// judge returns why the server must not be used; nil when it may. known must be from before the server was read, or a
-// value that was committed meanwhile would seem to be missing.
-func (sv server) judge(known Witnessed) error {
+// checkHistory returns an error if the server must not be used. known must have been taken before the server was read, or a
+// value that was committed in between would appear to be missing.
+func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
 		return ErrDatabaseHistory.Because("this is another PostgreSQL system (%d) than the one that held the cluster's data (%d)", sv.System, sv.ClaimedSystem)
@@ -70,7 +70,8 @@ func (sv server) judge(known Witnessed) error {
 	return nil
 }
 
-// loss compares the witnesses. has is the newest that the server holds, had the newest that it lacks.
+// loss reports whether the server lacks any known witness value. has is the time of the newest value on the server, and
+// had is the time of the newest missing one.
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
@@ -88,20 +89,21 @@ func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	return has, had, lost
 }
 
-// history is what a store knows of its server's past.
+// history holds the state with which a store detects failovers and lost commits.
 type history struct {
-	refusal  atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
-	worked   atomic.Bool                   // something may have been committed since the witness last advanced
-	instance atomic.Pointer[string]        // of the server that was last checked with the peers' help
-	timeline atomic.Int32                  // of the server that passed last
+	refusal        atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
+	mayHaveWritten atomic.Bool                   // something may have been committed since the witness last advanced
+	instance       atomic.Pointer[string]        // the server instance that was last checked against the peers' witnesses
+	timeline       atomic.Int32                  // the timeline of the last accepted server
 
 	synchronous atomic.Bool // Commits on that server wait for a standby.
 
 	raisedOn sync.Map // fsm.Role → the int32 timeline on which its fence was raised
 }
 
-// Refusal returns why this node refuses its database: it lacks acknowledged commits (ErrCommitsLost) or is another
-// system (ErrDatabaseHistory). It is nil while the database is in use or merely away.
+// Refusal returns ErrCommitsLost if this node refuses its database because it lacks acknowledged commits, or
+// ErrDatabaseHistory if it is a different PostgreSQL system. It returns nil if the database is in use or merely
+// unreachable.
 func (s *Store) Refusal() error {
 	if e := s.history.refusal.Load(); e != nil {
 		return e
@@ -109,8 +111,9 @@ func (s *Store) Refusal() error {
 	return nil
 }
 
-// noteVerdict makes a probe's refusal that of all work, and ends the sessions on the refused server.
-func (s *Store) noteVerdict(err error) {
+// recordRefusal records whether a probe has refused the server. A refusal fails all further calls, and closes the
+// sessions on that server.
+func (s *Store) recordRefusal(err error) {
 	var refusal *cluster.Error
 	switch {
 	case err == nil:
@@ -131,8 +134,8 @@ func readServer(ctx context.Context, c *pgconn.PgConn) (sv server, err error) {
 	return sv, json.Unmarshal(result.Rows[0][0], &sv)
 }
 
-// validate is asked of every server that a new connection reaches, before it is used. With several hosts in the DSN a
-// refusal moves on to the next, which passes over an old primary that still runs.
+// validate checks the server of each new connection. If it fails, the driver tries the DSN's next host, and so skips an
+// old primary that is still running.
 func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	if err := writable(ctx, c); err != nil {
 		return err
@@ -147,10 +150,10 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	known := s.cfg.Witness.Known()
 	sv, err := readServer(ctx, c)
 	if code := state(err); code == "42P01" || code == "3F000" || code == "42883" || code == "42501" || err == nil && sv.Cluster != s.cfg.Cluster.String() {
-		return nil // admit refuses it, and says why
+		return nil // admit will refuse this database with a more specific error.
 	}
 	if last := s.history.instance.Load(); err == nil && (last == nil || *last != sv.Instance) {
-		// This node may have seen no commit that is missing, while another one has.
+		// Another node may know of a missing commit that this node has not seen.
 		s.cfg.Witness.askPeers(ctx)
 		known = s.cfg.Witness.Known()
 		sv, err = readServer(ctx, c)
@@ -168,9 +171,9 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// accept judges a server, and after a lossless failover moves the fences to its timeline.
+// accept checks a server's history. After a failover that lost nothing, it moves the fences to the new timeline.
 func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known Witnessed) error {
-	if err := sv.judge(known); err != nil {
+	if err := sv.checkHistory(known); err != nil {
 		return err
 	}
 	if sv.Timeline != sv.ClaimedTimeline {
@@ -188,7 +191,7 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 // value, or after a restore the counter would catch up and hide the loss.
 func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	w := s.cfg.Witness
-	worked, known := s.history.worked.Swap(false), w.Known()
+	mayHaveWritten, known := s.history.mayHaveWritten.Swap(false), w.Known()
 	var sv server
 	var own WitnessValue
 	b := &pgx.Batch{}
@@ -202,13 +205,13 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 		}
 	}
 	if err != nil {
-		s.history.worked.Store(true)
+		s.history.mayHaveWritten.Store(true)
 		return err
 	}
 	// The other nodes' values precede this commit in the WAL, so they are as durable as it is.
 	w.Merge(sv.Witnessed)
 	w.Merge(Witnessed{Generation: sv.Generation, Values: map[string]WitnessValue{w.node: own}})
-	if worked {
+	if mayHaveWritten {
 		select {
 		case w.changed <- struct{}{}:
 		default:
@@ -217,9 +220,9 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	return nil
 }
 
-// committed asks for an advance of the witness after work that may have written.
+// committed schedules an advance of the witness after a call that may have written.
 func (s *Store) committed() {
-	if s.cfg.Witness != nil && !s.history.worked.Swap(true) {
+	if s.cfg.Witness != nil && !s.history.mayHaveWritten.Swap(true) {
 		s.probe.kick()
 	}
 }

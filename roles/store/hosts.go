@@ -1,4 +1,5 @@
-// Several hosts in one DSN: the last primary is tried first, one that is paused is passed over, and one that is slow is waited for.
+// This file handles DSNs with several hosts. It tries the last primary first, skips a hung host, and waits for a slow
+// one.
 
 package store
 
@@ -16,23 +17,20 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// patience is how long the sessions of one pool wait for each of several hosts.
-// Nothing tells a host that is paused from one that is slow to begin a session:
-// the first must not hold up the hosts after it, the second may be the only one
-// that is writable, and would never be reached by attempts that all give up
-// early. So an attempt gives each host connectTimeout when the one before it
-// brought a session, and beginTimeout for as long as none has: at most one
-// attempt goes by in vain.
-type patience struct {
-	vain atomic.Bool // an attempt was begun, and no session has come since
+// adaptiveTimeout chooses how long a pool waits for each of several hosts. A hung host cannot be distinguished from a slow
+// one. The first must not delay the hosts after it, but the second may be the only writable one, and a short timeout
+// would never reach it. An attempt therefore uses the short connectTimeout if the previous attempt succeeded, and the
+// long beginTimeout otherwise. At most one attempt is wasted.
+type adaptiveTimeout struct {
+	unsuccessful atomic.Bool // No session has been established since the last attempt began.
 }
 
-// of makes the attempts of a pool follow p. It comes after ValidateConnect is set.
-func (p *patience) of(cfg *pgxpool.Config) {
-	// What is not the pool's, as Session, has one attempt, and its caller's deadline.
+// install makes a pool use p. The pool's ValidateConnect must already be set.
+func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
+	// Connections outside the pool, such as those of Session, make one attempt under their caller's deadline.
 	cfg.ConnConfig.ConnectTimeout = connectTimeout
 	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
-		if p.vain.Swap(true) {
+		if p.unsuccessful.Swap(true) {
 			c.ConnectTimeout = beginTimeout
 		}
 		return nil
@@ -41,7 +39,7 @@ func (p *patience) of(cfg *pgxpool.Config) {
 	cfg.ConnConfig.ValidateConnect = func(ctx context.Context, c *pgconn.PgConn) error {
 		err := validate(ctx, c)
 		if err == nil {
-			p.vain.Store(false)
+			p.unsuccessful.Store(false)
 		}
 		return err
 	}

@@ -1,4 +1,4 @@
-// DSNs with two hosts: how long each is waited for, and that a slow one is reached in the end.
+// These tests cover the connect timeouts and the order of hosts in a DSN with two hosts.
 
 package store
 
@@ -19,13 +19,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestPatience(t *testing.T) {
+func TestConnectTimeoutGrowsAfterAFailedAttempt(t *testing.T) {
 	cfg, err := pgxpool.ParseConfig("host=a,b port=1")
 	require.NoError(t, err)
 	require.True(t, migrations.HasSeveralHosts(&cfg.ConnConfig.Config))
 	var standby error
 	cfg.ConnConfig.ValidateConnect = func(context.Context, *pgconn.PgConn) error { return standby }
-	(&patience{}).of(cfg)
+	(&adaptiveTimeout{}).install(cfg)
 	attempt := func() time.Duration {
 		c := cfg.ConnConfig.Copy()
 		require.NoError(t, cfg.BeforeConnect(t.Context(), c))
@@ -46,8 +46,8 @@ func TestPatience(t *testing.T) {
 	require.False(t, migrations.HasSeveralHosts(&one.ConnConfig.Config), "with and without TLS it is the same host")
 }
 
-// Of two hosts the one that is writable begins its sessions later than one attempt waits for it.
-func TestSlowHostAmongSeveral(t *testing.T) {
+// The writable host takes longer to start a session than the first attempt waits.
+func TestSlowPrimaryIsReachedAmongSeveralHosts(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
 	db := newDatabase(t)
@@ -56,7 +56,7 @@ func TestSlowHostAmongSeveral(t *testing.T) {
 	s := open(t, db, func(c *Config) {
 		c.App = fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=1,%d user=forgeyard_app dbname=%s sslmode=disable", p.addr.Port, db.Name)
 		c.Direct, c.MaxConns, c.FencedConns = db.Direct, 1, 1
-		c.Timeout = 2 * beginTimeout // a statement that is cut off would cost the session
+		c.Timeout = 2 * beginTimeout // A statement that timed out would close the session.
 	})
 	require.Eventually(t, func() bool {
 		_, err := s.Exec(t.Context(), "SELECT 1")
@@ -89,7 +89,7 @@ func TestNewSessionsDoNotWaitForADeadFirstHost(t *testing.T) {
 
 	var waits atomic.Int32
 	ctx := context.WithValue(t.Context(), counter{}, &waits)
-	for range 3 { // more than the pool has idle
+	for range 3 { // This exceeds the pool's idle sessions.
 		c, err := s.app.Acquire(ctx)
 		require.NoError(t, err)
 		defer c.Release()

@@ -1,5 +1,5 @@
-// Every interleaving of a fenced write with a takeover, at each statement boundary, and the three
-// forms of fence that look right and are not: each must be caught.
+// These tests run every interleaving of the statements of a fenced write and a takeover. They also check that three
+// plausible but wrong implementations of the fence are detected.
 
 package store
 
@@ -16,15 +16,15 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// variant is one way to write a fence.
+// variant is an implementation of the fence.
 type variant struct {
-	begin string // of the writer's transaction
-	fence string // its fence statement
+	begin string // the statement that begins the writer's transaction
+	fence string // the statement that checks the fence
 }
 
 var shipped = variant{begin: "BEGIN", fence: "SELECT coordination.fence(1::smallint, 1, 5)"}
 
-// checked is the body of a planted fence: how is the epoch read, under which lock?
+// checked returns the body of a deliberately wrong fence function, which reads the epoch with the given SQL.
 func checked(read string) string {
 	return "DO $$ BEGIN " + read + " IF NOT FOUND THEN RAISE EXCEPTION 'fenced' USING ERRCODE = 'FY001'; END IF; END $$"
 }
@@ -40,7 +40,7 @@ func TestFenceInterleavings(t *testing.T) {
 	require.Empty(t, explore(t, shipped))
 }
 
-func TestPlantedFencesAreCaught(t *testing.T) {
+func TestWrongFenceImplementationsAreDetected(t *testing.T) {
 	for name, v := range mutants {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -51,9 +51,8 @@ func TestPlantedFencesAreCaught(t *testing.T) {
 	}
 }
 
-// explore runs all 70 merges of the writer's four statements and the takeover's
-// four, and returns those in which a row of epoch 5 came after one of epoch 6,
-// or was committed after the takeover was.
+// explore runs all 70 interleavings of the writer's four statements and the takeover's four. It returns those in which
+// a row of epoch 5 followed one of epoch 6, or was committed after the takeover.
 func explore(t *testing.T, v variant) (violated []string) {
 	t.Helper()
 	db := newDatabase(t)
@@ -94,7 +93,8 @@ func explore(t *testing.T, v variant) (violated []string) {
 	return violated
 }
 
-// merge reads a mask as an order of the two sides' steps; false when it does not have the right number of each.
+// merge converts a bit mask to an order of the two sides' steps. It returns false if either side has the wrong number
+// of steps.
 func merge(mask uint, writers, successors int) (string, bool) {
 	var b strings.Builder
 	for i := range writers + successors {
@@ -103,14 +103,14 @@ func merge(mask uint, writers, successors int) (string, bool) {
 	return b.String(), strings.Count(b.String(), "s") == successors
 }
 
-// actor runs statements one after another on a session of its own; a statement
-// that waits for a lock stays in flight while the other side goes on.
+// actor runs statements in order on its own session. A statement that waits for a lock stays in flight while the other
+// actor continues.
 type actor struct {
 	dsn      string
 	conn     *pgx.Conn
 	observer *pgx.Conn // another session, to see whether this one waits for a lock
 	steps    []string
-	due      int // steps the order has given free
+	due      int // the number of steps that may run so far
 	begun    int
 	ended    []time.Time
 	inFlight chan error
@@ -122,7 +122,7 @@ func newActor(t *testing.T, db *pgtest.Database, observer *pgx.Conn, steps []str
 	return &actor{dsn: db.Owner, observer: observer, steps: steps}
 }
 
-// reset makes the actor ready for another order: connected, in no transaction, nothing done.
+// reset prepares the actor for the next interleaving, with an open session and no transaction.
 func (a *actor) reset(t *testing.T) {
 	t.Helper()
 	a.due, a.begun, a.ended, a.failed = 0, 0, nil, nil
@@ -130,7 +130,7 @@ func (a *actor) reset(t *testing.T) {
 		if _, err := a.conn.Exec(t.Context(), "ROLLBACK"); err == nil {
 			return
 		}
-		a.close() // the takeover ended it
+		a.close() // The takeover terminated the session.
 	}
 	var err error
 	a.conn, err = pgx.Connect(t.Context(), a.dsn)
@@ -138,14 +138,14 @@ func (a *actor) reset(t *testing.T) {
 }
 
 func (a *actor) close() {
-	_ = a.conn.Close(context.Background()) // the takeover may have ended it
+	_ = a.conn.Close(context.Background()) // The takeover may have terminated the session.
 }
 
 func (a *actor) finished() bool {
 	return a.inFlight == nil && (a.failed != nil || a.begun == len(a.steps))
 }
 
-// step frees one more statement and runs what can run.
+// step allows one more statement, and runs those that are not blocked.
 func (a *actor) step(t *testing.T) {
 	a.due++
 	a.drain(t)
@@ -168,7 +168,7 @@ func (a *actor) drain(t *testing.T) {
 	}
 }
 
-// settle waits until the statement in flight has ended (true) or waits for a lock (false).
+// settle waits until the statement in flight has finished or is blocked on a lock, and reports whether it has finished.
 func (a *actor) settle(t *testing.T) bool {
 	t.Helper()
 	for {
@@ -182,7 +182,7 @@ func (a *actor) settle(t *testing.T) bool {
 		}
 		var waits bool
 		err := a.observer.QueryRow(t.Context(), "SELECT coalesce(wait_event_type = 'Lock', false) FROM pg_stat_activity WHERE pid = $1", a.conn.PgConn().PID()).Scan(&waits)
-		if !errors.Is(err, pgx.ErrNoRows) { // no row: the session was ended, the answer is on its way
+		if !errors.Is(err, pgx.ErrNoRows) { // Without a row, the session was terminated and its error will arrive.
 			require.NoError(t, err)
 		}
 		if waits {
@@ -191,7 +191,7 @@ func (a *actor) settle(t *testing.T) bool {
 	}
 }
 
-func TestMergesAreAll(t *testing.T) {
+func TestAllInterleavingsAreGenerated(t *testing.T) {
 	seen := map[string]bool{}
 	for mask := range 1 << 8 {
 		if order, ok := merge(uint(mask), 4, 4); ok {

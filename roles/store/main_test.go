@@ -1,4 +1,4 @@
-// What all tests of the store share: databases, guards and a session under direct control.
+// This file has the databases, guards and sessions that the store's tests share.
 
 package store
 
@@ -19,11 +19,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// work is where fenced writes of these tests go; seq orders the inserts.
+// work creates the table for these tests' fenced writes. Its column seq orders the inserts.
 const work = `CREATE TABLE work (seq bigint GENERATED ALWAYS AS IDENTITY, epoch bigint NOT NULL DEFAULT coordination.fenced_epoch(), note text);
 	GRANT SELECT, INSERT ON work TO forgeyard_app`
 
-// newDatabase is a migrated database with the work table.
+// newDatabase returns a migrated database with the work table.
 func newDatabase(t testing.TB) *pgtest.Database {
 	t.Helper()
 	db := pgtest.New(t)
@@ -32,7 +32,7 @@ func newDatabase(t testing.TB) *pgtest.Database {
 	return db
 }
 
-// open is a store on the database, claimed for its cluster.
+// open returns a store on db, and claims db for the store's cluster.
 func open(t testing.TB, db *pgtest.Database, change ...func(*Config)) *Store {
 	t.Helper()
 	cfg := Config{Owner: db.Owner, App: db.App, Direct: db.Direct, Cluster: cluster.NewClusterID(), Name: "test", ProbeInterval: 50 * time.Millisecond}
@@ -46,7 +46,7 @@ func open(t testing.TB, db *pgtest.Database, change ...func(*Config)) *Store {
 	return s
 }
 
-// session is a plain connection that ends with the test.
+// session opens a plain connection, which is closed when the test finishes.
 func session(t testing.TB, dsn string) *pgx.Conn {
 	t.Helper()
 	c, err := pgx.Connect(t.Context(), dsn)
@@ -54,32 +54,32 @@ func session(t testing.TB, dsn string) *pgx.Conn {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_ = c.Close(ctx) // it may have been ended by the test
+		_ = c.Close(ctx) // The test may have terminated the session.
 	})
 	return c
 }
 
-// one is a single value of a query over a superuser's session.
+// one runs a query as a superuser, and returns its single value.
 func one[T any](t testing.TB, db *pgtest.Database, sql string, args ...any) (v T) {
 	t.Helper()
 	require.NoError(t, session(t, db.Super).QueryRow(t.Context(), sql, args...).Scan(&v))
 	return v
 }
 
-// insert queues a row of work.
+// insert queues an insert into the work table.
 func insert(note string) func(*pgx.Batch) {
 	return func(b *pgx.Batch) { b.Queue("INSERT INTO work (note) VALUES ($1)", note) }
 }
 
 func still() error { return nil }
 
-// at is an authority of the scheduler role in generation 1.
+// at returns an authority for the scheduler role in generation 1.
 func at(epoch int64, owner string) authority {
 	return authority{role: int16(fsm.SchedulerLeader), generation: 1, epoch: epoch, owner: owner, incarnation: owner + "-1"}
 }
 
-// committee is a backend whose committed view the test writes by hand.
-type committee struct {
+// fakeBackend is a cluster backend whose committed view the test sets directly.
+type fakeBackend struct {
 	self cluster.Identity
 	hint chan struct{}
 
@@ -87,15 +87,15 @@ type committee struct {
 	view fsm.View
 }
 
-func newCommittee() *committee {
-	return &committee{
+func newFakeBackend() *fakeBackend {
+	return &fakeBackend{
 		self: cluster.Identity{Cluster: cluster.NewClusterID(), Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID()},
 		hint: make(chan struct{}, 1), view: fsm.View{Generation: 1},
 	}
 }
 
-// grant commits that this process owns the scheduler role under an epoch.
-func (c *committee) grant(epoch fsm.Epoch) {
+// grant assigns the scheduler role to this process under an epoch.
+func (c *fakeBackend) grant(epoch fsm.Epoch) {
 	c.mu.Lock()
 	c.view.Index++
 	c.view.Roles = []fsm.RoleGrant{{Role: fsm.SchedulerLeader, Epoch: epoch, Owner: c.self.Node, Incarnation: c.self.Incarnation}}
@@ -103,15 +103,15 @@ func (c *committee) grant(epoch fsm.Epoch) {
 	c.changed()
 }
 
-func (c *committee) changed() {
+func (c *fakeBackend) changed() {
 	select {
 	case c.hint <- struct{}{}:
 	default:
 	}
 }
 
-// vacate commits that nobody owns it.
-func (c *committee) vacate() {
+// vacate leaves the scheduler role without an owner.
+func (c *fakeBackend) vacate() {
 	c.mu.Lock()
 	c.view.Index++
 	c.view.Roles = nil
@@ -119,26 +119,26 @@ func (c *committee) vacate() {
 	c.changed()
 }
 
-func (c *committee) Self() cluster.Identity                  { return c.self }
-func (c *committee) Changes() (<-chan struct{}, func())      { return c.hint, func() {} }
-func (c *committee) Confirmed() time.Time                    { return time.Now() }
-func (c *committee) Leadership() (cluster.Leadership, bool)  { return cluster.Leadership{}, false }
-func (c *committee) Reports() []cluster.NodeReport           { return nil }
-func (c *committee) Peers() []cluster.Peer                   { return nil }
-func (c *committee) SetReporter(func() cluster.HealthReport) {}
-func (c *committee) StepDown(context.Context, string) error  { return nil }
-func (c *committee) Close() error                            { return nil }
+func (c *fakeBackend) Self() cluster.Identity                  { return c.self }
+func (c *fakeBackend) Changes() (<-chan struct{}, func())      { return c.hint, func() {} }
+func (c *fakeBackend) Confirmed() time.Time                    { return time.Now() }
+func (c *fakeBackend) Leadership() (cluster.Leadership, bool)  { return cluster.Leadership{}, false }
+func (c *fakeBackend) Reports() []cluster.NodeReport           { return nil }
+func (c *fakeBackend) Peers() []cluster.Peer                   { return nil }
+func (c *fakeBackend) SetReporter(func() cluster.HealthReport) {}
+func (c *fakeBackend) StepDown(context.Context, string) error  { return nil }
+func (c *fakeBackend) Close() error                            { return nil }
 
-func (c *committee) View() cluster.View {
+func (c *fakeBackend) View() cluster.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return cluster.View{View: c.view, Confirmed: time.Now()}
 }
 
-func (c *committee) LinearizableView(context.Context) (cluster.View, error) { return c.View(), nil }
+func (c *fakeBackend) LinearizableView(context.Context) (cluster.View, error) { return c.View(), nil }
 
-// Propose obeys: whatever ends a spent epoch vacates the role, if it is still at that epoch.
-func (c *committee) Propose(_ context.Context, p fsm.Proposal) (cluster.Commit, error) {
+// Propose vacates the role for any proposal that gives up the role's current epoch.
+func (c *fakeBackend) Propose(_ context.Context, p fsm.Proposal) (cluster.Commit, error) {
 	var spent fsm.Epoch
 	switch cmd := p.Command.(type) {
 	case fsm.BumpEpoch:
@@ -152,17 +152,17 @@ func (c *committee) Propose(_ context.Context, p fsm.Proposal) (cluster.Commit, 
 	return cluster.Commit{}, nil
 }
 
-// holder is a process that holds the scheduler role as far as the Service is concerned.
+// holder is a cluster.Service to which a test can assign the scheduler role.
 type holder struct {
-	*committee
+	*fakeBackend
 	service *cluster.Service
 	last    fsm.Epoch
 }
 
 func newHolder(t testing.TB) *holder {
 	t.Helper()
-	h := &holder{committee: newCommittee()}
-	h.service = cluster.NewService(cluster.ServiceConfig{Backend: h.committee, Roles: fsm.Roles()})
+	h := &holder{fakeBackend: newFakeBackend()}
+	h.service = cluster.NewService(cluster.ServiceConfig{Backend: h.fakeBackend, Roles: fsm.Roles()})
 	h.service.Start()
 	t.Cleanup(func() {
 		h.end(t)
@@ -173,7 +173,7 @@ func newHolder(t testing.TB) *holder {
 	return h
 }
 
-// end takes the role away and lets its tree end.
+// end vacates the role, and reports that its role instance has stopped.
 func (h *holder) end(t testing.TB) {
 	t.Helper()
 	h.vacate()
@@ -181,7 +181,7 @@ func (h *holder) end(t testing.TB) {
 	h.service.Report(fsm.SchedulerLeader, h.last, cluster.TreeEnded, "", "")
 }
 
-// granted is a guard that may raise its fence and no more.
+// granted returns a guard that may raise its fence, but may not write yet.
 func (h *holder) granted(t testing.TB, epoch fsm.Epoch) (g cluster.RoleGuard) {
 	t.Helper()
 	if h.last != epoch {
@@ -197,7 +197,7 @@ func (h *holder) granted(t testing.TB, epoch fsm.Epoch) (g cluster.RoleGuard) {
 	return g
 }
 
-// fenced is a guard whose fence is raised in s.
+// fenced returns a guard whose fence has been raised in s.
 func (h *holder) fenced(t testing.TB, s *Store, epoch fsm.Epoch) cluster.RoleGuard {
 	t.Helper()
 	g := h.granted(t, epoch)
@@ -207,7 +207,7 @@ func (h *holder) fenced(t testing.TB, s *Store, epoch fsm.Epoch) cluster.RoleGua
 	return g
 }
 
-// Bounds of waiting for a fact.
+// These are the timeout and the polling interval for awaited conditions.
 const (
 	waitBound  = 10 * time.Second
 	pollEvery  = 5 * time.Millisecond
@@ -216,7 +216,7 @@ const (
 
 func ping(ctx context.Context, c *pgx.Conn) error { return c.Ping(ctx) }
 
-// nextEpoch is above the fence in the database and at least least.
+// nextEpoch returns an epoch that is above the database's fence, and no lower than least.
 func nextEpoch(t testing.TB, db *pgtest.Database, least int) fsm.Epoch {
 	t.Helper()
 	return fsm.Epoch(max(int64(least), 1+one[int64](t, db, "SELECT coalesce(max(epoch), 0) FROM coordination.fence")))

@@ -1,4 +1,4 @@
-// What managed services, poolers and administrators do to a database.
+// These tests cover restrictions and changes that managed services, poolers and administrators impose on a database.
 
 package store
 
@@ -38,7 +38,7 @@ func TestFenceWithoutWALFunctions(t *testing.T) {
 	require.Zero(t, one[int32](t, db, "SELECT timeline FROM coordination.fence"))
 }
 
-func TestOwnerThatCannotEndAppSessionsIsFoundAtOnce(t *testing.T) {
+func TestOwnerThatCannotTerminateSessionsIsDetectedEarly(t *testing.T) {
 	db := newDatabase(t)
 	super, user := session(t, db.Super), "app_"+db.Name
 	_, err := super.Exec(t.Context(), "CREATE ROLE "+user+" LOGIN IN ROLE forgeyard_app")
@@ -53,7 +53,7 @@ func TestOwnerThatCannotEndAppSessionsIsFoundAtOnce(t *testing.T) {
 
 	_, err = super.Exec(t.Context(), grant)
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { _, err := s.Exec(t.Context(), "SELECT"); return err == nil }, statementTimeout, probeRest)
+	require.Eventually(t, func() bool { _, err := s.Exec(t.Context(), "SELECT"); return err == nil }, statementTimeout, minProbeGap)
 }
 
 func TestColumnTypeChangesUnderPreparedStatements(t *testing.T) {

@@ -1,4 +1,4 @@
-// What is told about each fenced operation: once, when its outcome is known.
+// This file reports the outcome of each fenced operation to the log and to Config.Observe.
 
 package store
 
@@ -20,23 +20,22 @@ const (
 	OperationRaise  OperationKind = "raise"  // RaiseFence, with all its attempts
 )
 
-// Operation is one fenced operation and how it ended. Role, Generation and
-// Epoch are the guard's, zero for the zero guard; the error of a refusal by the
-// database also names the epoch that stands there.
+// Operation describes a fenced operation and its outcome. Role, Generation and Epoch come from the guard, and are zero
+// for the zero guard. If the database refused the operation, Err also names the fence's epoch.
 type Operation struct {
 	Kind       OperationKind
 	Role       fsm.Role
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
-	Began      time.Time     // on Config.Now
-	Took       time.Duration // monotonic
-	Sent       bool          // false: the database was not asked, for the guard refused or there was no connection
+	Began      time.Time     // Began comes from Config.Now.
+	Took       time.Duration // Took is measured on the monotonic clock.
+	Sent       bool          // Sent is false if the guard refused the operation or there was no connection.
 	Outcome    Outcome
-	Err        error // nil when Applied
+	Err        error // Err is nil if the outcome is Applied.
 }
 
-// operation begins one; the returned function ends it: it logs a lost epoch
-// and tells Config.Observe, each once.
+// operation starts recording an Operation. The returned function completes it, logs a lost epoch, and calls
+// Config.Observe.
 func (s *Store) operation(ctx context.Context, kind OperationKind, g cluster.RoleGuard) (*Operation, func(error)) {
 	op := &Operation{Kind: kind, Role: g.Role(), Generation: g.Generation(), Epoch: g.Epoch(), Began: s.cfg.Now()}
 	return op, func(err error) {
@@ -46,7 +45,7 @@ func (s *Store) operation(ctx context.Context, kind OperationKind, g cluster.Rol
 	}
 }
 
-// sending asks the guard a last time, when a connection is at hand.
+// sending returns a function that rechecks the guard once a connection has been acquired.
 func (op *Operation) sending(g cluster.RoleGuard) func() error {
 	return func() error {
 		err := g.Check()
@@ -55,8 +54,8 @@ func (op *Operation) sending(g cluster.RoleGuard) func() error {
 	}
 }
 
-// report logs what costs a role its epoch. A guard's own refusal is the normal
-// end of work that was queued behind a revocation, and was logged with its cause there.
+// report logs an operation that made a role lose its epoch. It ignores refusals by the guard itself, which are normal
+// after a revocation, and whose cause has already been logged.
 func (s *Store) report(op Operation) {
 	if !op.Sent || op.Outcome != Lost && (op.Outcome != Unknown || op.Kind != OperationWrite) {
 		return

@@ -1,4 +1,4 @@
-// Each fenced operation is told once, with its outcome.
+// This test covers the reporting of fenced operations.
 
 package store
 
@@ -17,14 +17,14 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// observer notes what a store tells of its fenced operations and what it logs.
+// observer records the operations that a store reports, and its log.
 type observer struct {
 	mu  sync.Mutex
 	ops []Operation
 	log bytes.Buffer
 }
 
-// Write takes the log's lines; the handler writes one at a time.
+// Write receives one log line for each call.
 func (o *observer) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -40,7 +40,7 @@ func (o *observer) configure(c *Config) {
 	}
 }
 
-// next is what was told and logged since the last call.
+// next returns what was reported and logged since the last call.
 func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 	t.Helper()
 	o.mu.Lock()
@@ -52,9 +52,8 @@ func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 	return op, strings.Count(log, "epoch lost at a fenced operation"), log
 }
 
-// Each fenced operation is told once, with the guard's role and epoch, and
-// logged once when it cost the epoch.
-func TestFencedOperationsAreTold(t *testing.T) {
+// Each fenced operation is reported once, with the guard's role and epoch. It is also logged once if it lost the epoch.
+func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	db := newDatabase(t)
 	o := &observer{}
 	s := open(t, db, o.configure)
@@ -105,6 +104,6 @@ func TestFencedOperationsAreTold(t *testing.T) {
 	g = h.fenced(t, s, 15)
 	o.next(t)
 	expect(OperationWrite, 15, Unknown, true, 1, write(g, func(b *pgx.Batch) {
-		b.Queue("SELECT 1").QueryRow(func(pgx.Row) error { return context.Canceled }) // hides the commit's answer
+		b.Queue("SELECT 1").QueryRow(func(pgx.Row) error { return context.Canceled }) // This hides the result of the commit.
 	}))
 }

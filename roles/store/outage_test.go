@@ -1,4 +1,4 @@
-// A server that is demoted, silent, killed and back, under a store that stays open.
+// These tests keep a store open while its server is demoted, hangs, is killed and comes back.
 
 package store
 
@@ -29,7 +29,7 @@ func startServer(t *testing.T, dir string) *postgres.Server {
 	return srv
 }
 
-func TestPgConnectionOutages(t *testing.T) {
+func TestStoreRecoversFromServerOutages(t *testing.T) {
 	dir, err := os.MkdirTemp("/tmp", "fypg")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
@@ -110,7 +110,6 @@ func TestPgConnectionOutages(t *testing.T) {
 	})
 }
 
-// Opening a store needs no server.
 func TestOpenWithoutServer(t *testing.T) {
 	s, err := Open(t.Context(), Config{App: "host=127.0.0.1 port=1 user=u dbname=d", Cluster: cluster.NewClusterID(), Timeout: time.Second})
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// The one classifier that turns a failed write into what is known of its outcome.
+// This file derives the outcome of a write from its error.
 
 package store
 
@@ -15,13 +15,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Outcome is what is known after a write.
+// Outcome says whether a write was applied.
 type Outcome uint8
 
-// The outcomes. Applied is the outcome of no error. NotApplied: the transaction
-// was rolled back or never sent; the epoch is still good. Lost: the database
-// refused the epoch; nothing was applied. Unknown: stop using the epoch, read
-// the truth, take a new epoch.
+// These are the outcomes of a write:
+//   - Applied: the write has committed.
+//   - NotApplied: the transaction was rolled back or never sent, and the epoch is still valid.
+//   - Lost: the database refused the epoch, and nothing was written.
+//   - Unknown: the write may have committed. The role must give up its epoch, and reread its state under a new one.
 const (
 	Applied    Outcome = 0
 	NotApplied Outcome = 1
@@ -87,9 +88,9 @@ func classifyState(pg *pgconn.PgError) Outcome {
 	return NotApplied
 }
 
-// Retryable reports whether the same call may simply be made again: the outcome
-// is NotApplied and the cause passes (serialization failure, deadlock, lock or
-// statement timeout, no connection, a server that starts, is full or was demoted).
+// Retryable reports whether the call may be repeated, because its outcome is NotApplied and its cause is transient.
+// Such causes are a serialization failure, a deadlock, a lock or statement timeout, a failed connection, and a server
+// that is starting, full or demoted.
 func Retryable(err error) bool {
 	if err == nil || Classify(err) != NotApplied {
 		return false

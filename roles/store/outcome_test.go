@@ -1,4 +1,4 @@
-// The classifier's table: every SQLSTATE and every kind of error the store can meet.
+// These tests classify every SQLSTATE and every kind of error that the store can encounter.
 
 package store
 
@@ -24,7 +24,7 @@ func TestClassify(t *testing.T) {
 	type is struct {
 		outcome   Outcome
 		retryable bool
-		code      string // FY code after explain; "" = passes through
+		code      string // the FY code after explain, or "" if the error is unchanged
 	}
 	final, again, unknown := is{NotApplied, false, ""}, is{NotApplied, true, ""}, is{Unknown, false, "FY-DB-008"}
 	for name, c := range map[string]struct {
@@ -32,7 +32,7 @@ func TestClassify(t *testing.T) {
 		is  is
 	}{
 		"nil": {nil, is{Applied, false, ""}},
-		// The fence.
+		// These errors come from the fence.
 		"FY001 fenced":             {sql("ERROR", "FY001"), is{Lost, false, "FENCED"}},
 		"FY002 unfenced write":     {sql("ERROR", "FY002"), is{NotApplied, false, "FY-DB-014"}},
 		"FY003 fence above":        {sql("ERROR", "FY003"), final},
@@ -59,7 +59,7 @@ func TestClassify(t *testing.T) {
 		"25P04 transaction time":   {sql("FATAL", "25P04"), unknown},
 		"XX000 fatal":              {sql("FATAL", "XX000"), unknown},
 		"58030 panic":              {sql("PANIC", "58030"), unknown},
-		// The server rolled back and said so.
+		// The server reported a rollback.
 		"40001 serialization":     {sql("ERROR", "40001"), again},
 		"40P01 deadlock":          {sql("ERROR", "40P01"), again},
 		"55P03 lock timeout":      {sql("ERROR", "55P03"), again},
@@ -78,7 +78,7 @@ func TestClassify(t *testing.T) {
 		"25006 read only":         {sql("ERROR", "25006"), is{NotApplied, true, "FY-DB-005"}},
 		"53100 disk full":         {sql("ERROR", "53100"), is{NotApplied, true, "FY-DB-001"}},
 		"53200 out of memory":     {sql("ERROR", "53200"), is{NotApplied, true, "FY-DB-001"}},
-		// Nothing was sent: the error is of connecting or of waiting for a connection.
+		// Nothing was sent, because no connection was obtained.
 		"pool timeout":           {&notSent{context.DeadlineExceeded}, is{NotApplied, true, "FY-DB-001"}},
 		"cancelled while queued": {&notSent{context.Canceled}, is{NotApplied, true, "FY-DB-001"}},
 		"connect refused":        {&notSent{&net.OpError{Op: "dial", Err: errors.New("refused")}}, is{NotApplied, true, "FY-DB-001"}},
@@ -89,13 +89,13 @@ func TestClassify(t *testing.T) {
 		"28000 authorization":    {&notSent{sql("FATAL", "28000")}, is{NotApplied, false, "FY-DB-012"}},
 		"3D000 no database":      {&notSent{sql("FATAL", "3D000")}, is{NotApplied, false, "FY-DB-012"}},
 		"standby":                {&notSent{errReadOnlyServer}, is{NotApplied, true, "FY-DB-005"}},
-		// Sent, and no answer.
+		// The request was sent, but no reply arrived.
 		"deadline after sending":  {context.DeadlineExceeded, unknown},
 		"cancelled after sending": {fmt.Errorf("timeout: %w", context.Canceled), unknown},
 		"connection reset":        {&net.OpError{Op: "read", Err: errors.New("reset")}, unknown},
 		"end of file":             {io.ErrUnexpectedEOF, unknown},
 		"anything else":           {errors.New("surprise"), unknown},
-		// Answers about the rows of a statement that ran alone.
+		// These errors concern the result of a single statement.
 		"no rows":       {pgx.ErrNoRows, final},
 		"too many rows": {pgx.ErrTooManyRows, final},
 	} {

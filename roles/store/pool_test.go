@@ -1,4 +1,4 @@
-// The pools: exhaustion, cancellation, and what a caller leaves behind.
+// These tests cover exhausted pools, cancelled calls and leaked connections.
 
 package store
 
@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// While every connection for unfenced work is held, fence work goes on and the
-// callers that get none return by their deadline.
+// While the pool for unfenced work is exhausted, its callers return by their deadlines, and the other pools keep
+// working.
 func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
@@ -53,8 +53,8 @@ func TestExhaustedPoolLeavesFenceAndLeaseWorkAlone(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A server that begins a session slower than any caller waits is not asked for
-// ever more of them: what was begun is used once it is there.
+// If a server takes longer to start a session than any caller waits, the pool keeps the late sessions instead of
+// opening more and more new ones.
 func TestSlowServerIsNotFlooded(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)
@@ -80,13 +80,14 @@ func TestSlowServerIsNotFlooded(t *testing.T) {
 		})
 	}
 	callers.Wait()
-	// A statement that a busy machine cuts off costs its connection; a flood would be one for each of 640 tries.
+	// The limit allows for connections that timeouts close on a busy machine. A flood would open one for each of the
+	// 640 attempts.
 	require.LessOrEqual(t, p.conns.Load(), int32(2*most), "connections that were opened")
 }
 
 // Requests that are cancelled in the middle of a transaction leak neither a
 // connection nor a running query.
-func TestPgLocksTxCancelledRequestsLeakNothing(t *testing.T) {
+func TestCancelledTransactionsLeakNothing(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.MaxConns = 10 })
 	var requests sync.WaitGroup
@@ -116,8 +117,8 @@ func TestPgLocksTxCancelledRequestsLeakNothing(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The server gets back the sessions that a burst has opened, though single requests go on.
-func TestPgConnectionBurstIsGivenBack(t *testing.T) {
+// The sessions that a burst has opened are closed afterwards, even while occasional requests continue.
+func TestIdleConnectionsAreClosedAfterABurst(t *testing.T) {
 	sample.Long(t)
 	const burst = 8
 	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = burst })
@@ -139,8 +140,7 @@ func TestPgConnectionBurstIsGivenBack(t *testing.T) {
 	require.Eventually(t, func() bool { return sessions() <= 3 }, 5*burstIdle, 200*time.Millisecond)
 }
 
-// A guard that is revoked ends the fenced call that is under way.
-func TestRevokedGuardEndsTheCall(t *testing.T) {
+func TestRevokingAGuardCancelsItsFencedCall(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.Timeout = time.Minute })
 	h := newHolder(t)
@@ -158,7 +158,7 @@ func TestRevokedGuardEndsTheCall(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled, "ended by the revocation, not by its deadline")
 }
 
-func TestRowsGiveTheirConnectionBack(t *testing.T) {
+func TestRowsReleaseTheirConnection(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.MaxConns = 1 })
 	ctx := t.Context()
@@ -178,7 +178,7 @@ func TestRowsGiveTheirConnectionBack(t *testing.T) {
 		r, err = s.Query(ctx, "SELECT * FROM generate_series(1, 3)")
 		require.NoError(t, err)
 		require.True(t, r.Next())
-		r.Close() // not read to its end
+		r.Close() // Some rows are still unread.
 		r.Close()
 		boom := errors.New("boom")
 		require.ErrorIs(t, s.Tx(ctx, func(context.Context, pgx.Tx) error { return boom }), boom)

@@ -1,4 +1,4 @@
-// The writability probe: whether this node can write, and for how long it could.
+// This file probes whether this node can write to PostgreSQL, and tracks since when.
 
 package store
 
@@ -15,31 +15,30 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// probeRest is the least time between two probes, whoever asks for them.
-const probeRest = 100 * time.Millisecond
+// minProbeGap is the minimum time between two probes.
+const minProbeGap = 100 * time.Millisecond
 
 // prober runs write probes on its own goroutine, on a timer and when kicked.
 type prober struct {
 	cfg     Config
 	write   func(context.Context) error
-	hint    chan struct{}
+	wake    chan struct{}
 	cancel  context.CancelFunc
 	running tasks.Children
 
-	mu    sync.Mutex
-	ok    bool
-	since time.Time     // when ok took its present value
-	last  time.Time     // when the last probe was begun
-	took  time.Duration // the last probe; 0 if it failed
-	said  string        // what was logged last
+	mu         sync.Mutex
+	ok         bool
+	since      time.Time     // when ok took its present value
+	last       time.Time     // when the last probe was begun
+	took       time.Duration // the duration of the last probe, or 0 if it failed
+	lastLogged string        // the result that was logged last
 }
 
 func newProber(cfg Config, write func(context.Context) error) *prober {
-	return &prober{cfg: cfg, write: write, hint: make(chan struct{}, 1), since: cfg.Now()}
+	return &prober{cfg: cfg, write: write, wake: make(chan struct{}, 1), since: cfg.Now()}
 }
 
-// start runs the probe until stop. The probe itself uses what it is part of, so
-// it is started when that is complete.
+// start runs the probe until stop is called. The probe uses the Store, which must be fully initialized by then.
 func (p *prober) start() {
 	var ctx context.Context
 	ctx, p.cancel = context.WithCancel(context.Background())
@@ -48,7 +47,7 @@ func (p *prober) start() {
 
 func (p *prober) run(ctx context.Context) {
 	interval := p.cfg.ProbeInterval
-	rest := min(interval/10, probeRest)
+	gap := min(interval/10, minProbeGap)
 	due := time.NewTimer(interval)
 	defer due.Stop()
 	for kicked := false; ctx.Err() == nil; {
@@ -56,8 +55,8 @@ func (p *prober) run(ctx context.Context) {
 		p.once(ctx)
 		ended := time.Now()
 		if kicked {
-			// The roles' periodic work kicks once an interval, and its probe stands in for the timed one.
-			due.Reset(interval + rest - ended.Sub(begun))
+			// The roles' periodic work triggers a probe in every interval, which replaces the scheduled one.
+			due.Reset(interval + gap - ended.Sub(begun))
 		} else {
 			due.Reset(min(tasks.Aligned(interval), interval-ended.Sub(begun)))
 		}
@@ -65,11 +64,11 @@ func (p *prober) run(ctx context.Context) {
 		case <-ctx.Done():
 		case <-due.C:
 			kicked = false
-		case <-p.hint:
+		case <-p.wake:
 			kicked = true
 		}
-		// Everybody's failure is a hint. While the server is away they all fail, and each probe dials.
-		if left := rest - time.Since(ended); left > 0 {
+		// Limit the rate of probes. During an outage every failed call triggers one, and each probe dials.
+		if left := gap - time.Since(ended); left > 0 {
 			due.Reset(left)
 			select {
 			case <-ctx.Done():
@@ -79,8 +78,8 @@ func (p *prober) run(ctx context.Context) {
 	}
 }
 
-// once probes and records the answer under the time the question was asked: an
-// answer read after a pause must not look fresh.
+// once runs one probe. It records the time at which the probe began, so that a result read after a pause of the process
+// does not look fresh.
 func (p *prober) once(ctx context.Context) {
 	begun := p.cfg.Now()
 	err := tasks.Protect(func() error { return p.write(ctx) })
@@ -97,13 +96,12 @@ func (p *prober) once(ctx context.Context) {
 	if ok := err == nil; ok != p.ok {
 		p.ok, p.since = ok, p.cfg.Now()
 	}
-	p.say(err)
+	p.logChange(err)
 }
 
-// say logs the first answer and every other one that differs from the one
-// before, by its code: an operator must see why a database is of no use also
-// when it never was. The caller holds mu.
-func (p *prober) say(err error) {
+// logChange logs the first result and each change of the error code, so that an operator also sees why a database has never
+// been usable. The caller must hold mu.
+func (p *prober) logChange(err error) {
 	now := "writable"
 	var coded *cluster.Error
 	switch {
@@ -112,10 +110,10 @@ func (p *prober) say(err error) {
 	case err != nil:
 		now = err.Error()
 	}
-	if now == p.said {
+	if now == p.lastLogged {
 		return
 	}
-	p.said = now
+	p.lastLogged = now
 	if err == nil {
 		p.cfg.Logger.Info("PostgreSQL is writable")
 		return
@@ -143,7 +141,7 @@ func (s *Store) WriteLatency() time.Duration {
 // kick asks for a probe now; it never blocks.
 func (p *prober) kick() {
 	select {
-	case p.hint <- struct{}{}:
+	case p.wake <- struct{}{}:
 	default:
 	}
 }
@@ -153,8 +151,8 @@ func (p *prober) stop() {
 	p.running.Wait()
 }
 
-// writeProbe really writes: a full disk or a demoted server fails it, though both still answer reads. It also goes the
-// way that work takes, where that is another.
+// writeProbe performs a real write, because a demoted server or one with a full disk still answers reads. If the app
+// DSN differs from the direct one, it probes both.
 func (s *Store) writeProbe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ProbeInterval)
 	defer cancel()
@@ -172,18 +170,18 @@ func (s *Store) writeProbe(ctx context.Context) error {
 			return send(ctx, c, b)
 		})
 	}
-	s.noteVerdict(err)
+	s.recordRefusal(err)
 	s.noteSilence(ctx, err)
 	return err
 }
 
 const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
 
-// probeOn is use without its effects on the probe: a refusal does not stop it, and its failure asks for no other probe.
+// probeOn is like Store.use, except that it also runs on a refused server, and its failure triggers no further probe.
 func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
 	c, err := acquire(ctx, p)
 	if err == nil {
-		defer func() { s.release(p, c, err) }() // also after a panic, which the probe survives
+		defer func() { s.release(p, c, err) }() // This also runs after a panic, from which the probe recovers.
 		err = f(c.Conn())
 	}
 	return explain(err)

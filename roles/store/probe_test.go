@@ -1,4 +1,4 @@
-// The writability probe: since when, and one line of log for a lasting fault.
+// These tests cover the results, the rate and the logging of the write probe.
 
 package store
 
@@ -47,7 +47,7 @@ func TestWritableSince(t *testing.T) {
 		p.kick()
 		at(100*time.Millisecond, true, time.Millisecond)
 
-		// A probe that hangs, or a process that was paused: the old answer goes stale.
+		// When a probe hangs or the process is paused, the previous result expires.
 		hanging.Store(true)
 		at(899*time.Millisecond, true, 900*time.Millisecond)
 		at(3*time.Second, false, 900*time.Millisecond)
@@ -57,9 +57,8 @@ func TestWritableSince(t *testing.T) {
 	})
 }
 
-// However many find that the server is away, and whatever the probe itself finds,
-// it dials ten times an interval at most; without anybody's hint, once.
-func TestProbeRests(t *testing.T) {
+// The probe runs once an interval by itself, and at most ten times an interval however often it is triggered.
+func TestProbeIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
 		p := newProber(Config{ProbeInterval: time.Second, Logger: slog.New(slog.DiscardHandler), Now: time.Now}, func(context.Context) error {
@@ -78,25 +77,25 @@ func TestProbeRests(t *testing.T) {
 	})
 }
 
-// A probe that finds no server asks for no further one: it would be a loop without rest.
-func TestProbeIsNoHint(t *testing.T) {
+// A failed probe that triggered another one would cause a busy loop.
+func TestFailedProbeTriggersNoFurtherProbe(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.ProbeInterval = probeNever })
 	require.Eventually(t, func() bool { ok, _ := s.Writable(); return ok }, waitBound, pollEvery)
 	s.probe.stop()
 	select {
-	case <-s.probe.hint:
+	case <-s.probe.wake:
 	default:
 	}
 	s.reserved.Close()
 	require.ErrorIs(t, s.writeProbe(t.Context()), ErrUnavailable)
-	require.Empty(t, s.probe.hint)
+	require.Empty(t, s.probe.wake)
 	require.Error(t, s.use(t.Context(), s.reserved, ping))
-	require.Len(t, s.probe.hint, 1)
+	require.Len(t, s.probe.wake, 1)
 }
 
-// A database that was never of use is reported, once for each reason.
-func TestProbeSaysWhyOnce(t *testing.T) {
+// A database that has never been usable is logged too, once for each reason.
+func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 	var log bytes.Buffer
 	var answer error
 	p := newProber(Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), Now: time.Now}, func(context.Context) error { return answer })
@@ -120,7 +119,7 @@ func TestProbeSaysWhyOnce(t *testing.T) {
 }
 
 // The roles commit once a second, also when idle, and each commit asks for a probe.
-func TestKickedProbeStandsInForTheTimedOne(t *testing.T) {
+func TestTriggeredProbeReplacesTheScheduledOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
 		p := newProber(Config{ProbeInterval: time.Second, Logger: slog.New(slog.DiscardHandler), Now: time.Now}, func(context.Context) error {

@@ -1,4 +1,5 @@
-// The progress of each node's Raft store, as PostgreSQL witnesses it.
+// This file records the progress of each node's Raft store in PostgreSQL, so that an outdated data directory is
+// detected.
 
 package store
 
@@ -10,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// NodeProgress is how far a node's Raft store had come, according to one of its processes.
+// NodeProgress is the position of a node's Raft store, as one of the node's processes reported it.
 type NodeProgress struct {
 	Incarnation string         `cbor:"1,keyasint"`
 	Founded     fsm.Generation `cbor:"2,keyasint"` // the generation at which the node's Raft history began
@@ -19,7 +20,7 @@ type NodeProgress struct {
 	Index       uint64         `cbor:"5,keyasint"`
 }
 
-// Founded is the newest of any node, so that a member from before a recovery learns of it.
+// readProgressSQL returns the highest Founded of all nodes, so that a member that has missed a recovery learns of it.
 const readProgressSQL = `
 SELECT coalesce(incarnation, ''), newest, coalesce(boots, 0), coalesce(term, 0), coalesce(log_index, 0)
   FROM (SELECT coalesce(max(founded), 0) newest FROM coordination.node_progress) n
@@ -30,8 +31,8 @@ INSERT INTO coordination.node_progress AS p (node, incarnation, founded, boots, 
     ON CONFLICT (node) DO UPDATE SET incarnation = $2, founded = $3, boots = $4, term = $5, log_index = $6
  WHERE (p.founded, p.boots, p.term, p.log_index) < ($3, $4, $5, $6)`
 
-// NodeProgress reads a node's progress in the newest Raft history. It also reads a server that the store refuses: what
-// such a server says is old at worst.
+// NodeProgress reads a node's progress in the newest Raft history. It also works on a server that the store refuses,
+// whose data is at worst outdated.
 func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgress, err error) {
 	err = s.unchecked(ctx, writable, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, readProgressSQL, node.String()).Scan(&p.Incarnation, &p.Founded, &p.Boots, &p.Term, &p.Index)
@@ -39,7 +40,7 @@ func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgre
 	return p, err
 }
 
-// RecordProgress raises a node's progress.
+// RecordProgress stores a node's progress, but never lowers it.
 func (s *Store) RecordProgress(ctx context.Context, node fsm.NodeID, p NodeProgress) error {
 	_, err := s.Exec(ctx, writeProgressSQL, node.String(), p.Incarnation, int64(p.Founded), int64(p.Boots), int64(p.Term), int64(p.Index))
 	return err

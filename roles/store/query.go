@@ -1,4 +1,4 @@
-// Unfenced work: reads, and writes of columns that no leader owns.
+// This file runs unfenced work, which is reads and writes of columns that no leader owns.
 
 package store
 
@@ -14,12 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// bounded gives a context the store's deadline where it has no earlier one.
-func (s *Store) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeout applies the store's timeout to ctx.
+func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, s.cfg.Timeout)
 }
 
-// acquire takes a connection within ctx; its errors are known not to have sent anything.
+// acquire waits for a connection. Its errors are marked as having sent nothing.
 func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	if refusal := s.Refusal(); refusal != nil {
 		return nil, &notSent{refusal}
@@ -42,13 +42,12 @@ func acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	return c, nil
 }
 
-// release gives the connection back, or destroys it when its server went
-// read-only or it broke: left in the pool such a session would fail every
-// write from now on while reads look healthy.
+// release returns a connection to its pool, or closes it if it is broken or its server has become read-only. In the
+// pool, such a session would fail every write while its reads looked healthy.
 func (s *Store) release(p *pgxpool.Pool, c *pgxpool.Conn, err error) {
 	if err != nil && broken(err) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		// The session is given up whether it can say goodbye or not.
+		// The connection is discarded even if closing it fails.
 		_ = c.Conn().Close(ctx)
 		cancel()
 		if state(err) == readOnly {
@@ -58,39 +57,38 @@ func (s *Store) release(p *pgxpool.Pool, c *pgxpool.Conn, err error) {
 	c.Release()
 }
 
-// use is lend, and what it meets there tells the probe to look.
+// use calls withConn, and triggers a probe if the error suggests an outage.
 func (s *Store) use(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
-	err := s.lend(ctx, p, f)
-	s.doubt(err)
+	err := s.withConn(ctx, p, f)
+	s.probeIfOutage(err)
 	return explain(err)
 }
 
-// lend runs f on a connection of p, within ctx and the store's deadline, which
-// begins once there is a connection: a batch that waited for one, and is late,
-// would cost its epoch.
-func (s *Store) lend(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
-	wait, enough := s.bounded(ctx)
+// withConn runs f on a connection of p. The store's timeout for f starts once the connection is acquired. Otherwise a batch
+// that had waited long could time out in flight, and its role would lose the epoch.
+func (s *Store) withConn(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
+	wait, cancelWait := s.withTimeout(ctx)
 	c, err := s.acquire(wait, p)
-	enough()
+	cancelWait()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := s.bounded(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	defer func() { s.release(p, c, err) }() // also after a panic: the pool destroys a session that is in the middle of a transaction
+	defer func() { s.release(p, c, err) }() // This also runs after a panic. The pool closes a session that is still in a transaction.
 	err = f(ctx, c.Conn())
 	return err
 }
 
-// doubt asks for a probe after an error that speaks of the server or the way to it.
-func (s *Store) doubt(err error) {
+// probeIfOutage triggers a probe if err points to a problem with the server or the network.
+func (s *Store) probeIfOutage(err error) {
 	var unsent *notSent
 	if err != nil && (errors.As(err, &unsent) || broken(err) || state(err) == witnessMissing) {
 		s.probe.kick()
 	}
 }
 
-// Exec runs one statement. Classify tells the outcome of an error.
+// Exec runs one statement. After an error, Classify reports whether it was applied.
 func (s *Store) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
 	err = s.use(ctx, s.app, func(ctx context.Context, c *pgx.Conn) (err error) {
 		if s.pooled(s.app) {
@@ -119,9 +117,8 @@ func withoutMode(args []any) []any {
 	return args
 }
 
-// Batch runs what fill queues as one transaction and one round trip. Results
-// are handed to the callbacks of the queued queries; they count only when Batch
-// returns nil, for the commit's own error comes last.
+// Batch runs the statements that fill queues in one transaction and one round trip. The results that their callbacks
+// receive are valid only if Batch returns nil, because the commit can still fail afterwards.
 func (s *Store) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.batch(ctx, s.app, fill)
 }
@@ -136,10 +133,10 @@ func (s *Store) batch(ctx context.Context, p *pgxpool.Pool, fill func(*pgx.Batch
 	return err
 }
 
-// LeaseWork is the Store for what agents say of their leases, over connections of its own.
+// LeaseWork stores the agents' reports about their leases, over a dedicated pool.
 type LeaseWork struct{ s *Store }
 
-// LeaseWork waits for no other work of the Store.
+// LeaseWork returns the handle for lease traffic, which never waits for the connections of other work.
 func (s *Store) LeaseWork() LeaseWork { return LeaseWork{s} }
 
 // Batch is Store.Batch, except that it also confirms a write that an agent repeats; see Store.Confirmation.
@@ -147,13 +144,12 @@ func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return w.s.batch(ctx, w.s.leases, w.s.confirming(fill))
 }
 
-// send runs a batch as one implicit transaction. An error that is not the
-// server's (the reply was lost, or a callback failed while the statements went
-// on) hides whether the commit came: it is marked unknown.
+// send runs a batch as one implicit transaction. If the reply is lost or a callback fails, the transaction may still
+// have committed, so every error that does not come from the server is marked as an unknown outcome.
 //
-// A callback's panic is passed on only once the transaction has ended. Otherwise
-// the transaction could commit after its caller's retry has read the rows. If the
-// end cannot be learnt, the error is unknown and holds the panic for passOnPanic.
+// A callback's panic is propagated only after the transaction has finished. Otherwise the transaction could commit
+// after the caller's retry has read the rows. If send cannot tell that it has finished, it returns an unknown outcome
+// that holds the panic for passOnPanic.
 func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
 	results := c.SendBatch(ctx, b)
 	err := tasks.Protect(results.Close)
@@ -170,7 +166,7 @@ func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
 	switch {
 	case err == nil || state(err) != "" || pgconn.SafeToRetry(err):
 		return err
-	case errors.As(err, &planning): // the session was lost, or the time was over, before any of it was sent
+	case errors.As(err, &planning): // Preparing failed, so the batch was never sent.
 		return &notSent{err}
 	}
 	return ErrUnknown.Wrap(err, "")
@@ -183,16 +179,15 @@ func passOnPanic(err error) {
 	}
 }
 
-// Tx runs f in one READ COMMITTED transaction. It commits when f returns nil
-// and rolls back otherwise, also when ctx has ended. Its session is part of the
-// pool for unfenced work: f must not call the Store.
+// Tx runs f in one READ COMMITTED transaction. It commits if f returns nil, and otherwise rolls back, even if ctx is
+// cancelled. f must not call the Store, because it already holds a connection of the same pool.
 func (s *Store) Tx(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) error) error {
 	return s.use(ctx, s.app, func(ctx context.Context, c *pgx.Conn) error {
 		tx, err := c.Begin(ctx)
 		if err != nil {
 			return err
 		}
-		defer rollback(ctx, tx) // nothing left to do after a commit
+		defer rollback(ctx, tx) // This does nothing after a commit.
 		if first := s.preamble(s.app); first != nil {
 			if err := tx.SendBatch(ctx, &pgx.Batch{QueuedQueries: first}).Close(); err != nil {
 				return err
@@ -208,17 +203,17 @@ func (s *Store) Tx(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) e
 
 // Query runs a query. The connection is busy until the rows are closed or read to their end.
 func (s *Store) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	ctx, cancel := s.bounded(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	c, err := s.acquire(ctx, s.app)
 	if err != nil {
-		s.doubt(err)
+		s.probeIfOutage(err)
 		cancel()
 		return nil, explain(err)
 	}
 	r := &rows{}
 	r.end = func(err error) {
 		s.release(s.app, c, err)
-		s.doubt(err)
+		s.probeIfOutage(err)
 		cancel()
 		if err == nil && writes(sql) {
 			s.committed()
@@ -257,28 +252,28 @@ func (s *Store) startQuery(ctx context.Context, c *pgx.Conn, sql string, args []
 	b.Queue(sql, withoutMode(args)...)
 	results := c.SendBatch(ctx, b)
 	for range first {
-		_, _ = results.Exec() // an error comes again from Query
+		_, _ = results.Exec() // Query returns any error again.
 	}
 	r, err := results.Query()
 	if err != nil {
-		_ = results.Close() // it repeats err
+		_ = results.Close() // Close only repeats err.
 		return r, nil, err
 	}
 	return r, results, nil
 }
 
-// QueryRow runs a query for one row; errors, pgx.ErrNoRows among them, come from Scan.
+// QueryRow runs a query for one row. Scan returns any error, including pgx.ErrNoRows.
 func (s *Store) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	r, err := s.Query(ctx, sql, args...)
 	return row{rows: r, err: err}
 }
 
-// rows gives the connection back at the end of its reading.
+// rows wraps pgx.Rows to release the connection once the rows are closed or fully read.
 type rows struct {
 	pgx.Rows
-	batch  pgx.BatchResults // that the rows belong to; may be nil
-	commit error            // the batch's own
-	again  func() error     // sends the query once more; nil once a row was asked for
+	batch  pgx.BatchResults // the batch that the rows belong to, or nil
+	commit error            // the error of the batch's commit
+	again  func() error     // resends the query; nil once a row has been requested
 	end    func(error)
 }
 

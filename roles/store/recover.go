@@ -1,4 +1,4 @@
-// Recovery of the database: accepting a server that the witness refuses, under a new generation.
+// This file recovers a database that the commit witness refuses, by accepting it under a new generation.
 
 package store
 
@@ -27,7 +27,7 @@ SELECT current_database()::text, (SELECT count(*) FROM forge.jobs WHERE finished
 
 const undefinedTable = "42P01"
 
-var errPassedOver = errors.New("another host has more of the cluster's commits")
+var errSkipped = errors.New("another host has more of the cluster's commits")
 
 // furthest returns a check that passes only the writable host with the most of the cluster's history. An old primary
 // that still runs may come first in the DSN, and recovering it would give up everything since the failover.
@@ -43,11 +43,11 @@ func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 				best = sv
 			}
 		}
-		return errPassedOver // so that every host is asked
+		return errSkipped // Rejecting each host makes the driver try all of them.
 	}
-	_, _ = pgx.ConnectConfig(ctx, cfg) // no host passes
+	_, _ = pgx.ConnectConfig(ctx, cfg) // This always fails, because every host is rejected.
 	if best.Instance == "" {
-		return writable // the next attempt says what is wrong
+		return writable // The caller's own connection attempt will report the error.
 	}
 	return func(ctx context.Context, c *pgconn.PgConn) error {
 		if err := writable(ctx, c); err != nil {
@@ -55,13 +55,14 @@ func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 		}
 		sv, err := readServer(ctx, c)
 		if err != nil || sv.Instance != best.Instance {
-			return errPassedOver
+			return errSkipped
 		}
 		return nil
 	}
 }
 
-// ahead compares generations, then how often the witnesses have advanced, which needs no clock.
+// ahead reports whether sv has more history than other. It compares generations and then witness counters, so it needs
+// no clock.
 func (sv server) ahead(other server) bool {
 	advances := func(sv server) (n int64) {
 		for _, v := range sv.Values {
@@ -72,7 +73,7 @@ func (sv server) ahead(other server) bool {
 	return cmp.Or(cmp.Compare(sv.Generation, other.Generation), cmp.Compare(advances(sv), advances(other))) > 0
 }
 
-// unchecked runs f on a session of the first server that passes choose, whatever the witness says of it.
+// unchecked runs f on a session of the first server that choose accepts, without checking the commit witness.
 func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
 	cfg := s.directConfig()
 	cfg.ValidateConnect = choose
@@ -81,9 +82,9 @@ func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc
 		return explain(err)
 	}
 	defer func() {
-		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_ = c.Close(bye) // the work is done or has failed already
+		_ = c.Close(closeCtx) // An error here does not affect the result of f.
 	}()
 	if err := s.admitDirect(ctx, c); err != nil {
 		return explain(err)
@@ -95,7 +96,7 @@ func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc
 	return explain(f(c))
 }
 
-// Inspect describes the database, also one that the store refuses.
+// Inspect describes the database, even if the store refuses it.
 func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 	var known Witnessed
 	if s.cfg.Witness != nil {
@@ -117,13 +118,13 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		if err == nil {
 			err = c.QueryRow(ctx, `SELECT ARRAY(SELECT DISTINCT key_id FROM forge.secret_versions ORDER BY 1)`).Scan(&in.SecretKeys)
 		}
-		if state(err) == undefinedTable && in.Name != "" { // a dump from before releases or secrets that is not migrated yet
+		if state(err) == undefinedTable && in.Name != "" { // An old dump lacks the tables of releases or secrets until it is migrated.
 			err = nil
 		}
-		refusal := sv.judge(known)
+		refusal := sv.checkHistory(known)
 		sv.ClaimedSystem = sv.System
 		if refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
-			if lost := sv.judge(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
+			if lost := sv.checkHistory(known); errors.Is(lost, ErrCommitsLost) { // another system may lack commits as well
 				refusal = fmt.Errorf("%w; %w", refusal, lost)
 			}
 		}
@@ -138,7 +139,7 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 	return in, err
 }
 
-// Recover makes the database, as it is, that of a new generation; it changes no business row. expected is the
+// Recover accepts the database's current contents under a new generation, and changes no business row. expected is the
 // generation that Inspect reported. Daemons refuse the database until Raft has the new generation too.
 func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {

@@ -1,4 +1,4 @@
-// Which of a DSN's hosts a recovery inspects and accepts.
+// This test checks which of a DSN's hosts a recovery inspects and accepts.
 
 package store
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestRecoveryPassesOverAnOldPrimary(t *testing.T) {
+func TestRecoverySkipsAnOldPrimary(t *testing.T) {
 	sample.Long(t)
 	ctx, id := t.Context(), cluster.NewClusterID()
 	open := func(first, second *postgres.Server) *Store {

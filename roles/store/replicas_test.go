@@ -1,4 +1,4 @@
-// A primary with real standbys, for the tests that need one.
+// This file starts a primary with real standbys for tests.
 
 package store
 

@@ -26,7 +26,7 @@ import (
 // maxStandbyLag is how far a standby may be behind the primary and still count as streaming.
 const maxStandbyLag = 30 * time.Second
 
-// ServerState is the part that one of the DSN's servers plays.
+// ServerState is the replication state of one of the DSN's servers.
 type ServerState int
 
 // The states of a server.

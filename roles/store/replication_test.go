@@ -1,4 +1,4 @@
-// Which of the DSN's servers count as streaming standbys.
+// These tests check which of the DSN's servers count as streaming standbys.
 
 package store
 

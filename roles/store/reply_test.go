@@ -1,4 +1,4 @@
-// A connection that is cut around a commit: the outcome is unknown, whichever side of the commit the cut was on.
+// These tests cut a connection just before or after a commit. The outcome must be unknown in both cases.
 
 package store
 
@@ -19,16 +19,15 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// cutter forwards to the database until it is armed; then it cuts the next
-// exchange, once: cutRequest drops what the client sends, cutReply lets the
-// server do its work and drops its answer.
+// cutter is a proxy to the database that, once armed, cuts the next exchange. cutRequest drops the client's request,
+// and cutReply lets the server execute it but drops the reply.
 type cutter struct {
 	mode  atomic.Int32
 	cuts  atomic.Int32
 	slow  atomic.Int64 // nanoseconds before a new connection is served
-	conns atomic.Int32 // accepted
+	conns atomic.Int32 // the number of accepted connections
 	addr  *net.TCPAddr
-	// only, when set, spares the exchanges whose request lacks these bytes, such as the probes of other connections.
+	// only, if set, restricts the cut to requests that contain these bytes, so that probes are unaffected.
 	only []byte
 }
 
@@ -115,20 +114,20 @@ func TestConnectionCutAroundCommit(t *testing.T) {
 		require.Equal(t, cutNothing, p.mode.Load(), "the cut was made")
 	}
 	require.EqualValues(t, 2, p.cuts.Load())
-	// The same error hides both truths, which is why it must not be called "not applied".
+	// One write was applied and the other was not, with the same error. That error therefore cannot mean "not applied".
 	require.Zero(t, one[int](t, db, "SELECT count(*) FROM work WHERE note = 'request lost'"))
 	require.Eventually(t, func() bool { return one[int](t, db, "SELECT count(*) FROM work WHERE note = 'reply lost'") == 1 }, waitBound, pollEvery)
 }
 
-// The raise is idempotent, so a lost reply is repaired by asking again.
-func TestReplyOfTheRaiseLost(t *testing.T) {
+// Raising is idempotent, so it is safe to retry.
+func TestRaiseFenceRetriesAfterALostReply(t *testing.T) {
 	db := newDatabase(t)
 	p := newCutter(t, db)
 	s := open(t, db, func(c *Config) { c.Direct = p.dsn(db, "forgeyard_app"); c.ProbeInterval = probeNever })
 	for epoch, mode := range map[int]int32{10: cutRequest, 20: cutReply} {
 		h := newHolder(t)
 		g := h.granted(t, nextEpoch(t, db, epoch))
-		require.NoError(t, s.use(t.Context(), s.reserved, ping)) // the cut must meet the raise, not the connecting
+		require.NoError(t, s.use(t.Context(), s.reserved, ping)) // Connect first, so that the cut hits the raise.
 		p.mode.Store(mode)
 		before := p.cuts.Load()
 		require.NoError(t, s.RaiseFence(t.Context(), g))

@@ -1,4 +1,4 @@
-// Whether the database's schema is one that this build can use.
+// This file reports whether this build can use the database's schema.
 
 package store
 
@@ -6,5 +6,5 @@ package store
 func (s *Store) SchemaTooNew() bool {
 	s.probe.mu.Lock()
 	defer s.probe.mu.Unlock()
-	return s.probe.said == ErrNewerSchema.Code
+	return s.probe.lastLogged == ErrNewerSchema.Code
 }

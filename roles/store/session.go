@@ -1,4 +1,4 @@
-// A session outside the pools, for what belongs to a session: LISTEN.
+// This file opens sessions outside the pools, which LISTEN needs.
 
 package store
 
@@ -9,15 +9,15 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Session opens a session on the direct DSN, past any pooler, and admits it
-// like those of the pools. The caller closes it; nothing here bounds its life.
+// Session opens a session on the direct DSN, bypassing any pooler, and checks it like a pooled session. The caller must
+// close it.
 func (s *Store) Session(ctx context.Context) (*pgx.Conn, error) {
 	c, err := pgx.ConnectConfig(ctx, s.directConfig())
 	if err != nil {
 		return nil, explain(err)
 	}
 	if err := s.admitDirect(ctx, c); err != nil {
-		_ = c.Close(ctx) // refused: nothing was done on it
+		_ = c.Close(ctx) // The session was never used.
 		return nil, fmt.Errorf("open a session: %w", explain(err))
 	}
 	return c, nil

@@ -1,6 +1,6 @@
-// Session settings, and how they reach the server: once a session, or behind a pooler once a transaction.
+// This file applies session settings, once for each session or, behind a pooler, once for each transaction.
 //
-// They are never sent as startup parameters, which PgBouncer refuses and some proxies drop without a word.
+// They are never sent as startup parameters, which PgBouncer refuses and some proxies silently drop.
 
 package store
 
@@ -11,15 +11,16 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// settings are the names and values of one pool's sessions.
+// settings holds the PostgreSQL settings for one pool's sessions.
 type settings struct{ names, values []string }
 
-// takeSettings returns the settings of a pool. One that the DSN has wins, and is taken out of the startup parameters.
+// takeSettings returns the settings of a pool. A setting in the DSN takes precedence, and is removed from the startup
+// parameters.
 func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 	wanted := [][2]string{
 		{"statement_timeout", milliseconds(statementTimeout)},
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
-		// The fence refuses every other level; a database default must not decide it.
+		// The fence refuses every other isolation level, so override the database's default.
 		{"default_transaction_isolation", "read committed"},
 		// A prepared statement keeps its plan until the tables are analysed again. A plan made while they were empty
 		// would read them whole for each row of a batch later, so always prefer an index. A table without one then gets
@@ -58,19 +59,21 @@ func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 	return s
 }
 
-// settingsSQL applies settings, for the transaction ($3) or for the session.
+// settingsSQL applies settings to the transaction if $3 is true, and otherwise to the session.
 //
-// With synchronous_commit off a crash takes back the last commits, and a running job is leased again. Any other value
-// stays, for a standby may be waited for; setting it keeps a reload of the server from switching it off.
+// It turns synchronous_commit on if it is off, because a crash could otherwise lose a lease, and a running job would be
+// leased again. Any other value is kept, because it may wait for a standby. That value is still set explicitly, so that
+// reloading the server's configuration cannot turn it off.
 const settingsSQL = `
 SELECT count(set_config(name, value, $3::bool)) FROM (
   SELECT * FROM unnest($1::text[], $2::text[])
   UNION ALL SELECT 'synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on')) s (name, value)`
 
-// errUsePoolerMode ends the first session that finds a pooler: it was opened with named prepared statements.
+// errUsePoolerMode discards the session that first detects a pooler, because that session uses named prepared
+// statements.
 var errUsePoolerMode = errors.New("a pooler was found; connecting again without prepared statements")
 
-// pooled reports whether any transaction of the pool may run on another backend than the one before.
+// pooled reports whether p goes through a pooler, so that each transaction may run on a different backend.
 func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }
 
 // preamble returns the statements that come first in a transaction. A pooler hides reconnections and keeps no session

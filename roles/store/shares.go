@@ -1,4 +1,4 @@
-// Limiting each role's share of the fenced connections, so that a busy role cannot starve the scheduler or the other roles.
+// This file limits each role's share of the fenced connections, so that a busy role cannot starve the others.
 
 package store
 
@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// shares keeps a third of the connections for the scheduler, which may use all of them. The other roles share the rest, and
-// none of them may take the last of those.
+// shares reserves a third of the connections for the scheduler, which may also use all the others. The other roles
+// share the rest, but no single role may take all of that.
 type shares struct {
 	others  chan struct{}
 	perRole int

@@ -19,19 +19,20 @@ const (
 	// silentAfter is how long no session may have received a byte, when a probe times out, for the server to count as silent.
 	// A server that is only slow, or that cannot write, still answers reads.
 	silentAfter = 2 * time.Second
-	// abandonAfter is the silence after which all sessions are closed. A shorter pause must not end a fenced write.
+	// abandonAfter is how long the server may be silent before all sessions are closed. A shorter pause must not abort
+	// a fenced write.
 	abandonAfter = 5 * time.Second
 )
 
 // sockets tracks the open sockets of one store.
 type sockets struct {
-	created time.Time
-	heard   atomic.Int64 // when a byte last arrived, in nanoseconds since created
-	silent  atomic.Bool  // a probe has found the server silent, and nothing has arrived since
+	created      time.Time
+	lastReceived atomic.Int64 // when a byte last arrived, in nanoseconds since created
+	silent       atomic.Bool  // a probe has found the server silent, and nothing has arrived since
 
 	mu       sync.Mutex
 	sessions map[*socket]struct{} // the sockets whose server has been accepted
-	instance string               // of that server
+	instance string               // identifies the accepted server
 }
 
 func newSockets() *sockets { return &sockets{created: time.Now(), sessions: map[*socket]struct{}{}} }
@@ -56,7 +57,7 @@ func socketOf(conn net.Conn) *socket {
 func (c *socket) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && !c.mayBeStandby.Load() {
-		c.of.heard.Store(int64(time.Since(c.of.created)))
+		c.of.lastReceived.Store(int64(time.Since(c.of.created)))
 		c.of.silent.Store(false)
 	}
 	return n, err
@@ -83,7 +84,7 @@ func (s *sockets) track(dial Dial, severalHosts bool) Dial {
 }
 
 func (s *sockets) silence() time.Duration {
-	return time.Since(s.created) - time.Duration(s.heard.Load())
+	return time.Since(s.created) - time.Duration(s.lastReceived.Load())
 }
 
 // addSession records that a socket leads to an accepted server. If that server has replaced another one, addSession closes

@@ -1,4 +1,4 @@
-// A server whose machine goes silent.
+// These tests cover a server whose machine stops responding.
 
 package store
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// machine is a way to the server. Once the machine is silent, it loses whatever is sent.
+// machine simulates the network path to a server. While silent is set, it drops everything that is sent.
 type machine struct{ silent atomic.Bool }
 
 type machineConn struct {
@@ -41,12 +41,12 @@ func (m *machine) dial(ctx context.Context, network, addr string) (net.Conn, err
 	return machineConn{conn, m}, err
 }
 
-func TestSilentServerIsNamedAtOnceAndItsSuccessorGetsAllSessions(t *testing.T) {
+func TestSilentServerFailsFastAndSessionsMoveToTheNewPrimary(t *testing.T) {
 	sample.Long(t)
 	var named atomic.Pointer[machine]
 	named.Store(&machine{})
 	s := open(t, newDatabase(t), func(c *Config) {
-		c.Timeout = time.Hour // no call ends by itself
+		c.Timeout = time.Hour // No call may time out by itself.
 		c.Witness = NewWitness(cluster.NewNodeID(), Witnessed{}, func(context.Context) {})
 		c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			return named.Load().dial(ctx, network, addr)
@@ -75,7 +75,7 @@ func TestSilentServerIsNamedAtOnceAndItsSuccessorGetsAllSessions(t *testing.T) {
 	require.NoError(t, s.Batch(ctx, func(b *pgx.Batch) { b.Queue("SELECT 1") }))
 }
 
-func TestOnlyAnotherServerEndsTheSessions(t *testing.T) {
+func TestSessionsAreClosedOnlyWhenTheServerChanges(t *testing.T) {
 	s := newSockets()
 	connect := func(instance string) net.Conn {
 		conn, err := s.track(func(context.Context, string, string) (net.Conn, error) {
@@ -97,7 +97,7 @@ func TestOnlyAnotherServerEndsTheSessions(t *testing.T) {
 	require.Empty(t, s.sessions)
 }
 
-func TestAStandbyDoesNotEndThePrimarysSilence(t *testing.T) {
+func TestStandbyRepliesDoNotHideASilentPrimary(t *testing.T) {
 	s := newSockets()
 	near, far := net.Pipe()
 	defer far.Close()

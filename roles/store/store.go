@@ -1,6 +1,7 @@
-// Package store is the only way to PostgreSQL: pools, fences, and what is known after a failed write.
+// Package store provides all access to PostgreSQL. It manages the connection pools, fences the writes of roles, and
+// classifies the outcome of failed writes.
 //
-// DESIGN.md in migrations tells why a fenced write has the form it has.
+// migrations/DESIGN.md explains the design of a fenced write.
 package store
 
 import (
@@ -20,14 +21,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/lookup"
 )
 
-// Config says where the database is and how much of it to use.
+// Config configures a Store.
 type Config struct {
-	Owner  string // DSN of forgeyard_owner; only Migrate uses it, "" when this node never migrates
-	App    string // DSN of forgeyard_app
-	Direct string // DSN of forgeyard_app without a pooler between: raising, probing; "" = App
+	Owner  string // Owner is the DSN of forgeyard_owner. It may be empty if this node never migrates.
+	App    string // App is the DSN of forgeyard_app.
+	Direct string // Direct is like App but bypasses any pooler, to raise fences and probe. It defaults to App.
 
-	Cluster fsm.ClusterID // the database must belong to it
-	Name    string        // label of this node in pg_stat_activity
+	Cluster fsm.ClusterID // Cluster is the cluster to which the database must belong.
+	Name    string        // Name identifies this node in pg_stat_activity.
 
 	// Connections limits the connections of this node, and is divided among its pools. It defaults to 25.
 	Connections int
@@ -35,48 +36,48 @@ type Config struct {
 	MaxConns    int // MaxConns overrides the connections for unfenced work, by default 8 of 25.
 	FencedConns int // FencedConns overrides those for fenced writes, by default 6 of 25. A third of them is kept for the scheduler.
 
-	// Warm are the statements that a role which comes to this node begins with;
-	// each session for fenced writes has planned them before it is used.
+	// Warm lists the statements that a newly assigned role runs first. Each session for fenced writes plans them in
+	// advance.
 	Warm []string
 
-	Timeout       time.Duration // bounds the wait for a connection, and what is then done, where the context has no earlier deadline; 0 = 5 s
-	ProbeInterval time.Duration // how often writability is probed; 0 = 1 s
+	Timeout       time.Duration // Timeout limits the wait for a connection, and separately the work on it. It defaults to 5 s.
+	ProbeInterval time.Duration // ProbeInterval is the time between write probes. It defaults to 1 s.
 
-	Logger *slog.Logger     // nil = discard
-	Now    func() time.Time // nil = time.Now; must carry the monotonic clock
+	Logger *slog.Logger     // Logger may be nil, which discards the log.
+	Now    func() time.Time // Now defaults to time.Now. Its results must have a monotonic clock reading.
 
-	// Witness makes the store refuse a server that lacks acknowledged commits; nil: only its timeline is checked, by the fence.
+	// Witness makes the store refuse a server that lacks acknowledged commits. If it is nil, only the fence checks the
+	// server's timeline.
 	Witness *Witness
 
-	Dial Dial // reaches the server; nil = a dialler with a bound of its own
+	Dial Dial // Dial connects to the server. It defaults to a dialer with a timeout.
 
-	// Observe is told of each fenced operation once, when its outcome is known,
-	// before the operation returns: it counts and traces, must not block, and is
-	// called concurrently. ctx is the caller's. nil = nobody.
+	// Observe, if set, is called once for each fenced operation, with the caller's context, just before the operation
+	// returns. It is meant for metrics and traces. It must not block, and must be safe for concurrent use.
 	Observe func(ctx context.Context, op Operation)
 }
 
 // Dial opens a connection to a server, as net.Dialer.DialContext does.
 type Dial = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// Store is the database of one cluster as one node sees it. Its methods are
-// safe for concurrent use and each returns by its deadline.
+// Store is a node's handle on its cluster's database. Its methods are safe for concurrent use, and each returns by its
+// deadline.
 type Store struct {
 	cfg      Config
 	app      *pgxpool.Pool // unfenced work
 	fenced   *pgxpool.Pool // fenced batches
 	reserved *pgxpool.Pool // raise, assert, probe
 	leases   *pgxpool.Pool // agents' leases
-	appProbe *pgxpool.Pool // probes the way of the app DSN; nil where that is the direct one
+	appProbe *pgxpool.Pool // probes the app DSN; nil if that equals the direct DSN
 	probe    *prober
 	sockets  *sockets
 	order    hostOrder
 	names    lookup.Cache
-	opened   atomic.Bool // all pools exist
-	shares   *shares     // of fenced
+	opened   atomic.Bool // set once all pools exist
+	shares   *shares     // each role's share of the fenced pool
 
 	settings       map[*pgxpool.Pool]settings
-	behindPooler   atomic.Bool // of the app DSN
+	behindPooler   atomic.Bool // set if the app DSN leads through a pooler
 	history        history
 	directSettings settings
 	close          sync.Once
@@ -108,8 +109,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, sockets: newSockets(), shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
 	pools := []poolSpec{
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
-		// After a failover all roles reconcile at once, and a new session takes longer to warm than the failover lasts.
-		// The server must report a lock that it waited for in vain before the client gives up, which would cost the epoch.
+		// Keep an idle session for each role: after a failover they all reconcile at once, and warming a new session
+		// takes longer than the failover. The server's lock timeout must expire before the client's timeout, which
+		// would leave the outcome unknown and revoke the guard.
 		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()), cfg.FencedConns),
 			warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
 		{is: &s.reserved, kind: "reserved", size: sizes.reserved, idle: 1, direct: true},
@@ -130,8 +132,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// Close ends the probe and the pools. It waits for connections that are in use,
-// so cancel what uses them first.
+// Close stops the probe and closes the pools. It waits for connections that are in use, so cancel their users first.
 func (s *Store) Close() {
 	s.close.Do(func() {
 		s.probe.stop()
@@ -149,7 +150,6 @@ func (s *Store) closePools() {
 	}
 }
 
-// Writable reports whether this node could write at its last probe, and for how
-// long that answer has held without a break. An answer older than three probe
-// intervals counts as "no".
+// Writable reports whether this node's last write probe succeeded, and for how long that result has been unchanged. A
+// result older than three probe intervals counts as a failure.
 func (s *Store) Writable() (ok bool, since time.Duration) { return s.probe.state() }

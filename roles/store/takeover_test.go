@@ -1,4 +1,4 @@
-// Taking a fence over from owners that do not know it: live, paused, cut off.
+// These tests take a fence over from owners that are still writing, paused or partitioned.
 
 package store
 
@@ -46,8 +46,8 @@ func startWriters(ctx context.Context, s *Store, a authority, n int) *writers {
 	return w
 }
 
-// Raising under 32 live writers of the old epoch is bounded, and after it not one more of their rows appears.
-func TestDoubleRunRaiseUnderLiveStaleWriters(t *testing.T) {
+// A raise finishes in time while 32 writers use the old epoch, and none of their rows is written after it.
+func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	const n = 32
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.FencedConns = n })
@@ -58,7 +58,7 @@ func TestDoubleRunRaiseUnderLiveStaleWriters(t *testing.T) {
 	next := open(t, db, func(c *Config) { c.Cluster = s.cfg.Cluster })
 	start := time.Now()
 	require.NoError(t, next.raise(t.Context(), at(6, "new")))
-	t.Logf("raise under %d writers took %s", n, time.Since(start)) // they never pause, so it has not waited for a gap
+	t.Logf("raise under %d writers took %s", n, time.Since(start)) // The writers never pause, so the raise needed no gap.
 
 	require.NoError(t, next.sendFenced(t.Context(), next.fenced, at(6, "new"), still, insert("first of the new epoch")))
 	w.group.Wait()
@@ -69,7 +69,7 @@ func TestDoubleRunRaiseUnderLiveStaleWriters(t *testing.T) {
 }
 
 // A write that was sent before a takeover and waits for it is refused: the fence is read after its lock was granted.
-func TestWriteThatWaitsForATakeover(t *testing.T) {
+func TestWriteBlockedByATakeoverIsRefused(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(5, "old")))
@@ -88,9 +88,9 @@ func TestWriteThatWaitsForATakeover(t *testing.T) {
 	require.Zero(t, one[int](t, db, "SELECT count(*) FROM work"))
 }
 
-// A paused owner: its transaction is open, its fence was good, it sleeps. The
-// takeover ends its session, and its late commit fails.
-func TestRaiseEndsAPausedHolder(t *testing.T) {
+// The old owner has passed the fence check, and is paused with its transaction open. The takeover terminates its
+// session, so its late commit fails.
+func TestRaiseFenceTerminatesAPausedOwnersSession(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(5, "old")))
@@ -111,8 +111,7 @@ func TestRaiseEndsAPausedHolder(t *testing.T) {
 	require.Zero(t, one[int](t, db, "SELECT count(*) FROM work"))
 }
 
-// A stale raise must not end the sessions of the owner that is in the right.
-func TestStaleRaiseHarmsNobody(t *testing.T) {
+func TestStaleRaiseKeepsTheCurrentOwnersSessions(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(6, "new")))
@@ -129,7 +128,7 @@ func TestStaleRaiseHarmsNobody(t *testing.T) {
 }
 
 // Holders of another role's fence, of another database, and other advisory locks are left alone.
-func TestRaiseEndsOnlyItsOwnRole(t *testing.T) {
+func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 	db, other := newDatabase(t), newDatabase(t)
 	s, so := open(t, db), open(t, other)
 	two := at(5, "old")
@@ -149,17 +148,16 @@ func TestRaiseEndsOnlyItsOwnRole(t *testing.T) {
 		hold(other.App, "SELECT coordination.fence(1::smallint, 1, 5)"),
 		hold(db.App, "SELECT pg_advisory_xact_lock_shared(((1180237825::bigint) << 32) + 1)"),
 	}
-	hold(db.App, "SELECT coordination.fence(1::smallint, 1, 5)") // forces the raise to end sessions
+	hold(db.App, "SELECT coordination.fence(1::smallint, 1, 5)") // This forces the raise to terminate sessions.
 	require.NoError(t, s.raise(t.Context(), at(6, "new")))
 	for i, tx := range bystanders {
 		require.NoError(t, tx.Commit(t.Context()), "bystander %d", i)
 	}
 }
 
-// The committed epoch is behind the database: Raft state was lost, or a second
-// fleet is at work. The role must stay unassigned, so the error is final and
-// not FENCED, and the fence is not moved.
-func TestRaiseBelowTheDatabase(t *testing.T) {
+// The committed epoch is behind the database, because Raft's state was lost or a second fleet uses the database. The
+// role must stay unassigned, so the error is permanent instead of FENCED, and the fence does not move.
+func TestRaiseFenceFailsWhenTheDatabaseIsAhead(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
 	require.NoError(t, s.raise(t.Context(), at(50, "elsewhere")))
@@ -171,7 +169,7 @@ func TestRaiseBelowTheDatabase(t *testing.T) {
 	require.False(t, cluster.KindOf(err).Retryable())
 	require.EqualValues(t, 50, one[int64](t, db, "SELECT epoch FROM coordination.fence"))
 
-	// The same refusal is an ordinary FENCED when the view moves on meanwhile.
+	// If the view changes in the meantime, the same refusal is an ordinary FENCED.
 	g = h.granted(t, 4)
 	moved := time.AfterFunc(50*time.Millisecond, h.vacate)
 	defer moved.Stop()
@@ -180,9 +178,8 @@ func TestRaiseBelowTheDatabase(t *testing.T) {
 	require.NotErrorIs(t, err, ErrDatabaseAhead)
 }
 
-// A raise that had no success in its time says what the server answered, and not
-// that the last attempt was cut short.
-func TestRaiseSaysWhatTheServerAnswered(t *testing.T) {
+// A raise that times out returns the server's last error, not the cancellation of its final attempt.
+func TestRaiseFenceTimeoutReturnsTheServersError(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)
 	s := open(t, db)

@@ -1,4 +1,4 @@
-// Text from outside, made fit for PostgreSQL and JSON.
+// This file sanitizes untrusted text for PostgreSQL and JSON.
 
 package store
 
@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// Text returns at most the first limit bytes of s as UTF-8 without NUL, whole
-// runes of it; what PostgreSQL would refuse becomes U+FFFD.
+// Text truncates s to at most limit bytes without splitting a rune. It replaces NUL and invalid UTF-8, which PostgreSQL
+// refuses, with U+FFFD.
 func Text(s string, limit int) string {
 	s = strings.ToValidUTF8(strings.ReplaceAll(s, "\x00", "\uFFFD"), "\uFFFD")
 	if len(s) <= limit {

@@ -1,4 +1,4 @@
-// Text that PostgreSQL would refuse, and text that is too long.
+// This test covers invalid and overlong text.
 
 package store
 

@@ -1,4 +1,4 @@
-// Join tokens in PostgreSQL.
+// This file stores join tokens.
 
 package store
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Why a token is refused. All are JoinRejected: final for that token.
+// These errors refuse a join token. All have the kind JoinRejected, so a retry with the same token cannot succeed.
 var (
 	ErrTokenUnknown = &cluster.Error{
 		Kind: cluster.JoinRejected, Code: "FY-JOIN-101", Message: "the join token is unknown", Hint: "make one with `forgeyard cluster add`",
@@ -48,8 +48,8 @@ func (t tokens) CreateToken(ctx context.Context, hash [32]byte, c fsm.ClusterID,
 	return nil
 }
 
-// RedeemToken marks the token used by a certificate, in one statement, so that
-// of two nodes with the same token one wins. The winner may repeat it.
+// RedeemToken marks the token as used by a certificate. It is atomic, so only one of two nodes with the same token
+// succeeds. That node may repeat the call.
 func (t tokens) RedeemToken(ctx context.Context, hash [32]byte, c fsm.ClusterID, node fsm.NodeID, certificate [32]byte) error {
 	tag, err := t.s.Exec(ctx, `UPDATE coordination.join_tokens
 		   SET redeemed_at = coalesce(redeemed_at, coordination.clock()), certificate = $4
@@ -65,7 +65,7 @@ func (t tokens) RedeemToken(ctx context.Context, hash [32]byte, c fsm.ClusterID,
 	return t.refusal(ctx, hash, c, node)
 }
 
-// refusal finds out why no row matched.
+// refusal returns the reason why a token could not be redeemed.
 func (t tokens) refusal(ctx context.Context, hash [32]byte, c fsm.ClusterID, node fsm.NodeID) error {
 	var ours, used bool
 	err := t.s.QueryRow(ctx, `SELECT cluster_id = $2 AND node_id = $3, certificate IS NOT NULL FROM coordination.join_tokens WHERE hash = $1`,

@@ -1,4 +1,4 @@
-// Join tokens and audit records in a real database.
+// These tests cover join tokens and audit records in a real database.
 
 package store
 
@@ -77,8 +77,8 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// TestAuditOfAnyText: no text of a caller keeps his act out of the record.
-func TestAuditOfAnyText(t *testing.T) {
+// A client cannot evade the audit log by sending invalid text.
+func TestAuditRecordsInvalidText(t *testing.T) {
 	db := pgtest.New(t)
 	s := open(t, db)
 	for sent, kept := range map[string]string{

@@ -1,4 +1,4 @@
-// Warming: a session that is to carry a role's first transaction has read before what planning it needs.
+// This file warms sessions by planning statements in advance, so that a role's first transaction is fast.
 
 package store
 
@@ -13,28 +13,23 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// warmName names a statement for as long as it is planned.
+// warmName is the temporary name of a statement while it is being planned.
 const warmName = "forgeyard_warm"
 
-// Bounds of warming. It hastens a first transaction, which must not wait for it:
-// a session is used as it is once warmTime is over.
+// These timeouts limit warming, which must not delay the transaction that it is meant to speed up.
 const (
-	warmTime = 2 * time.Second        // after which no further statement is begun
-	planTime = time.Second            // of one statement
-	planLock = 100 * time.Millisecond // that one statement waits for a lock, as a migration holds
+	warmTime = 2 * time.Second        // No further statement is planned after this time.
+	planTime = time.Second            // This is the timeout for planning one statement.
+	planLock = 100 * time.Millisecond // This is the timeout for a lock, such as one that a migration holds.
 )
 
-// warm prepares and plans each statement of Config.Warm, and the session keeps the
-// plans. The session's settings must be in force, and it resets some. Without it, the first
-// transaction of a role that comes to this node takes ten times as long as the
-// next one, and nobody has the role meanwhile. Nothing is executed. A statement
-// that cannot be planned, or not in time, as in a schema that is not migrated
-// yet or is being migrated, is left out; an error means that the session is of
-// no use.
+// warm prepares and plans each statement of Config.Warm without executing it. Otherwise the first transaction of a
+// newly assigned role takes ten times as long as later ones, which prolongs a failover. The session's settings must
+// already be applied, and warm resets some of them. It skips a statement that cannot be planned in time or at all, as
+// before or during a migration. An error means that the session is unusable.
 //
-// It is the server that keeps the time of a statement: its refusal leaves the
-// session as it is, where the end of ctx would close it, and the next session
-// would fare no better. The end of ctx is for a server that is not heard any more.
+// The server enforces each statement's timeout, because that leaves the session open. An expired ctx would close the
+// session, and the next one would fail in the same way. The deadline of ctx only guards against an unresponsive server.
 func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	if len(s.cfg.Warm) == 0 {
 		return nil
@@ -52,7 +47,7 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 			s.cfg.Logger.Debug("a session is used before all was planned", "planned", i, "of", len(s.cfg.Warm))
 			break
 		}
-		statement, err := c.Prepare(ctx, sql, sql) // named by its text, pgx uses it for that text
+		statement, err := c.Prepare(ctx, sql, sql) // pgx reuses a prepared statement whose name is its text.
 		if err == nil {
 			_, err = explainStatement(ctx, c, statement)
 		}
@@ -69,10 +64,9 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	return err
 }
 
-// Plan has the server plan a statement, with a NULL for each parameter, and
-// returns the lines of its EXPLAIN. Nothing is executed. The session's
-// plan_cache_mode should be force_generic_plan: whatever a NULL makes false is
-// not planned at all otherwise. An error is the server's or the connection's.
+// Plan returns the lines of EXPLAIN for a statement, with NULL for each parameter, and executes nothing. The session's
+// plan_cache_mode should be force_generic_plan, or the planner omits every branch that a NULL makes false. Errors of
+// the server and the connection are returned unchanged.
 func Plan(ctx context.Context, c *pgx.Conn, sql string) (lines []string, err error) {
 	statement, err := c.Prepare(ctx, warmName, sql)
 	if err != nil {

@@ -1,4 +1,4 @@
-// A warmed session: planned, not executed, and as it was.
+// These tests check that warming a session prepares its statements without running them or changing its state.
 
 package store
 
@@ -23,7 +23,7 @@ func TestWarmSession(t *testing.T) {
 		c.FencedConns = 1
 		c.Warm = []string{
 			`SELECT pg_notify('warmed', $1)`, `INSERT INTO forge.no_such_table VALUES ($1)`, `no SQL`,
-			// What is folded while it is planned would end the session's transaction, not the session.
+			// Constant folding makes this fail during planning, which must not close the session.
 			`SELECT 1/0`,
 		}
 	})
@@ -43,15 +43,15 @@ func TestWarmSession(t *testing.T) {
 	}
 	require.NotZero(t, backends[0])
 	require.Equal(t, backends[0], backends[1], "the session was of use afterwards")
-	s.Close() // the log is read
+	s.Close() // Stop the store before reading its log.
 	refused := strings.Count(log.String(), "not planned ahead")
 	require.GreaterOrEqual(t, refused, 3, log.String())
 	require.Zero(t, refused%3, "three in each session that was begun: %s", log.String())
 }
 
-// A migration holds the tables for as long as it likes: a session whose warming
-// meets its locks is used as it is, and is as it was.
-func TestWarmingWaitsForNobody(t *testing.T) {
+// A migration can hold its locks indefinitely. A session whose warming is blocked by them is still usable, with its
+// settings unchanged.
+func TestWarmingIsNotBlockedByLockedTables(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	migration := session(t, db.Super)
@@ -59,7 +59,7 @@ func TestWarmingWaitsForNobody(t *testing.T) {
 	require.NoError(t, err)
 	s := open(t, db, func(c *Config) {
 		c.FencedConns, c.Timeout = 1, beginTimeout
-		for i := range int(beginTimeout / planLock) { // each waits for the lock as long as it may
+		for i := range int(beginTimeout / planLock) { // Each statement waits for the full lock timeout.
 			c.Warm = append(c.Warm, fmt.Sprintf("INSERT INTO work (note) VALUES ('%d')", i))
 		}
 	})

@@ -1,4 +1,5 @@
-// The witness: what a node remembers, outside PostgreSQL, of the commits that PostgreSQL has acknowledged.
+// This file implements the commit witness, a node's record outside PostgreSQL of the commits that PostgreSQL has
+// acknowledged.
 
 package store
 
@@ -17,13 +18,15 @@ type WitnessValue struct {
 	At    time.Time `json:"at"` // by the database's clock
 }
 
-// Witnessed is what a database must hold to be used. Nodes exchange it and keep it on disk, as JSON.
+// Witnessed lists the counter values that a database must have reached to be accepted. Nodes exchange it and keep it on
+// disk as JSON.
 type Witnessed struct {
-	Generation fsm.Generation          `json:"generation"`       // 0: none is known yet
-	Values     map[string]WitnessValue `json:"values,omitempty"` // by node id
+	Generation fsm.Generation          `json:"generation"`       // Generation is 0 until one is known.
+	Values     map[string]WitnessValue `json:"values,omitempty"` // Values is keyed by node ID.
 }
 
-// Witness holds a node's Witnessed. A Store with one refuses every server that lacks any of it. Safe for concurrent use.
+// Witness holds a node's Witnessed. A Store with a Witness refuses any server that lacks one of its values. It is safe
+// for concurrent use.
 type Witness struct {
 	node     string
 	askPeers func(context.Context)
@@ -33,22 +36,23 @@ type Witness struct {
 	known Witnessed
 }
 
-// NewWitness makes the witness of a node from what it remembered. askPeers must Merge what the other nodes know and
-// return soon; it is called before a server is trusted that has just restarted or was not seen before.
+// NewWitness returns a node's witness, starting from its saved values. askPeers is called before a new or restarted
+// server is trusted. It must Merge the other nodes' values, and return promptly.
 func NewWitness(node fsm.NodeID, remembered Witnessed, askPeers func(context.Context)) *Witness {
 	w := &Witness{node: node.String(), askPeers: askPeers, changed: make(chan struct{}, 1)}
 	w.Merge(remembered)
 	return w
 }
 
-// Known returns a copy of what is known now.
+// Known returns a copy of the current values.
 func (w *Witness) Known() Witnessed {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return Witnessed{Generation: w.known.Generation, Values: maps.Clone(w.known.Values)}
 }
 
-// Merge adds what another node knows. A higher generation voids all earlier values: its recovery has accepted their loss.
+// Merge adds another node's values. A higher generation discards all earlier values, because its recovery has accepted
+// their loss.
 func (w *Witness) Merge(other Witnessed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,10 +69,10 @@ func (w *Witness) Merge(other Witnessed) {
 	}
 }
 
-// Committed receives a value when the witness has advanced past work of this node, and so is worth saving.
+// Committed returns a channel that signals when the witness covers new writes of this node, and should be saved.
 func (w *Witness) Committed() <-chan struct{} { return w.changed }
 
-// own is what assert_witness needs.
+// own returns this node's arguments for coordination.assert_witness.
 func (w *Witness) own() (node string, generation, value int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

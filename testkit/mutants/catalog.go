@@ -32,7 +32,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.FenceInsideStatement, "the snapshot is older than the lock: a write that waited for a takeover sees the fence before it",
-			Test{"roles/store", "^TestWriteThatWaitsForATakeover$"},
+			Test{"roles/store", "^TestWriteBlockedByATakeoverIsRefused$"},
 		},
 		{
 			mutant.AckBeforeCommit, "a batch whose commit fails is acknowledged",
