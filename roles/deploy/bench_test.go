@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The figures of docs/performance.md, on three real daemons with the example policy module.
+// This benchmark measures deployments of the example policy module on three real daemons, for docs/performance.md.
 
 package deploy_test
 
@@ -31,7 +31,7 @@ func milliseconds(samples []time.Duration, quantile float64) float64 {
 func BenchmarkDeployment(b *testing.B) {
 	forgeyard := scenario.Binary(b)
 	examples, _ := buildExamples(b, forgeyard)
-	// Another limit makes another module, which every node must compile.
+	// Changing a limit changes the module's identity, so every node must compile it again.
 	policy := func(variant int64) []byte {
 		m := examples.Manifest
 		m.Modules = slices.Clone(m.Modules[:1])

@@ -1,4 +1,4 @@
-// The participant's calls over the deploy family, and within the process for this node itself.
+// This file carries the coordinator's calls to participants, over QUIC or, for the local node, within the process.
 
 package deploy
 
@@ -55,7 +55,8 @@ func (s *System) call(ctx context.Context, to fsm.NodeID, m Method, r participan
 	for again := true; again; {
 		began := time.Now()
 		err = s.cfg.Endpoint.Call(ctx, to, transport.FamilyDeploy, string(m), r, &reply)
-		// The transport ends a call long before deploy.stage_timeout. The node goes on compiling, and the next call joins that.
+		// The transport's timeout is much shorter than deploy.stage_timeout. The node keeps compiling, and the next
+		// call waits for the same result.
 		again = err != nil && m == participant.Stage && ctx.Err() == nil && time.Since(began) > transport.MaxCallTimeout-time.Second
 	}
 	var answered *transport.WireError

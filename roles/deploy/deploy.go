@@ -1,7 +1,6 @@
-// Package deploy changes the modules of the whole fleet in one transaction, without a restart.
-// DESIGN.md describes the transaction. Module authors use package guest; embedders use package loader.
-//
-// This file: the subsystem as the daemon assembles it.
+// Package deploy changes the policy modules of all daemons in one transaction, without a restart, and replaces the
+// daemons' binary one node at a time. DESIGN.md describes both. Module authors use package guest, and embedders use
+// package loader.
 package deploy
 
 import (
@@ -46,7 +45,7 @@ const (
 	ConvergenceService = "deploy-convergence"
 )
 
-// Options is what an embedder or a test harness may replace. The zero value is production.
+// Options holds the parts that an embedder or a test may replace. Production uses the zero value.
 type Options struct {
 	// Loader loads the modules; nil means WebAssembly.
 	Loader loader.Loader
@@ -56,11 +55,11 @@ type Options struct {
 	Stored func(ctx context.Context, p Phase)
 }
 
-// Config is everything that the subsystem uses of the daemon.
+// Config holds the subsystem's settings and dependencies.
 type Config struct {
 	Options
 	Settings    config.Deploy
-	Coordinates bool // this daemon may run the role
+	Coordinates bool // Coordinates is set if this daemon may run the role.
 	Build       string
 	DataDir     string
 
@@ -70,9 +69,9 @@ type Config struct {
 	Scopes       *exclusive.Operations
 	Endpoint     *transport.Endpoint // nil in standalone mode
 	Bus          *events.Bus
-	// Operator returns what drains nodes. It is not called before the role starts.
+	// Operator returns the operator that drains nodes. It is not called before the role starts.
 	Operator func() *admin.Operator
-	// Serving says why this daemon would be unready if it were not drained.
+	// Serving returns an error if this daemon is unready for any reason other than being drained.
 	Serving func(context.Context) error
 	// Submit starts the run of a hook, as runner.API.Submit does.
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
@@ -91,7 +90,7 @@ type System struct {
 	image       func() bundle.Digest
 }
 
-// Open makes the subsystem and tries, for at most five seconds, to load the live revision.
+// Open creates the subsystem, and tries for at most five seconds to load the live revision.
 func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 	if cfg.Loader == nil {
 		cfg.Loader = wasmhost.New(wasmhost.Config{CacheDir: filepath.Join(cfg.DataDir, "cache", "compiled"), Logger: cfg.Logger})
@@ -136,13 +135,13 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 	return s, nil
 }
 
-// Close releases the modules, after the role and the services have ended.
+// Close releases the modules. The role and the services must have stopped.
 func (s *System) Close() { s.node.Close() }
 
-// Role is the DeploymentCoordinator.
+// Role returns the specification of the DeploymentCoordinator.
 func (s *System) Role() actors.RoleSpec { return s.coordinator.Spec() }
 
-// Services are the actors that run on every daemon.
+// Services returns the actors that run on every daemon.
 func (s *System) Services() []actors.Service {
 	return []actors.Service{{Name: ParticipantService, Run: s.node.Run}, {Name: ConvergenceService, Run: s.node.Converge}}
 }

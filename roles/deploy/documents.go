@@ -1,4 +1,4 @@
-// What clients of the API need: its documents, and building and reading a bundle.
+// This file exports the API's documents, and the functions with which clients build and read bundles.
 
 package deploy
 
@@ -60,7 +60,7 @@ type Method = participant.Method
 // MaxArtifact is the largest bundle, in bytes.
 const MaxArtifact = bundle.MaxArtifact
 
-// BuildOptions say what Build builds.
+// BuildOptions configures Build.
 type BuildOptions = build.Options
 
 // Artifact is a parsed bundle whose modules match its manifest.

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The example modules in Go, on a real daemon.
+// This test runs the example Go modules on a real daemon.
 
 package deploy_test
 
@@ -37,7 +37,7 @@ func buildExamples(t testing.TB, forgeyard string) (*deploy.Artifact, []byte) {
 	return a, data
 }
 
-// largePush is a new push of nearly size bytes that adds many files. Like Gitea, it lists them twice.
+// largePush returns a unique push payload of nearly size bytes that adds many files. Like Gitea, it lists them twice.
 func largePush(size int) string {
 	const file = `"vendor/example.org/some-group/some-library/internal/generated/zz_generated_file.go",`
 	files := strings.Repeat(file, (size-256)/len(file)/2) + `"README"`
@@ -54,7 +54,7 @@ func (f *processFleet) pushStartsRun(body string, header ...string) {
 	require.Equal(f.t, "building main", r.Message)
 }
 
-// It runs alone, because the largest push needs seconds of processor time at a low priority.
+// This test is not parallel, because the largest push needs seconds of CPU time at a low priority.
 func TestExampleModules(t *testing.T) {
 	forgeyard := scenario.Binary(t)
 	examples, data := buildExamples(t, forgeyard)

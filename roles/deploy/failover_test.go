@@ -1,4 +1,5 @@
-// The coordinator dies, is cut off, loses a COMMIT's reply or its quorum; participants fail in each call.
+// These tests make a participant fail in each call, and make the coordinator crash, become partitioned, or lose the
+// reply to a COMMIT or its quorum.
 
 package deploy_test
 
@@ -22,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestEveryCallWithEveryFault(t *testing.T) {
+func TestDeploymentIsAtomicWhenAnyParticipantCallFails(t *testing.T) {
 	sample.Long(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, method := range participant.Methods() {
@@ -92,7 +93,7 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 				if how == "killed" {
 					require.NoError(t, owner.Start(daemon.Start{}))
 				} else {
-					f.api(owner).runs(f.live) // it needs only PostgreSQL for that
+					f.api(owner).runs(f.live) // The node needs only PostgreSQL to converge.
 					f.Heal()
 				}
 			}
@@ -102,7 +103,7 @@ func TestCoordinatorLostInEachPhase(t *testing.T) {
 }
 
 // These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
-func TestFaultsOnOneFleet(t *testing.T) {
+func TestDeploymentsSurviveDatabaseQuorumAndActorFaults(t *testing.T) {
 	sample.Costly(t)
 	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {
 		stageOutlastsACall(t, f)
@@ -111,7 +112,7 @@ func TestFaultsOnOneFleet(t *testing.T) {
 		killedParticipantActorKeepsItsRollbackData(t, f)
 		heldRequestContinuesOnTheWinner(t, f)
 		quorumLossEndsInAReceipt(t, f)
-		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // last: it leaves the fleet in maintenance
+		onlyTheNewestTargetIsClaimedAndNotInMaintenance(t, f) // This must be last, because it leaves maintenance on.
 	})
 }
 
@@ -139,7 +140,7 @@ func requireRecovered(t *testing.T, target deploy.Target, phase deploy.Phase, ep
 
 const lossMark = "lose this reply"
 
-// lossy is a connection to PostgreSQL that breaks, after the commit, when a reply holds the mark.
+// lossy is a connection to PostgreSQL that breaks after the commit when a reply contains lossMark.
 type lossy struct{ net.Conn }
 
 func (c lossy) Read(p []byte) (int, error) {

@@ -1,4 +1,4 @@
-// Three daemons under virtual time, with a client that checks them throughout.
+// This file runs three daemons in virtual time, with clients that check them continuously.
 
 package deploy_test
 
@@ -124,7 +124,7 @@ func (f *fleet) start(n *bubble.Node) deploy.Target {
 	return f.api(n).apply(deploytest.Artifact(fmt.Sprint(f.versions)))
 }
 
-// conclude waits for the end of the newest version's deployment.
+// conclude waits until the deployment of the newest version has finished.
 func (f *fleet) conclude(n *bubble.Node, t deploy.Target) deploy.Target {
 	f.t.Helper()
 	if t = f.api(n).ended(t); t.State == deploy.Live {
@@ -138,8 +138,8 @@ func (f *fleet) awaitHit(n *bubble.Node, fault string) {
 	await(f.t, fault, func() bool { return f.faults(n).hit(fault) })
 }
 
-// watch runs two clients for each daemon until stop. One requires that only code with a live row answers.
-// The other requires that a daemon is ready only on the live revision, and never during a deployment.
+// watch runs two clients for each daemon until stop is called. One asserts that only revisions that have gone live
+// answer requests. The other asserts that a daemon is ready only on the live revision, and never during a deployment.
 func (f *fleet) watch() (stop func()) {
 	var clients sync.WaitGroup
 	var done atomic.Bool

@@ -1,4 +1,4 @@
-// What the fleet tests share: an API client, faults that are switched by files, and the fleet's invariant.
+// This file has the API client and the fault injection that the fleet tests share.
 
 package deploy_test
 
@@ -45,7 +45,7 @@ type api struct {
 	base   string
 }
 
-// do returns status 0 when there was no answer. header holds names and values in turn.
+// do sends a request, and returns status 0 if there was no response. header holds alternating names and values.
 func (a api) do(method, path string, body []byte, header ...string) (status int, answer string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -103,7 +103,7 @@ func (a api) ready() bool {
 	return status == http.StatusOK
 }
 
-// version asks the hook of deploytest.Artifact; "" when it does not answer.
+// version returns the version that the hook of deploytest.Artifact reports, or "" if it does not answer.
 func (a api) version() string {
 	var r deploy.HookResult
 	if status, text := a.do(http.MethodPost, deploytest.VersionHook, nil); status != http.StatusOK || json.Unmarshal([]byte(text), &r) != nil {
@@ -140,7 +140,7 @@ func (f faults) arm(t testing.TB, name string) {
 	require.NoError(t, os.WriteFile(f.path("armed ", name), nil, 0o600))
 }
 
-// disarm also requires that the fault has happened.
+// disarm turns a fault off, and asserts that it has fired.
 func (f faults) disarm(t testing.TB, name string) {
 	t.Helper()
 	require.True(t, f.hit(name), "the fault %q did not happen", name)
@@ -185,7 +185,7 @@ func (f faults) options() deploy.Options {
 				}
 			}
 			<-ctx.Done()
-			<-time.After(100 * time.Millisecond) // so that the caller's deadline passes first
+			<-time.After(100 * time.Millisecond) // Let the caller's deadline pass first.
 			return ctx.Err()
 		},
 	}

@@ -1,4 +1,4 @@
-// Webhooks as GitHub, Gitea and GitLab send them.
+// This test sends webhooks in the formats of GitHub, Gitea and GitLab.
 
 package deploy_test
 
@@ -20,7 +20,7 @@ const (
 	formType        = "application/x-www-form-urlencoded"
 )
 
-// push calls the hook push. It returns the status, and the answer of a success or else the text as the message.
+// push calls the hook named push. If the call fails, the result's Message holds the response body.
 func (a api) push(body string, header ...string) (status int, r deploy.HookResult) {
 	status, text := a.do(http.MethodPost, "/v1/hooks/push", []byte(body), header...)
 	if status/100 != 2 || json.Unmarshal([]byte(text), &r) != nil {
@@ -64,7 +64,7 @@ func TestHooksOfEachForge(t *testing.T) {
 	for want, request := range map[string][]string{
 		"401 .*FY-DEPLOY-008":            {a, "X-Gitlab-Token", "guess"},
 		"401 .*does not match":           {form(a), signatureHeader, sign("guess", a), "Content-Type", formType},
-		"415 .*a hook takes JSON":        {form(a), "Content-Type", formType}, // what another site's page could send to an open daemon
+		"415 .*a hook takes JSON":        {form(a), "Content-Type", formType}, // a cross-site form
 		"415 .*FY-API-011":               {a, "Content-Type", "text/plain"},
 		"400 .*with the field payload":   {"other=1", "X-Gitlab-Token", hookSecret, "Content-Type", formType},
 		"400 .*the body is not JSON":     {form("{"), "X-Gitlab-Token", hookSecret, "Content-Type", formType},
@@ -73,7 +73,7 @@ func TestHooksOfEachForge(t *testing.T) {
 		status, r := s.push(request[0], request[1:]...)
 		require.Regexp(t, want, fmt.Sprint(status, " ", r.Message))
 	}
-	for range 5 { // more than are held at a time
+	for range 5 { // This exceeds the number of large bodies that may be in memory at once.
 		status, _ := s.push(tooLarge[:1<<20+1], signatureHeader, sign("guess", a))
 		require.Equal(t, http.StatusUnauthorized, status)
 	}

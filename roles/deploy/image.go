@@ -1,4 +1,4 @@
-// The rolling strategy as clients and the daemon see it: image bundles, and what a node reports of its image.
+// This file builds and reads bundles of daemon binaries, and reports which binary this node runs.
 
 package deploy
 
@@ -56,7 +56,8 @@ func runningImage() bundle.Digest {
 	return digest
 }
 
-// describeProcess adds what the rolling strategy asks of a node. A daemon without a provider never hashes itself.
+// describeProcess adds the fields that a rolling deployment needs to a report. A daemon without a provider does not
+// hash its executable.
 func (s *System) describeProcess(ctx context.Context, r *model.Report) {
 	if s.cfg.Settings.Provider == "" {
 		return

@@ -1,4 +1,4 @@
-// The metrics of deployments and module calls.
+// This file defines the metrics of deployments and module calls.
 
 package deploy
 

@@ -1,4 +1,4 @@
-// The daemon module: the DeploymentCoordinator, and the participant that every daemon runs.
+// This file assembles the daemon module from the DeploymentCoordinator and the participant that every daemon runs.
 
 package deploy
 
@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Module opens the subsystem. The fields of cfg that a host has are taken from the host. It makes the first try to load
-// the live revision, so that this precedes the API.
+// Module opens the subsystem, filling cfg with the dependencies that host provides. It makes the first attempt to load
+// the live revision, so that this happens before the API starts.
 func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module, _ *System, err error) {
 	cfg.DataDir, cfg.Store, cfg.Coordination, cfg.Scopes = host.DataDir, host.Store, host.Coordination, host.Scopes
 	cfg.Endpoint, cfg.Bus, cfg.Logger, cfg.Now = host.Endpoint, host.Bus, host.Logger, host.Now
@@ -26,7 +26,7 @@ func Module(ctx context.Context, host module.Host, cfg Config) (_ module.Module,
 	role := s.Role()
 	return module.Module{
 		Name: "deploy", Role: &role, Services: s.Services(), Routes: s.Routes(), Collectors: s.Collectors(),
-		UncachedChecks: []module.Check{{Name: "deployment", Ask: s.Ready}}, // a deployment takes far less than a second
+		UncachedChecks: []module.Check{{Name: "deployment", Ask: s.Ready}}, // A cached result could miss a whole deployment.
 		Close:          func(context.Context) error { s.Close(); return nil },
 	}, s, nil
 }

@@ -1,4 +1,4 @@
-// What live modules do to runs, promotions and webhooks.
+// These tests cover the effects of live modules on runs, promotions and webhooks.
 
 package deploy_test
 
@@ -56,7 +56,7 @@ func TestAdmissionOfRuns(t *testing.T) {
 	_, metrics := s.do(http.MethodGet, "/metrics", nil)
 	require.Contains(t, metrics, `module="admission.b"`)
 
-	// This is the insert of a daemon that knows no modules.
+	// A daemon without support for modules inserts a run like this.
 	require.ErrorContains(t, s.exec(s.db.App, `INSERT INTO forge.runs (id, name, request_digest) VALUES (repeat('0', 26), 'r', sha256(''))`), "FY040")
 
 	for cause, artifact := range map[string][]byte{

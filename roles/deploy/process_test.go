@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Real processes: the five cluster proofs, a paused coordinator, and boot convergence.
+// These tests use real processes to check the deployment transaction, a paused coordinator, and convergence at boot.
 
 package deploy_test
 
@@ -31,7 +31,8 @@ import (
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// asDaemon makes the test binary a forgeyard with faults, as a program that embeds the daemon with its own Loader would be.
+// asDaemon is the variable that makes the test binary run as a daemon with injected faults. It embeds the daemon with
+// its own Loader, as a user's program would.
 const asDaemon = "DEPLOY_TEST_AS_DAEMON"
 
 func TestMain(m *testing.M) {
@@ -200,7 +201,7 @@ func TestProcessesClusterProofs(t *testing.T) {
 	}
 }
 
-// It needs a fresh fleet, because it requires the exact content of the cache.
+// This test needs a new fleet, because it asserts the exact contents of the cache.
 func TestProcessesBootSuite(t *testing.T) {
 	f := startFaultyProcesses(t)
 	owner, _, others := f.settled()
@@ -236,7 +237,7 @@ func TestProcessesBootSuite(t *testing.T) {
 	for range 3 {
 		f.conclude(owner, f.start(owner), deploy.Live, "")
 	}
-	caches(entry(2), entry(3)) // retention and pruning
+	caches(entry(2), entry(3)) // Only the live bundle and its predecessor are kept.
 
 	restart(func() { require.NoError(t, os.RemoveAll(cache)) })
 	f.api(n).runs("3")
@@ -269,7 +270,8 @@ func TestProcessesBootSuite(t *testing.T) {
 	restart(func() { require.NoError(t, os.WriteFile(configFile, settings, 0o600)) })
 	f.settled()
 
-	// Freshness: a forced rollback asks no node, and one that was paused must not be ready on the old revision.
+	// A forced rollback does not contact the nodes. One that was paused meanwhile must not report ready on the old
+	// revision.
 	require.NoError(t, n.Pause(t.Context()))
 	socket := "unix://" + filepath.Join(owner.DataDir(), "admin.sock")
 	require.Contains(t, runCLI(t, socket, "deploy rollback --force --yes").succeeded(), "forced")

@@ -1,4 +1,4 @@
-// PostgreSQL loses its last commits during a deployment, and the database is recovered.
+// This test makes PostgreSQL lose its last commits during a deployment, and then recovers the database.
 
 package deploy_test
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 )
 
-// forget leaves the database as it was before a target was stored.
+// forget deletes a target from the database, as if its commits had been lost.
 func (f *fleet) forget(target deploy.Target) {
 	_, err := f.sql.Exec(f.t.Context(), fmt.Sprintf(`
 		SET LOCAL session_replication_role = replica;
@@ -28,7 +28,7 @@ func (f *fleet) forget(target deploy.Target) {
 func recoveredDatabaseEndsALostTransaction(t *testing.T, f *fleet) {
 	for _, state := range []string{"verified", "committed"} {
 		owner, _, _ := f.settled()
-		// The coordinator stands still before its commit calls, or PostgreSQL is about to lose what follows them.
+		// Block the coordinator before the nodes commit, or after they have committed and before it can roll them back.
 		fault := "stop commit"
 		if state == "committed" {
 			fault = "lose-reply commit"

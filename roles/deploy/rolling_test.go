@@ -1,6 +1,7 @@
 //go:build e2e
 
-// The rolling strategy with real processes and both providers. An image is this test binary with a trailer that chooses its behaviour.
+// These tests run rolling deployments with real processes and both providers. An image is this test binary with a
+// trailer that selects its behaviour.
 
 package deploy_test
 
@@ -41,7 +42,7 @@ const (
 	neverReady  = "image: unready"
 )
 
-// actOnTrailer runs in a daemon of the test binary.
+// actOnTrailer makes a test daemon behave as the trailer of its executable specifies.
 func actOnTrailer(out *daemon.Outside) {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
@@ -135,7 +136,7 @@ func (f rollingFleet) armAll(actions ...string) {
 	}
 }
 
-// stoppedAt waits until a coordinator has stored the action and stands still, and disarms the other nodes.
+// stoppedAt waits until a coordinator has stored the action and is blocked, and then disarms the other nodes.
 func (f rollingFleet) stoppedAt(action string) (owner *processes.Node) {
 	f.t.Helper()
 	await(f.t, "the coordinator stores "+action, func() bool {
@@ -165,12 +166,12 @@ func actions(t deploy.Target, node string) (list []string) {
 	return list
 }
 
-// systemd is the other half of testdata/systemd/systemctl.
+// systemd simulates the service manager that testdata/systemd/systemctl talks to.
 type systemd struct {
 	dir      string
 	mu       sync.Mutex
 	restarts map[string]int
-	hold     bool // systemctl restart does not return, though the restart is done
+	hold     bool // makes systemctl restart hang after the restart
 }
 
 func (s *systemd) serve(t *testing.T, n *processes.Node) {
@@ -189,7 +190,7 @@ func (s *systemd) serve(t *testing.T, n *processes.Node) {
 			restarted = true
 			s.update(func() { s.restarts[n.Name]++ })
 		}
-		publish(n.State()) // running or dead, as systemd says too
+		publish(n.State()) // The harness uses systemd's names, running and dead.
 		s.update(func() {
 			if restarted && !s.hold {
 				restarted = false
@@ -238,7 +239,7 @@ func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	require.Len(t, slices.CompactFunc(slices.Clone(first), func(a, b deploy.RollingStep) bool { return a.Epoch == b.Epoch }), len(turn), "each step was stored by a new epoch")
 	require.Contains(t, f.conclude(leader, f.api(leader).apply(deploytest.Artifact("other")), deploy.Refused, "precondition_failed").Cause, "is in flight")
 
-	// The second node: the coordinator dies after the provider has acted, and before it hears so.
+	// On the second node, the coordinator dies after the provider has acted but before its reply arrives.
 	f.armAll("done")
 	units.update(func() { units.hold = true })
 	id := ask[deploy.StatusDocument](f.api(leader), http.MethodGet, "/v1/deploy/status", nil).Pending.ID
@@ -255,7 +256,7 @@ func TestRollingResumesAfterAKillInEachStep(t *testing.T) {
 	units.update(func() { units.hold = false })
 	f.crash(owner)
 
-	// The last node coordinates its own replacement, and dies in it.
+	// The last node coordinates its own replacement, which kills the coordinator.
 	last := f.Nodes()[slices.IndexFunc(f.images(), func(d string) bool { return d != digest })]
 	if owner, _, _ = f.settled(); owner != last {
 		f.cli("cluster transfer-leader --yes " + last.Name).succeeded()
@@ -301,7 +302,7 @@ func TestRollingRestoresABadImage(t *testing.T) {
 	fails(crashes, "the process stopped with status 3")
 	fails(neverReady, "broken: it never warms up")
 
-	// An abort restores the node in flight, also when the coordinator dies in both steps of that.
+	// An abort restores the node that is being replaced, even if the coordinator dies in both steps of the restore.
 	file, digest := f.artifact("good")
 	f.armAll("verify", "restore", "verify-restore")
 	f.cli("deploy apply --no-wait " + file).succeeded()
@@ -318,7 +319,7 @@ func TestRollingRestoresABadImage(t *testing.T) {
 	f.leavesAnUnknownStepAlone(t, file)
 	require.Equal(t, before, f.images())
 
-	// Undisturbed, the leader drains itself last and its successor finishes.
+	// Without faults, the leader drains itself last, and its successor finishes the deployment.
 	leader, _, _ := f.settled()
 	require.Contains(t, f.cli("deploy apply "+file).succeeded(), "replaced")
 	steps := f.newest().RollingSteps

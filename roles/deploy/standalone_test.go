@@ -1,4 +1,4 @@
-// A standalone daemon and the command line: admission, hooks, bad input, and what PostgreSQL refuses.
+// These tests use a standalone daemon to check the command line, bad input, and the constraints in PostgreSQL.
 
 package deploy_test
 
@@ -34,7 +34,7 @@ const (
 type outcome struct {
 	t    testing.TB
 	code int
-	text string // both streams
+	text string // stdout and stderr
 }
 
 func runCLI(t testing.TB, endpoint, line string) outcome {
@@ -62,7 +62,7 @@ type standalone struct {
 
 func newStandalone(t *testing.T, moreConfig string) *standalone {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "deploy") // short enough for a socket
+	dir, err := os.MkdirTemp("", "deploy") // The path must be short enough for a Unix socket.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	s := &standalone{api: api{t: t, client: func() *http.Client { return http.DefaultClient }}, db: pgtest.New(t), dir: dir}
@@ -111,7 +111,7 @@ func (s *standalone) exec(dsn, sql string) error {
 	return err
 }
 
-// answering packs modules with constant answers, given as names and answers in turn.
+// answering builds a bundle of modules with constant answers. pairs holds alternating names and answers.
 func answering(pairs ...string) []byte {
 	modules := map[string][]byte{}
 	for i := 0; i < len(pairs); i += 2 {

@@ -1,4 +1,4 @@
-// The two functions that the host calls.
+// This file exports the two WebAssembly functions that the host calls.
 
 package guest
 

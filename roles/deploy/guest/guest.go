@@ -110,7 +110,7 @@ type Step struct {
 type Output struct {
 	Name string `json:"name"`
 	Path string `json:"path"`
-	When string `json:"when,omitempty"` // "always" keeps it after a failure too
+	When string `json:"when,omitempty"` // "always" keeps the output even if the job fails
 	// Image says that the job pushes it as an image. Path is then empty, or the same as Name.
 	Image bool `json:"image,omitempty"`
 }
@@ -118,7 +118,7 @@ type Output struct {
 // Delivery is an authenticated request to POST /v1/hooks/NAME.
 type Delivery struct {
 	Headers map[string]string `json:"headers,omitempty"` // lower-case names; never credentials
-	Body    json.RawMessage   `json:"body,omitempty"`    // up to 25 MiB; of a form, its field payload
+	Body    json.RawMessage   `json:"body,omitempty"`    // up to 25 MiB; for a form, the value of its field "payload"
 }
 
 // Response is the answer of a hook module.
@@ -131,10 +131,10 @@ type Response struct {
 // handler is the module's one function. The exported entry point can reach it only through a variable.
 var handler func(input []byte) []byte
 
-// Admission makes decide the function of an `admission.*` module.
+// Admission registers decide as the handler of an `admission.*` module.
 func Admission(decide func(Request) Decision) { handler = overJSON(decode[Request], decide) }
 
-// Hook makes respond the function of a `hook.*` module.
+// Hook registers respond as the handler of a `hook.*` module.
 func Hook(respond func(Delivery) Response) { handler = overJSON(decodeDelivery, respond) }
 
 // Call runs the registered function on a JSON document, as the host does. It lets `go test` try a module without WebAssembly.
@@ -145,7 +145,8 @@ func Call(input []byte) []byte {
 	return handler(input)
 }
 
-// overJSON panics on bad JSON. The host reports that as a trap, with the panic's message.
+// overJSON adapts f to JSON input and output. The adapter panics on invalid JSON, which the host reports as a trap with
+// the panic's message.
 func overJSON[In, Out any](read func([]byte) (In, error), f func(In) Out) func([]byte) []byte {
 	return func(input []byte) []byte {
 		in, err := read(input)

@@ -13,8 +13,8 @@ import (
 type Module struct {
 	Name     string
 	Code     []byte        // must not be changed
-	Memory   int64         // most bytes that one call may use
-	Deadline time.Duration // of one call
+	Memory   int64         // the memory limit of one call, in bytes
+	Deadline time.Duration // the timeout of one call
 }
 
 // Loader turns the modules of a bundle into a Generation. It must be safe for concurrent use.

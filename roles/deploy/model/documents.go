@@ -1,6 +1,4 @@
-// Package model has the documents of the routes of deployments.
-//
-// This file: requests and answers.
+// Package model defines the requests and responses of the deployment API.
 package model
 
 import (
@@ -24,10 +22,10 @@ type TargetDocument struct {
 type ListDocument struct {
 	Header
 	Targets []Target `json:"deployments"`
-	Next    string   `json:"next,omitempty"` // give it as "after" for the next page
+	Next    string   `json:"next,omitempty"` // Next is the value of "after" for the next page.
 }
 
-// StatusDocument is what is live, what is on its way, and where each node stands.
+// StatusDocument describes the live revision, any pending deployment, and the state of each node.
 type StatusDocument struct {
 	Header
 	Live        *Target      `json:"live,omitempty"`
@@ -39,7 +37,7 @@ type StatusDocument struct {
 	Nodes       []NodeStatus `json:"nodes"`
 }
 
-// PlanDocument says what deploying a bundle would change, and everything that would refuse it.
+// PlanDocument lists what deploying a bundle would change, and every reason why it would be refused.
 type PlanDocument struct {
 	Header
 	bundle.Identity
@@ -52,7 +50,7 @@ type PlanDocument struct {
 
 // RollbackRequest is the body of the rollback routes.
 type RollbackRequest struct {
-	Empty bool `json:"empty,omitempty"` // go to the empty set instead of the predecessor
+	Empty bool `json:"empty,omitempty"` // Empty removes all modules instead of restoring the previous revision.
 }
 
 // ImageDocument names an uploaded image.

@@ -1,4 +1,4 @@
-// The answer of a hook module.
+// This file defines the response to a webhook.
 
 package model
 
@@ -10,5 +10,5 @@ import (
 type HookResult struct {
 	Message  string        `json:"message,omitempty"`
 	Run      string        `json:"run,omitempty"` // id of the run that the delivery started
-	Revision bundle.Digest `json:"revision"`      // of the module that answered
+	Revision bundle.Digest `json:"revision"`      // the revision of the module that answered
 }

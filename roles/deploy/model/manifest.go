@@ -1,4 +1,4 @@
-// A bundle's manifest and the types in it: the public names of package bundle.
+// This file exports the manifest types of the internal package bundle.
 
 package model
 

@@ -1,4 +1,4 @@
-// What a node serves.
+// This file defines the deployment status of one node.
 
 package model
 

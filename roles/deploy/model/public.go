@@ -1,17 +1,17 @@
-// The answer of GET /status.
+// This file defines the response of GET /status.
 
 package model
 
 import "time"
 
-// PublicStatus is the state of deployments without names, for anybody to read.
+// PublicStatus is the state of deployments for anonymous callers. It contains no names.
 type PublicStatus struct {
 	State       string          `json:"state"`
 	Stage       Phase           `json:"stage,omitempty"`
 	Convergence Convergence     `json:"boot_convergence,omitempty"`
 	SHA         string          `json:"sha,omitempty"`
 	Modules     *int            `json:"modules,omitempty"`
-	CheckedMS   *int64          `json:"target_checked_ms_ago,omitempty"` // freshness of this node's copy of the live target
+	CheckedMS   *int64          `json:"target_checked_ms_ago,omitempty"` // the time since this node last read the live target
 	Receipts    []PublicReceipt `json:"receipts,omitempty"`
 }
 

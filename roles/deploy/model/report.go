@@ -1,4 +1,4 @@
-// What a participant reports about itself.
+// This file defines the report that a participant gives about itself.
 
 package model
 
@@ -15,10 +15,10 @@ const (
 	ImageOnly  Convergence = "image_only" // nothing was ever deployed
 	Converging Convergence = "converging"
 	Converged  Convergence = "converged"
-	Degraded   Convergence = "degraded" // the last try failed; it is retried for ever
+	Degraded   Convergence = "degraded" // the last attempt failed, and the node keeps retrying
 )
 
-// TransactionState is a node's part in the deployment in flight.
+// TransactionState is a node's progress in the current deployment.
 type TransactionState string
 
 // The states of a transaction.
@@ -32,7 +32,7 @@ const (
 	RollingBack          TransactionState = "rolling_back"
 )
 
-// Report is what a node says of itself.
+// Report is a node's own description of its deployment state.
 type Report struct {
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Build       string            `json:"build"`
@@ -46,7 +46,7 @@ type Report struct {
 	Reason      string            `json:"reason,omitempty"` // why it is not ready
 
 	// Only a daemon with a rolling provider reports these.
-	Image      bundle.Digest `json:"image,omitempty"`       // of its executable
+	Image      bundle.Digest `json:"image,omitempty"`       // the digest of the daemon's executable
 	NotServing string        `json:"not_serving,omitempty"` // the readiness checks that fail, apart from being drained
 	Applied    uint64        `json:"applied_index,omitempty"`
 }

@@ -1,4 +1,4 @@
-// Targets, their deployments and receipts.
+// This file defines targets, their deployments, and receipts.
 
 package model
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// State is where a target stands. The migration lists the legal moves and enforces them.
+// State is the state of a target. The SQL migration lists and enforces the valid transitions.
 type State string
 
 // The states of a target. Live is final too: the fleet runs the newest live target.
@@ -28,7 +28,7 @@ const (
 // Final reports whether the state never changes again.
 func (s State) Final() bool { return s != Built && s != Deploying && s != Rolling }
 
-// Phase is the stored intent of a deployment.
+// Phase is a step of a deployment. The coordinator stores it before carrying it out.
 type Phase string
 
 // The phases, in order. Rollback can follow any phase before Finalize.
@@ -77,7 +77,7 @@ const (
 	Restored    NodeOutcome = "restored"  // it applied the candidate, and verified its rollback
 	Untouched   NodeOutcome = "untouched" // it never applied the candidate
 	Unverified  NodeOutcome = "rollback_unverified"
-	Restarted   NodeOutcome = "restarted" // another process answered
+	Restarted   NodeOutcome = "restarted" // the daemon restarted during the deployment
 	Unreachable NodeOutcome = "unreachable"
 )
 
@@ -92,14 +92,14 @@ const (
 	CanaryUnknown Canary = "unknown"
 )
 
-// Member is one process of the exact set that a deployment expects.
+// Member identifies one of the daemon processes that must take part in a deployment.
 type Member struct {
 	Node        fsm.NodeID        `json:"node"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Name        string            `json:"name"`
 }
 
-// Target is a request to make a bundle live, and what came of it.
+// Target is a request to make a bundle live, together with its result.
 type Target struct {
 	ID  string `json:"id"`
 	Seq int64  `json:"seq"`
@@ -115,17 +115,17 @@ type Target struct {
 	Cause            string        `json:"cause,omitempty"`
 	Image            bundle.Digest `json:"image,omitempty"` // set for the rolling strategy only
 	PausedBy         string        `json:"paused_by,omitempty"`
-	Waiting          string        `json:"waiting,omitempty"` // why a rolling deployment stands still; not stored
+	Waiting          string        `json:"waiting,omitempty"` // why a rolling deployment is waiting; not stored
 	RollingSteps     []RollingStep `json:"rolling_steps,omitempty"`
-	Deployment       *Deployment   `json:"deployment,omitempty"` // from the claim on
-	Receipt          *Receipt      `json:"receipt,omitempty"`    // once the deployment has ended
+	Deployment       *Deployment   `json:"deployment,omitempty"` // set once the coordinator has claimed the target
+	Receipt          *Receipt      `json:"receipt,omitempty"`    // set once the deployment has finished
 }
 
 // Deployment is the one attempt to deploy a target.
 type Deployment struct {
 	ID        string        `json:"id"`
 	Prior     bundle.Digest `json:"prior_revision"`
-	Nodes     []Member      `json:"nodes"` // the canary first
+	Nodes     []Member      `json:"nodes"` // The first node is the canary.
 	Changed   []string      `json:"changed_modules"`
 	Phase     Phase         `json:"phase"`
 	Steps     []Step        `json:"steps"`
@@ -158,15 +158,15 @@ type Receipt struct {
 	FailureCode      Code                       `json:"failure_code,omitempty"`
 	RollbackVerified *bool                      `json:"rollback_verified,omitempty"`
 	Forced           bool                       `json:"forced"`
-	Epoch            fsm.Epoch                  `json:"epoch,omitempty"` // 0 when a participant ended the deployment
+	Epoch            fsm.Epoch                  `json:"epoch,omitempty"` // 0 if a participant expired the deployment
 	StartedAt        time.Time                  `json:"started_at"`
 	CompletedAt      time.Time                  `json:"completed_at"`
 }
 
-// Action is what a step does to its node.
+// Action is what a step of a rolling deployment does to its node.
 type Action string
 
-// The actions. Package rolling has their order.
+// These are the actions. Package rolling defines their order.
 const (
 	Stage         Action = "stage"
 	Drain         Action = "drain"
@@ -182,10 +182,11 @@ const (
 const (
 	Replaced  NodeOutcome = "replaced"
 	Unchanged NodeOutcome = "unchanged" // it ran the image already
-	Removed   NodeOutcome = "removed"   // it left the cluster during its turn
+	Removed   NodeOutcome = "removed"   // it left the cluster while it was being replaced
 )
 
-// RollingStep is the stored intent of one action on one node. It repeats all that is known of the node's turn.
+// RollingStep is one action on one node, which is stored before it is carried out. Each step carries the whole state of
+// that node's replacement.
 type RollingStep struct {
 	Seq        int           `json:"seq"`
 	Node       fsm.NodeID    `json:"node"`

@@ -1,4 +1,4 @@
-// The provider that runs an operator's executable.
+// This file implements the provider that runs an operator's executable.
 
 package provider
 
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// maxOutput is how much of each output stream is kept, in bytes, from its end.
+// maxOutput is the number of bytes that are kept from the end of each output stream.
 const maxOutput = 2048
 
 type executable struct{ path string }

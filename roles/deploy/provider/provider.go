@@ -1,7 +1,5 @@
-// Package provider is how a rolling deployment replaces a daemon's process. A provider outlives the daemons.
-// docs/reference/upgrades.md describes the contract, and systemd.sh implements it for systemd hosts.
-//
-// This file: the contract.
+// Package provider defines how a rolling deployment replaces a daemon's process. A provider outlives the daemons.
+// docs/reference/upgrades.md describes the contract, and systemd.sh implements it for systemd.
 package provider
 
 import (
@@ -18,7 +16,7 @@ type Provider interface {
 	Stage(context.Context, Request) error
 	// Replace restarts the node on a staged or kept image. It does nothing when the node runs that image.
 	Replace(context.Context, Request) error
-	// Observe says what the node runs.
+	// Observe returns the state and the image of the node's process.
 	Observe(context.Context, Request) (Observation, error)
 }
 
@@ -27,12 +25,12 @@ type Request struct {
 	Deployment string         `json:"deployment"`
 	Node       fsm.NodeID     `json:"node"`
 	Step       string         `json:"step"`
-	Name       string         `json:"name"` // of the node
-	Host       string         `json:"host"` // of its advertised cluster address
+	Name       string         `json:"name"` // the node's name
+	Host       string         `json:"host"` // the host of the node's advertised cluster address
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
 	Image      string         `json:"image"`          // SHA-256 in hex
-	File       string         `json:"file,omitempty"` // Stage only: the image, until the call returns
+	File       string         `json:"file,omitempty"` // the image's path, set only for Stage and valid until it returns
 }
 
 // State is the state of a node's process.
@@ -48,8 +46,8 @@ const (
 // Observation is the answer of Observe.
 type Observation struct {
 	State  State  `json:"state"`
-	Image  string `json:"image,omitempty"`  // of a running process: SHA-256 in hex
-	Detail string `json:"detail,omitempty"` // of a stopped one: why it stopped
+	Image  string `json:"image,omitempty"`  // the SHA-256 of a running process's executable, in hex
+	Detail string `json:"detail,omitempty"` // why a stopped process has stopped
 }
 
 // Open returns the provider that the setting deploy.provider names; nil for "".

@@ -1,4 +1,4 @@
-// The provider behind a process supervisor's unix socket, such as that of `forgeyard dev`: client and server.
+// This file implements the client and the server of a provider on a supervisor's Unix socket, as `forgeyard dev` uses.
 
 package provider
 
@@ -85,7 +85,7 @@ func Handler(p Provider) http.Handler {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
 		}
-		_ = json.NewEncoder(w).Encode(o) // the caller is gone
+		_ = json.NewEncoder(w).Encode(o) // This fails only if the client has disconnected.
 	})
 	return mux
 }

@@ -1,7 +1,5 @@
-// Package admission runs the live modules for outside requests: admission modules for runs and
-// promotions, and hook modules for webhooks.
-//
-// This file: pinning a generation, and admission.
+// Package admission runs the live modules for client requests: admission modules for runs and promotions, and hook
+// modules for webhooks.
 package admission
 
 import (
@@ -31,10 +29,10 @@ var ErrDenied = &access.Fault{
 
 const (
 	maxReason = 1024 // bytes of a module's text that a caller is shown
-	maxTries  = 3    // of a request during which the live revision changes
+	maxTries  = 3    // attempts of a request while the live revision keeps changing
 )
 
-// Meter is told of module calls and held requests.
+// Meter records metrics of module calls and delayed requests.
 type Meter interface {
 	Called(module string, took time.Duration, err error)
 	Held()
@@ -137,7 +135,7 @@ func (m Modules) admit(ctx context.Context, g *participant.Generation, r request
 	return nil
 }
 
-// change applies a decision to a run. It does not write to the slices that the run came with.
+// change applies a decision to a run, without modifying the run's original slices.
 func change(run *runner.RunSpec, d guest.Decision) error {
 	if d.Queue == "" && len(d.Jobs) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-// A webhook as GitHub, Gitea and GitLab send it: its credential, its body, and what identifies it.
+// This file authenticates, reads and deduplicates the webhooks of GitHub, Gitea and GitLab.
 
 package admission
 
@@ -42,7 +42,7 @@ var errContentType = &access.Fault{
 	Hint: "send Content-Type: " + jsonType + ", or " + formType + " with the JSON in the field payload",
 }
 
-// Authenticate implements access.Authenticator: knowing a hook's secret stands for the permission to call this one hook.
+// Authenticate implements access.Authenticator. A sender that knows a hook's secret may call only that hook.
 func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
 	proof, name := hooksig.Of(r.Header), r.PathValue("name")
 	if proof.Signature == "" && (proof.Token == "" || r.Header.Get("Authorization") != "") {
@@ -64,7 +64,7 @@ func (h Hooks) Authenticate(r *http.Request) (access.Caller, bool, error) {
 			return access.Caller{}, true, err
 		}
 	}
-	if valid, _ := proof.Verify(secret, bytes.NewReader(body)); !valid { // memory can always be read
+	if valid, _ := proof.Verify(secret, bytes.NewReader(body)); !valid { // Reading from memory cannot fail.
 		return access.Caller{}, true, ErrSignature
 	}
 	return access.NewCaller(access.BySignature, bundle.HookPrefix+name, "", access.HookCall), true, nil
@@ -76,7 +76,7 @@ type heldBody struct {
 	content []byte
 }
 
-// body reads the request's body once. A large one holds its place until the request ends.
+// body reads the request's body once. A large body occupies one of the maxLargeBodies slots until the request finishes.
 func (h Hooks) body(r *http.Request) ([]byte, error) {
 	if held, ok := r.Body.(heldBody); ok {
 		return held.content, nil
@@ -107,13 +107,13 @@ func (h Hooks) payload(r *http.Request) ([]byte, error) {
 	if err != nil || len(payload) == 0 {
 		return nil, err
 	}
-	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // an invalid one matches nothing
+	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // An invalid type matches no case.
 	switch means := access.CallerOf(r.Context()).Means; {
 	case kind == jsonType, means == access.BySocket && kind != formType:
 	// A page of another site can make a browser send a form, but not a signature or a token.
 	case kind != formType, means != access.BySignature && means != access.ByToken && means != access.BySocket:
 		return nil, errContentType
-	case !json.Valid(payload): // curl -d calls JSON a form
+	case !json.Valid(payload): // curl -d sends JSON with the content type of a form.
 		form, err := url.ParseQuery(string(payload))
 		if payload = []byte(form.Get("payload")); err != nil || len(payload) == 0 {
 			return nil, access.ErrBadRequest.Because("the body is neither JSON nor a form with the field payload")
@@ -137,8 +137,8 @@ func moduleInput(header http.Header, payload []byte) ([]byte, error) {
 	return slices.Concat([]byte(`{"headers":`), headers, []byte(`,"body":`), payload, []byte("}")), err
 }
 
-// deliveryKey makes a redelivery return the first run. A signed request without a delivery id is known by its
-// payload. So is one from Gitea, whose Replay sends the same payload under a new id.
+// deliveryKey returns the idempotency key that makes a redelivery return the first run. A signed request without a
+// delivery ID is identified by its payload. So is one from Gitea, whose Replay sends the same payload under a new ID.
 func deliveryKey(r *http.Request, module string, payload []byte) string {
 	id := []byte(cmp.Or(r.Header.Get("X-GitHub-Delivery"), r.Header.Get("X-Gitea-Delivery"), r.Header.Get(runner.IdempotencyHeader)))
 	switch event := r.Header.Get("X-Gitea-Event"); {
@@ -153,7 +153,7 @@ func deliveryKey(r *http.Request, module string, payload []byte) string {
 	return "hook:" + bundle.DigestOf(slices.Concat([]byte(module+" "), id)).Hex()
 }
 
-// publicHeaders leaves out whatever may be a credential.
+// publicHeaders returns the headers without any that may hold a credential.
 func publicHeaders(header http.Header) map[string]string {
 	out := map[string]string{}
 	for name, values := range header {

@@ -1,4 +1,4 @@
-// POST /v1/hooks/NAME: running a webhook's module, and starting the run that it asks for.
+// This file serves POST /v1/hooks/NAME, which runs a hook module and starts the run that it returns.
 
 package admission
 
@@ -32,10 +32,10 @@ type Hooks struct {
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
 
-	large chan struct{} // one place for each large body in memory
+	large chan struct{} // a semaphore that limits the large bodies in memory
 }
 
-// The parameters of the routes, for their descriptions.
+// These parameters appear in the API's description.
 var (
 	signatureParameter = access.Header("X-Hub-Signature-256", "The HMAC of the body, instead of a token.")
 )

@@ -1,6 +1,4 @@
-// Package api is the HTTP side of deployments. Any daemon serves every route, and none is gated by a deployment.
-//
-// This file: the route table, and the routes that read.
+// Package api serves the HTTP routes for deployments. Any daemon serves every route, even during a deployment.
 package api
 
 import (
@@ -26,11 +24,11 @@ import (
 const (
 	defaultPage = 20
 	maxPage     = 200
-	// inspectBound is how long a report for people waits for a node.
-	inspectBound = 2 * time.Second
+	// inspectTimeout is how long a status request waits for a node's report.
+	inspectTimeout = 2 * time.Second
 )
 
-// Config is everything that the routes use.
+// Config holds the routes' settings and dependencies.
 type Config struct {
 	DB      record.DB
 	Blobs   artifact.Kept // nil without an artifact store
@@ -40,7 +38,7 @@ type Config struct {
 	Enabled bool
 	// CanRoll lists the failed preconditions of a rolling deployment.
 	CanRoll func(context.Context, []model.NodeStatus) []string
-	// Waiting says why a rolling deployment stands still.
+	// Waiting returns the reason why a rolling deployment is waiting.
 	Waiting func(context.Context, model.Target) string
 	Changed func() // called after a target was stored or aborted
 	Now     func() time.Time
@@ -52,13 +50,13 @@ type API struct {
 	public publicCache
 }
 
-// New makes the API.
+// New returns an API.
 func New(cfg Config) *API {
-	cfg.Fleet.Timeout = min(cfg.Fleet.Timeout, inspectBound)
-	return &API{cfg: cfg, public: publicCache{turn: make(chan struct{}, 1)}}
+	cfg.Fleet.Timeout = min(cfg.Fleet.Timeout, inspectTimeout)
+	return &API{cfg: cfg, public: publicCache{lock: make(chan struct{}, 1)}}
 }
 
-// The parameters of the routes, for their descriptions.
+// These parameters appear in the API's description.
 var (
 	limitParameter = access.Query[int]("limit", "The most rows to return.")
 	afterParameter = access.Query[string]("after", "The next of an earlier page.")
@@ -233,7 +231,7 @@ func (a *API) show(_ http.ResponseWriter, r *http.Request) (model.TargetDocument
 
 var errNoDeployment = access.ErrNotFound.Hinted("list them with: forgeyard deploy list")
 
-// find accepts a target's id, a unique prefix of it, or a deployment's id.
+// find looks a target up by its ID, a unique prefix of that, or its deployment's ID.
 func (a *API) find(ctx context.Context, id string) (*model.Target, error) {
 	var found []model.Target
 	var err error
@@ -262,6 +260,6 @@ func (a *API) docs(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, access.ErrNotFound.Because("the live docs catalog has no page %.80q", path).Hinted("GET /v1/docs/ lists them"))
 	default:
 		w.Header().Set("Content-Type", "text/markdown; charset=utf-8")
-		_, _ = w.Write([]byte(page)) // the client is gone
+		_, _ = w.Write([]byte(page)) // This fails only if the client has disconnected.
 	}
 }

@@ -1,4 +1,4 @@
-// The routes that plan, promote, abort and roll back.
+// This file has the routes that plan, request, abort and roll back a deployment.
 
 package api
 
@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The faults of the deployment routes.
+// These are the errors of the deployment routes.
 var (
 	ErrArtifact = &access.Fault{
 		Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-001", Message: "the bundle is invalid",
@@ -36,12 +36,13 @@ var (
 	}
 )
 
-// maxCaller bounds a caller's name and its idempotency key, in bytes.
+// maxCaller limits the length of a caller's name and of its idempotency key, in bytes.
 const maxCaller = 128
 
 func caller(ctx context.Context) string { return store.Text(access.CallerOf(ctx).String(), maxCaller) }
 
-// unavailable says what the configuration lacks for deployments; nil when nothing. It calls nodes only if the role is vacant.
+// unavailable returns an error if the fleet is not configured for deployments. It calls nodes only if the role is
+// vacant.
 func (a *API) unavailable(nodes func() []model.NodeStatus) *access.Fault {
 	mayCoordinate := func(n model.NodeStatus) bool { return n.Report == nil || n.Report.Coordinates }
 	switch {
@@ -130,7 +131,7 @@ func (a *API) tryLoad(ctx context.Context, base bundle.Manifest, candidate *bund
 		return err
 	}
 	if a.cfg.Node.Report().Allow.Check(candidate.Manifest.Names()) != nil {
-		return nil // the preconditions name it, and code that is not allowed must not run
+		return nil // Disallowed code must not run. The preconditions already report it.
 	}
 	if _, err := candidate.Docs(); err != nil {
 		return err
@@ -170,7 +171,7 @@ func (a *API) promote(w http.ResponseWriter, r *http.Request, request record.Req
 	switch {
 	case err != nil:
 		return d, err
-	// A repeated rollback names another revision once the first one is live.
+	// Ignore the revision of a repeated rollback, because it differs once the first request has gone live.
 	case t.Rollback != request.Rollback || t.Forced != request.Forced || !t.Rollback && t.Identity != request.Identity:
 		return d, errKeyReused
 	case created:

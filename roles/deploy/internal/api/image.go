@@ -1,4 +1,4 @@
-// The routes of the rolling strategy: uploading an image, pausing and resuming.
+// This file has the routes that upload an image, and that pause and resume a rolling deployment.
 
 package api
 
@@ -18,7 +18,8 @@ var errMayNotReplace = &access.Fault{
 	Hint: "use a token that has both deploy.apply and cluster.manage",
 }
 
-// mayReplaceDaemons asks for more than deploy.apply, because an image runs outside any sandbox, with the daemon's keys.
+// mayReplaceDaemons requires more than the permission deploy.apply, because an image runs outside any sandbox, with the
+// daemon's keys.
 func mayReplaceDaemons(ctx context.Context) error {
 	if !access.CallerOf(ctx).May(access.ClusterManage) {
 		return errMayNotReplace

@@ -1,4 +1,5 @@
-// GET /status: the anonymous projection. It has no node names, module names, tokens or free-form text.
+// This file serves GET /status to anonymous callers. The response has no node names, module names, tokens or free-form
+// text.
 
 package api
 
@@ -14,7 +15,7 @@ import (
 
 const (
 	publicReceipts = 5
-	// publicMaxAge keeps anonymous callers from loading PostgreSQL.
+	// publicMaxAge is how long the status is cached, so that anonymous callers cannot overload PostgreSQL.
 	publicMaxAge = time.Second
 )
 
@@ -26,17 +27,17 @@ const (
 )
 
 type publicCache struct {
-	turn    chan struct{} // held while the fields are used
+	lock    chan struct{} // a lock that guards the other fields
 	at      time.Time
 	targets []model.Target
 }
 
-// recent returns the newest targets; the last known ones while PostgreSQL is away.
+// recent returns the newest targets, or the last known ones while PostgreSQL is unavailable.
 func (a *API) recent(ctx context.Context) []model.Target {
 	c := &a.public
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return nil
 	}

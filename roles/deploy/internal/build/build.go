@@ -1,6 +1,4 @@
-// Package build makes a deployment bundle from a directory with a modules.ron.
-//
-// This file: the steps of a build.
+// Package build creates a deployment bundle from a directory with a modules.ron.
 package build
 
 import (
@@ -26,13 +24,13 @@ import (
 // ProjectFile lists the modules of a directory.
 const ProjectFile = "modules.ron"
 
-// Options say what to build.
+// Options configures a build.
 type Options struct {
 	Dir       string
-	SourceSHA string          // "": the commit that Dir is at, or outside Git a hash of what was built
-	Live      bundle.Manifest // what the candidate is classified against; zero: the empty set
-	Loader    loader.Loader   // runs the test vectors; nil: WebAssembly
-	Environ   []string        // of go and git; nil: this process's
+	SourceSHA string          // SourceSHA defaults to Dir's commit or, outside Git, to a hash of the result.
+	Live      bundle.Manifest // Live is the manifest to classify against. It defaults to the empty set.
+	Loader    loader.Loader   // Loader runs the test vectors. It defaults to WebAssembly.
+	Environ   []string        // Environ is the environment of go and git. It defaults to this process's.
 }
 
 type project struct {
@@ -157,7 +155,7 @@ func newEntry(m projectModule) bundle.Module {
 	}
 }
 
-// compileGo strips everything that depends on the machine or the moment, so that equal source gives equal code.
+// compileGo compiles a Go module reproducibly, without anything that depends on the machine or the time.
 func (o Options) compileGo(ctx context.Context, dir string) (code []byte, toolchain string, err error) {
 	temp, err := os.MkdirTemp("", "forgeyard-module")
 	if err != nil {

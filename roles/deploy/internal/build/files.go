@@ -1,4 +1,4 @@
-// The files and programs that a build reads and runs.
+// This file reads the files and runs the programs that a build needs.
 
 package build
 
@@ -54,7 +54,7 @@ func addPrivate(dir string, m *bundle.Manifest, code map[string][]byte) error {
 	return err
 }
 
-// openRegular refuses pipes and devices, on which a build could wait for ever.
+// openRegular opens a regular file. It refuses pipes and devices, which could block a build forever.
 func openRegular(path string) (*os.File, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)
@@ -86,7 +86,7 @@ func hashFile(path string) (bundle.Digest, error) {
 	return bundle.DigestFromSum([sha256.Size]byte(h.Sum(nil))), err
 }
 
-// command runs a program in dir and returns its output. Its error holds what the program complained of.
+// command runs a program in dir and returns its output. An error includes the program's error output.
 func command(ctx context.Context, dir string, env []string, argv ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var stderr bytes.Buffer

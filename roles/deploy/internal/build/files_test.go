@@ -1,4 +1,4 @@
-// The size limit of a module's file.
+// This test covers the size limit of a module's file.
 
 package build
 

@@ -1,4 +1,4 @@
-// Building the bundle of a daemon binary.
+// This file builds the bundle of a daemon binary.
 
 package build
 

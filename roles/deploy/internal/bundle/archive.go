@@ -1,4 +1,4 @@
-// Writing and reading the bundle's tar archive.
+// This file writes and reads a bundle's tar archive.
 
 package bundle
 
@@ -27,7 +27,7 @@ type Artifact struct {
 // Identity is what a target records of its bundle, and what every node compares with the bytes that
 // it fetched. The zero Identity is the empty module set, which has no bundle.
 type Identity struct {
-	Revision   Digest `json:"revision"` // of the whole bundle
+	Revision   Digest `json:"revision"` // the digest of the whole bundle
 	Manifest   Digest `json:"manifest_sha256"`
 	Repository string `json:"repository"`
 	SourceSHA  string `json:"source_sha"`
@@ -128,7 +128,7 @@ func readEntry(r *tar.Reader, name string, limit int64) ([]byte, error) {
 	return content, nil
 }
 
-// Expect names the first field in which the identity differs from want.
+// Expect returns an error that names the first field in which id differs from want, if there is one.
 func (id Identity) Expect(want Identity) error {
 	for _, f := range [][3]string{
 		{"bundle digest", string(id.Revision), string(want.Revision)},

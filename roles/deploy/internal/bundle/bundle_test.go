@@ -1,4 +1,4 @@
-// The bundle: determinism, tampering, limits, and the classifier.
+// These tests cover deterministic bundles, tampering, limits, and the classifier.
 
 package bundle
 
@@ -34,7 +34,7 @@ func written(t testing.TB) ([]byte, *Artifact) {
 	return data, a
 }
 
-// archive packs entries of name and content as another tool would.
+// archive packs alternating names and contents into a tar archive, without using Write.
 func archive(t testing.TB, entries ...string) []byte {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -128,7 +128,7 @@ func TestClassifier(t *testing.T) {
 		"another daemon image": {ABI: testABI, Private: live.Private, Image: "sha256:1"},
 		`targets ABI "test/2"`: {ABI: "test/2", Private: live.Private},
 	} {
-		candidate.Classification.Class = Direct // the builder's claim does not count
+		candidate.Classification.Class = Direct // The classifier must not trust the builder's result.
 		require.ErrorContains(t, CheckDirect(live, candidate, testABI), reason)
 	}
 	newer := Manifest{ABI: testABI, Toolchain: "newer", Private: live.Private, Modules: []Module{{Name: DocsCatalog}}, Classification: Classification{Class: Direct}}
@@ -148,7 +148,7 @@ func TestChangedListsAddedChangedAndRemoved(t *testing.T) {
 	require.Equal(t, []string{"a.code", "a.gone", "a.limit", "a.new"}, Changed(base, next))
 }
 
-// FuzzRead checks that every accepted bundle is the one that Write makes of its content.
+// FuzzRead checks that Write reproduces every bundle that Read accepts.
 func FuzzRead(f *testing.F) {
 	data, a := written(f)
 	corpus.Add(f, "two modules", data)

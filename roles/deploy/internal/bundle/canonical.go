@@ -1,4 +1,4 @@
-// The canonical form of a manifest: RFC 8785, for a document of strings, integers and booleans.
+// This file encodes a manifest as canonical JSON (RFC 8785). It supports only the types that a manifest uses.
 
 package bundle
 

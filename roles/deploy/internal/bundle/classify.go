@@ -1,4 +1,4 @@
-// The classifier, which picks a candidate's strategy, and the allowlist.
+// This file selects the deployment strategy for a candidate, and checks its modules against the allowlist.
 
 package bundle
 
@@ -24,7 +24,7 @@ type Classification struct {
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// Classify compares a candidate with the live manifest, for daemons that load abi.
+// Classify returns the strategy that takes daemons with the given ABI from the live manifest to the candidate.
 func Classify(live, candidate Manifest, abi string) Classification {
 	var reasons []string
 	if candidate.Image != "" && candidate.Image != live.Image {
@@ -50,7 +50,7 @@ func Classify(live, candidate Manifest, abi string) Classification {
 	return Classification{Class: Direct, Reasons: []string{"only modules change"}}
 }
 
-// CheckDirect refuses a candidate that its builder or the classifier finds structural.
+// CheckDirect returns an error if the candidate's builder or Classify finds that it requires replacing the daemons.
 func CheckDirect(live, candidate Manifest, abi string) error {
 	for _, c := range []Classification{Classify(live, candidate, abi), candidate.Classification} {
 		if c.Class != Direct {
@@ -63,7 +63,7 @@ func CheckDirect(live, candidate Manifest, abi string) error {
 // Allowlist holds exact module names, and prefixes that end in a dot.
 type Allowlist []string
 
-// Check names every module that the list does not allow.
+// Check returns an error that names every module that the list does not allow.
 func (l Allowlist) Check(modules []string) error {
 	refused := slices.DeleteFunc(slices.Clone(modules), func(name string) bool {
 		return slices.ContainsFunc(l, func(entry string) bool {

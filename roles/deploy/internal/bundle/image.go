@@ -1,4 +1,4 @@
-// Image bundles: a manifest that names a daemon binary, and the file that carries both.
+// This file handles image bundles, whose manifest names a daemon binary, and the file that holds both.
 
 package bundle
 
@@ -21,7 +21,7 @@ const (
 // IsImage reports whether the manifest is for the rolling strategy.
 func (m Manifest) IsImage() bool { return m.ABI == imageABI && m.Image != "" && len(m.Modules) == 0 }
 
-// ForImage returns the bundle that names an image. The image itself is a blob of its own.
+// ForImage returns the bundle that names an image. The image itself is stored as a separate blob.
 func ForImage(image Digest, repository, sourceSHA, toolchain string) ([]byte, error) {
 	return Write(Manifest{
 		Repository: repository, SourceSHA: sourceSHA, Toolchain: toolchain, ABI: imageABI, Image: image,

@@ -1,4 +1,4 @@
-// Reading the file of an image.
+// This file tests reading an image file.
 
 package bundle
 

@@ -1,6 +1,5 @@
-// Package bundle is the deployment bundle: a deterministic tar of a canonical manifest and the modules that it names.
-//
-// This file: the manifest and its rules.
+// Package bundle implements deployment bundles. A bundle is a deterministic tar archive of a canonical manifest and the
+// modules that it names.
 package bundle
 
 import (
@@ -21,7 +20,7 @@ const (
 	MaxModule   = 8 << 20
 	MaxManifest = 1 << 20
 	MaxModules  = 256
-	MaxVectors  = 64 // of one module
+	MaxVectors  = 64 // test vectors for each module
 
 	MinMemory     = 64 << 10
 	DefaultMemory = 64 << 20
@@ -47,7 +46,7 @@ type Digest string
 // DigestOf hashes b.
 func DigestOf(b []byte) Digest { return DigestFromSum(sha256.Sum256(b)) }
 
-// DigestFromSum writes a hash as a Digest.
+// DigestFromSum formats a hash as a Digest.
 func DigestFromSum(sum [sha256.Size]byte) Digest {
 	return Digest("sha256:" + hex.EncodeToString(sum[:]))
 }
@@ -55,7 +54,7 @@ func DigestFromSum(sum [sha256.Size]byte) Digest {
 // Hex is the digest without its prefix.
 func (d Digest) Hex() string { return strings.TrimPrefix(string(d), "sha256:") }
 
-// Short names a revision for people. The empty digest is the empty module set.
+// Short abbreviates a revision for display. The empty digest stands for the empty module set.
 func (d Digest) Short() string {
 	if d == "" {
 		return "empty"
@@ -72,12 +71,12 @@ type Manifest struct {
 	Toolchain      string         `json:"toolchain"`
 	ABI            string         `json:"abi"`
 	Classification Classification `json:"classification"`
-	Image          Digest         `json:"image,omitempty"` // of a daemon binary
+	Image          Digest         `json:"image,omitempty"` // the digest of a daemon binary
 	Private        []File         `json:"private,omitempty"`
 	Modules        []Module       `json:"modules,omitempty"` // sorted by name
 }
 
-// File is a file under priv/. The bundle holds only its digest: direct loading cannot install it.
+// File is a file under priv/. The bundle holds only its digest, because a running daemon cannot install it.
 type File struct {
 	Path   string `json:"path"`
 	SHA256 Digest `json:"sha256"`
@@ -116,7 +115,7 @@ var (
 	labelPattern  = regexp.MustCompile(`^[ -~]{1,256}$`)
 )
 
-// CheckName says what is wrong with a module name.
+// CheckName returns an error if name is not a valid module name.
 func CheckName(name string) error {
 	if len(name) > 64 || !namePattern.MatchString(name) {
 		return fmt.Errorf("module name %.80q is not KIND.NAME in at most 64 lower-case letters, digits, dots, - and _", name)

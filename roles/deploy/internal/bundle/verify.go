@@ -1,4 +1,4 @@
-// Loading a bundle's modules and verifying what was loaded. Build, plan, stage, rollback and boot all use this code.
+// This file loads a bundle's modules and verifies the result. Build, plan, stage, rollback and boot all use it.
 
 package bundle
 

@@ -1,4 +1,4 @@
-// A claimed deployment: its phases in order, the decision, rollback, and recovery by a later epoch.
+// This file runs the phases of a claimed deployment, commits it or rolls it back, and recovers it under a later epoch.
 
 package coordinator
 
@@ -23,7 +23,7 @@ type attempt struct {
 	guard      cluster.RoleGuard
 	target     model.Target
 	deployment model.Deployment
-	tokens     map[fsm.NodeID][]byte // only in memory
+	tokens     map[fsm.NodeID][]byte // The participants' tokens are never stored.
 	canary     model.Canary
 }
 
@@ -45,7 +45,8 @@ func (a *attempt) request(to model.Member) participant.Request {
 	}
 }
 
-// run takes a claimed deployment to its end. After an error it is still open, and the next step or epoch recovers it.
+// run drives a claimed deployment to completion. After an error the deployment stays open, and the next step or epoch
+// recovers it.
 func (a *attempt) run(ctx context.Context) (err error) {
 	ctx, end := loop.Span(ctx, "deploy.transaction", a.guard, a.target.ID)
 	defer func() { end(err) }()
@@ -84,9 +85,9 @@ func (a *attempt) run(ctx context.Context) (err error) {
 	return a.decide(ctx)
 }
 
-// enter stores the intent of a phase, and then rechecks the membership.
+// enter stores the next phase, and then rechecks the membership.
 func (a *attempt) enter(ctx context.Context, p model.Phase) (*failure, error) {
-	if p != model.PhasePrepare { // the claim has stored that one
+	if p != model.PhasePrepare { // The claim has already stored PhasePrepare.
 		standing, err := a.cfg.DB.Advance(ctx, a.guard, a.deployment.ID, p)
 		if err != nil {
 			return nil, err
@@ -215,7 +216,8 @@ func (a *attempt) rollback(ctx context.Context, f failure) error {
 	return nil
 }
 
-// verdict is reverted only when some node applied the candidate and every node verified its restoration.
+// verdict computes the outcome of a rollback. It is Reverted only if some node had applied the candidate, and every
+// node has verified its rollback.
 func verdict(rollbacks []answer) record.Verdict {
 	v := record.Verdict{Outcome: model.Failed, RollbackVerified: true, Nodes: map[fsm.NodeID]model.NodeOutcome{}}
 	applied := false
@@ -237,7 +239,8 @@ func verdict(rollbacks []answer) record.Verdict {
 	return v
 }
 
-// recover never resumes forward: a live target is finalized, and anything else is rolled back.
+// recover closes a deployment that was left open. It finalizes a live target and rolls back any other, but never
+// continues the phases.
 func (a *attempt) recover(ctx context.Context) error {
 	if a.target.State == model.Live {
 		return a.finalize(ctx)

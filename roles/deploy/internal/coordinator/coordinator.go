@@ -1,7 +1,5 @@
-// Package coordinator is the DeploymentCoordinator role: it drives one deployment at a time through the
-// participants, and ends the deployments that an earlier epoch left open.
-//
-// This file: the role, its loop, and everything up to the claim.
+// Package coordinator implements the DeploymentCoordinator role. It drives one deployment at a time through the
+// participants, and closes the deployments that an earlier epoch left open.
 package coordinator
 
 import (
@@ -29,11 +27,11 @@ import (
 )
 
 const (
-	scanEvery   = time.Second // without a wake-up; the scan also asserts the fence
+	scanEvery   = time.Second // the polling interval; each scan also checks the fence
 	settlePause = 100 * time.Millisecond
 )
 
-// Config is everything that the coordinator uses.
+// Config holds the coordinator's settings and dependencies.
 type Config struct {
 	DB           record.DB
 	Fleet        Fleet
@@ -46,22 +44,22 @@ type Config struct {
 	Roll func(context.Context, cluster.RoleGuard, model.Target) (time.Duration, error)
 
 	Changed func()                             // called after a target's state was committed
-	Stored  func(context.Context, model.Phase) // called after a phase's intent was committed, before its calls
+	Stored  func(context.Context, model.Phase) // called after a phase was stored, before the participants are called
 	Took    func(phase string, d time.Duration)
 	Ended   func(model.State)
 	Logger  *slog.Logger
 }
 
-// Coordinator keeps nothing between two steps: PostgreSQL is the only record.
+// Coordinator runs deployments. It keeps no state between steps, and reads everything from PostgreSQL.
 type Coordinator struct {
 	cfg  Config
 	wake *loop.Wake
 }
 
-// New makes a coordinator. It acts only under a guard.
+// New returns a coordinator, which does nothing until its role starts.
 func New(cfg Config) *Coordinator { return &Coordinator{cfg: cfg, wake: loop.NewWake()} }
 
-// Wake hints that a target was promoted.
+// Wake notifies the coordinator of a new target.
 func (c *Coordinator) Wake() { c.wake.Notify() }
 
 // Spec describes the role to the actor system.
@@ -78,7 +76,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile only reports. Recovery waits for nodes that may be dead, so it is the loop's first step, before any new claim.
+// reconcile only summarizes the open work. Recovery may wait for dead nodes, so the loop performs it instead, before it
+// claims a new target.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	w, err := c.cfg.DB.Scan(ctx, g)
 	switch {
@@ -105,7 +104,7 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 			return 0, err
 		}
 	}
-	// Nothing is open now, so whatever the scope's last holder did is known.
+	// No deployment is open, so the exclusive scope can safely be released.
 	if err := c.scope().Release(ctx, g); err != nil {
 		return 0, err
 	}
@@ -125,7 +124,8 @@ func (c *Coordinator) step(ctx context.Context, g cluster.RoleGuard) (time.Durat
 	return c.cfg.Roll(ctx, g, w.Images[0])
 }
 
-// continueRolling refuses other targets instead of queueing them: a rolling deployment may be paused for days.
+// continueRolling advances the rolling deployment. It refuses other targets instead of queueing them, because a rolling
+// deployment may be paused for days.
 func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, w record.Work) (time.Duration, error) {
 	waiting := w.Images
 	if w.Next != nil {
@@ -139,17 +139,17 @@ func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, 
 	return c.cfg.Roll(ctx, g, *w.Rolling)
 }
 
-// RollingInFlight is why nothing else can be deployed while t is rolling.
+// RollingInFlight returns the message that refuses other deployments while t is rolling.
 func RollingInFlight(t model.Target) string {
 	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
 }
 
-// scope is DeploymentGlobalSwitch. Use it only when no deployment is open.
+// scope returns the holder of the exclusive scope DeploymentGlobalSwitch. Use it only when no deployment is open.
 func (c *Coordinator) scope() scope.Holder {
 	return scope.Holder{Scope: fsm.DeploymentGlobalSwitch, Operations: c.cfg.Scopes, View: c.cfg.Fleet.View, Timeout: c.cfg.Fleet.Timeout}
 }
 
-// refusal ends a target before its claim.
+// refusal is the reason for rejecting a target before it is claimed.
 type refusal struct {
 	state model.State
 	code  model.Code
@@ -160,7 +160,7 @@ func precondition(causes ...string) *refusal {
 	return &refusal{model.Refused, model.CodePrecondition, strings.Join(causes, "; ")}
 }
 
-// deploy stages a target and then claims it, so that the fleet is unready only for calls and commits.
+// deploy stages a target before claiming it, so that the fleet stays ready while the nodes compile.
 func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.Target) error {
 	live, err := c.cfg.DB.Live(ctx)
 	if err != nil {
@@ -197,7 +197,7 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.T
 	}
 	c.cfg.Changed()
 	switch {
-	case !claimed: // superseded or aborted meanwhile
+	case !claimed: // The target was superseded or aborted in the meantime.
 		return nil
 	case t.Forced:
 		c.ended(t, model.Live, "forced")
@@ -233,7 +233,7 @@ func (c *Coordinator) stage(ctx context.Context, g cluster.RoleGuard, t model.Ta
 	d.Nodes = nil
 	for _, n := range nodes {
 		if n.Node == g.Owner() {
-			d.Nodes = slices.Insert(d.Nodes, 0, n.Member) // the canary
+			d.Nodes = slices.Insert(d.Nodes, 0, n.Member) // The first node is the canary.
 		} else {
 			d.Nodes = append(d.Nodes, n.Member)
 		}

@@ -1,4 +1,4 @@
-// Calls to all participants at once, and the preconditions that their reports must meet.
+// This file calls all participants in parallel, and checks their reports against the preconditions of a deployment.
 
 package coordinator
 
@@ -18,15 +18,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// ErrNoParticipant is what Call returns for a daemon that does not serve the deploy family.
+// ErrNoParticipant is returned by Call for a daemon that does not serve transport.FamilyDeploy.
 var ErrNoParticipant = errors.New("it has no deployment participant: it is still starting, or its build is too old")
 
-// Fleet reaches the participants. Any daemon may inspect them.
+// Fleet calls the participants. Any daemon may use it to inspect them.
 type Fleet struct {
 	Call         func(context.Context, fsm.NodeID, participant.Method, participant.Request) (participant.Reply, error)
 	View         func() cluster.View
-	ExpectedSize int           // 0: the size of the committed membership
-	Timeout      time.Duration // of one phase
+	ExpectedSize int           // ExpectedSize defaults to the size of the committed membership.
+	Timeout      time.Duration // Timeout limits one phase.
 }
 
 // Members is the committed membership, sorted by node id.
@@ -81,7 +81,7 @@ func (f Fleet) fanOut(
 		calls.Go(func() {
 			a := answer{Member: member}
 			a.Reply, a.err = f.Call(ctx, member.Node, m, r)
-			// By the clock, because a stream's own deadline may fire just before the context's.
+			// Check the clock instead of ctx, because a stream's own deadline may fire just before the context's.
 			if a.timedOut = a.err != nil && !time.Now().Before(deadline); a.timedOut {
 				a.err = fmt.Errorf("no answer to %s within %s", m, timeout)
 			}
@@ -101,7 +101,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// problems collects what is wrong, and names the nodes that share a problem together.
+// problems groups nodes by their problem, so that each problem is reported once.
 type problems struct {
 	texts []string
 	nodes map[string][]string

@@ -1,4 +1,5 @@
-// Convergence: reading what PostgreSQL says is live, and loading it. It runs at boot and then for ever.
+// This file implements convergence, which reads the live revision from PostgreSQL and loads it, at boot and
+// continuously afterwards.
 
 package participant
 
@@ -18,14 +19,15 @@ import (
 )
 
 const (
-	bootTry      = 5 * time.Second
-	recheckEvery = 5 * time.Second        // without a wake-up
-	pollEvery    = 250 * time.Millisecond // while a deployment is in flight
-	refreshBound = 300 * time.Millisecond // of a read that a probe or a request waits for
-	rereads      = 3
+	bootTry        = 5 * time.Second
+	recheckEvery   = 5 * time.Second        // the polling interval when idle
+	pollEvery      = 250 * time.Millisecond // the polling interval during a deployment
+	refreshTimeout = 300 * time.Millisecond // the timeout of a read that a probe or a request waits for
+	rereads        = 3
 )
 
-// Boot makes the first try to converge, before the actors run. It takes at most five seconds; Converge carries on.
+// Boot makes the first attempt to converge, before the actors run. It takes at most five seconds, and Converge
+// continues from there.
 func (n *Node) Boot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bootTry)
 	defer cancel()
@@ -33,7 +35,7 @@ func (n *Node) Boot(ctx context.Context) {
 	read, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
 	if _, err := n.observe(read); err != nil {
-		return // the store reports that PostgreSQL is away
+		return // The store already logs that PostgreSQL is unavailable.
 	}
 	if err := n.catchUp(ctx, inline); err != nil {
 		n.cfg.Logger.Warn("this node does not run the live revision yet and stays unready", "error", err)
@@ -54,14 +56,14 @@ func (n *Node) Converge(ctx context.Context) error {
 		retryIn := backoff.Delay(failures, n.cfg.RetryMin, n.cfg.RetryMax)
 		inFlight := a.Deploying != "" || len(n.transactions()) > 0
 		if inFlight {
-			err = errors.Join(err, n.endOverdue(ctx, a, readIn))
+			err = errors.Join(err, n.closeOverdue(ctx, a, readIn))
 		}
 		if err == nil {
 			if err = n.catchUp(ctx, n.onActor); err != nil && ctx.Err() == nil {
 				n.cfg.Logger.Warn("this node cannot load the live revision and stays unready", "error", err, "retry_in", retryIn)
 			}
 		}
-		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.tidy(ctx, a.Live) {
+		if now := (cacheState{a.Live.ID, n.downloads.Load()}); err == nil && !inFlight && now != tidied && n.pruneCache(ctx, a.Live) {
 			tidied = now
 		}
 		actors.ReportEvery(ctx, retryIn, err)
@@ -82,17 +84,19 @@ func (n *Node) Converge(ctx context.Context) error {
 	}
 }
 
-// Refresh reads PostgreSQL now, if it answers quickly. Without it the node keeps what it knows.
+// Refresh rereads the deployment state from PostgreSQL, with a short timeout. If that fails, the node keeps its
+// previous state.
 func (n *Node) Refresh(ctx context.Context) {
 	if writable, _ := n.cfg.DB.Store.Writable(); !writable {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshBound)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	_, _ = n.observe(ctx) // the convergence actor retries
 }
 
-// observe reads the authority and adopts it. A read during which the node's state changed may be older than that change, and is repeated.
+// observe reads the deployment state from PostgreSQL and adopts it. It repeats the read if the node's state changed
+// meanwhile, because the result could predate that change.
 func (n *Node) observe(ctx context.Context) (a record.Authority, err error) {
 	for range rereads {
 		n.mu.Lock()
@@ -118,15 +122,15 @@ func (n *Node) adopt(a record.Authority, version uint64) bool {
 		n.failure = nil
 	}
 	if n.checked.IsZero() || n.live.ID != a.Live.ID || n.deploying != a.Deploying {
-		n.announce()
+		n.notifyWaiters()
 		n.Wake()
 	}
 	n.live, n.deploying, n.checked = a.Live, a.Deploying, n.cfg.Now()
 	return true
 }
 
-// endOverdue ends what no coordinator has ended: this node's transactions, and an expired deployment.
-func (n *Node) endOverdue(ctx context.Context, a record.Authority, readIn fsm.Generation) error {
+// closeOverdue closes this node's transactions and an expired deployment, if no coordinator has done so.
+func (n *Node) closeOverdue(ctx context.Context, a record.Authority, readIn fsm.Generation) error {
 	if a.Expired {
 		ended, err := n.cfg.DB.Expire(ctx, a.Deploying)
 		if err != nil {
@@ -157,13 +161,13 @@ func (n *Node) catchUp(ctx context.Context, run executor) error {
 	if errors.Is(err, errUndecided) {
 		return nil
 	}
-	if ctx.Err() == nil { // a load that outlasts the first try has not failed
+	if ctx.Err() == nil { // A load that is still running when Boot times out has not failed.
 		n.update(func() { n.failure = err })
 	}
 	return err
 }
 
-// matchesLive needs the lock.
+// matchesLive reports whether the node runs the live revision. The caller must hold mu.
 func (n *Node) matchesLive() bool {
 	return !n.unverified && n.current.Identity == n.live.Identity && len(n.current.Manifest.Modules) == len(n.live.Modules)
 }
@@ -217,8 +221,8 @@ type cacheState struct {
 	downloads int64
 }
 
-// tidy keeps the live bundle and its predecessor in the cache, and removes the others. It reports whether it is done.
-func (n *Node) tidy(ctx context.Context, live model.Target) bool {
+// pruneCache keeps the live bundle and its predecessor in the cache, and removes the others. It reports whether it is done.
+func (n *Node) pruneCache(ctx context.Context, live model.Target) bool {
 	before, err := n.cfg.DB.Predecessor(ctx, live)
 	if err != nil {
 		return false

@@ -1,4 +1,4 @@
-// The participant's files: the digest-addressed bundle cache, and the fence.
+// This file manages the participant's bundle cache and its fence file.
 
 package participant
 
@@ -70,7 +70,7 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 	return io.ReadAll(io.LimitReader(r, bundle.MaxArtifact+1))
 }
 
-// damagedName holds the last damaged cache entry, for an operator to look at.
+// damagedName is the name under which the last damaged cache entry is kept, for an operator to inspect.
 const damagedName = "damaged"
 
 // prune removes the cached bundles that are neither in keep nor staged. It does nothing while a load may be writing to the cache.
@@ -108,7 +108,7 @@ func (n *Node) removeLeftovers() {
 	}
 }
 
-// fence is what a killed process must know at its next start. It holds no code and no token.
+// fence is the state that a node needs when it restarts after a crash. It holds no code and no token.
 type fence struct {
 	Revision     bundle.Digest       `json:"revision"`
 	Transactions []fencedTransaction `json:"transactions,omitempty"`

@@ -1,4 +1,4 @@
-// Readiness, and the gate that keeps candidate code away from outside requests.
+// This file decides readiness, and keeps client requests from reaching a revision that is not live yet.
 
 package participant
 
@@ -33,7 +33,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	return nil
 }
 
-// Report describes the node now.
+// Report returns the node's current state.
 func (n *Node) Report() model.Report {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,7 +57,7 @@ func (n *Node) Checked() time.Time {
 	return n.checked
 }
 
-// convergence needs the lock.
+// convergence returns the node's convergence state. The caller must hold mu.
 func (n *Node) convergence() model.Convergence {
 	switch settled := len(n.open) > 0 || n.matchesLive(); {
 	case n.checked.IsZero() && n.deployed:
@@ -72,7 +72,7 @@ func (n *Node) convergence() model.Convergence {
 	return model.Converging
 }
 
-// unready says why the gate is closed; "" when it is open. It needs the lock.
+// unready returns the reason why the node cannot run modules, or "" if it can. The caller must hold mu.
 func (n *Node) unready() string {
 	if len(n.open) > 0 {
 		return "a deployment is in flight"
@@ -104,15 +104,15 @@ func (n *Node) serving() *Generation {
 	return n.current
 }
 
-// Acquire pins the live generation for a request that needs the modules with a prefix. The caller must
-// release it. During a deployment the request is held, and continues on whichever revision won.
+// Acquire pins the live generation for a request that needs the modules with a prefix. The caller must release it.
+// During a deployment, Acquire waits and then returns whichever revision is live.
 func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
 	n.refreshUntilIncluded(ctx)
 	var limit <-chan time.Time
 	for {
 		n.mu.Lock()
 		reason, changed := n.unready(), n.changed
-		if reason == "" || !n.concerns(prefix) {
+		if reason == "" || !n.mayHaveModule(prefix) {
 			defer n.mu.Unlock()
 			return n.serving().retain(), limit != nil, nil
 		}
@@ -130,8 +130,8 @@ func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held 
 	}
 }
 
-// refreshUntilIncluded reads the live target for each request while this node is still joining. A deployment does not
-// wait for such a node, which would go on answering with the old modules.
+// refreshUntilIncluded reads the live target for each request while this node is still joining. Deployments do not
+// include such a node, so it would otherwise keep answering with the old modules.
 func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	if n.included.Load() {
 		return
@@ -144,8 +144,9 @@ func (n *Node) refreshUntilIncluded(ctx context.Context) {
 	}
 }
 
-// concerns reports whether any revision that may turn out to be live has a module with the prefix. It needs the lock.
-func (n *Node) concerns(prefix string) bool {
+// mayHaveModule reports whether any revision that may turn out to be live has a module with the prefix. The caller must hold
+// mu.
+func (n *Node) mayHaveModule(prefix string) bool {
 	names := slices.Concat(n.live.Modules, n.serving().Manifest.Names())
 	for _, t := range n.open {
 		names = append(names, t.candidate.Manifest.Names()...)

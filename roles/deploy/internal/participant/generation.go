@@ -1,4 +1,4 @@
-// Generations, and staging: fetching, verifying and compiling a bundle without any visible effect.
+// This file stages bundles, which means fetching, verifying and compiling them without activating them.
 
 package participant
 
@@ -12,10 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 )
 
-// maxStaged bounds the candidates that stay compiled without a transaction.
+// maxStaged limits the number of candidates that stay compiled without a transaction.
 const maxStaged = 2
 
-// Generation is a loaded bundle. It is closed when its last holder releases it.
+// Generation is a loaded bundle. It is reference-counted, and is closed when the last reference is released.
 type Generation struct {
 	Identity bundle.Identity
 	Manifest bundle.Manifest
@@ -34,7 +34,7 @@ func (g *Generation) Call(ctx context.Context, module string, input []byte) ([]b
 	return g.code.Call(ctx, module, input)
 }
 
-// Release gives up one hold. It does nothing on nil.
+// Release drops one reference. It does nothing if g is nil.
 func (g *Generation) Release() {
 	if g != nil && g.holders.Add(-1) == 0 {
 		g.code.Close()
@@ -48,7 +48,7 @@ func (g *Generation) retain() *Generation {
 
 func (g *Generation) verify(ctx context.Context) error { return g.Manifest.Verify(ctx, g.code) }
 
-// replace moves the hold of a field to g.
+// replace stores a reference to g in field, and releases the previous one.
 func replace(field **Generation, g *Generation) {
 	old := *field
 	*field = g.retain()
@@ -85,7 +85,8 @@ func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	return nil
 }
 
-// stage returns the loaded bundle, which the caller must release. If ctx ends first the load goes on, and a later call finds it.
+// stage returns the loaded bundle, which the caller must release. If ctx is cancelled, the load continues, and a later
+// call gets its result.
 func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, error) {
 	for {
 		n.mu.Lock()
@@ -109,7 +110,8 @@ func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, er
 	}
 }
 
-// loaded finds a compiled revision. It needs the lock. After an unverified rollback the current generation does not count.
+// loaded returns a revision if it is already compiled. It ignores the current generation after an unverified rollback.
+// The caller must hold mu.
 func (n *Node) loaded(revision bundle.Digest) *Generation {
 	held := []*Generation{n.current, n.predecessor}
 	for _, s := range n.staged {
@@ -123,7 +125,7 @@ func (n *Node) loaded(revision bundle.Digest) *Generation {
 	return nil
 }
 
-// startStaging joins a load that is running, or starts one. It needs the lock.
+// startStaging returns the running load of a bundle, or starts one. The caller must hold mu.
 func (n *Node) startStaging(want bundle.Identity) *staging {
 	for _, s := range n.staged {
 		if s.identity == want && s.generation == nil {
@@ -154,7 +156,7 @@ func (n *Node) startStaging(want bundle.Identity) *staging {
 	return s
 }
 
-// unstage drops the staging area's hold of g. It needs the lock.
+// unstage removes g from the staged generations and releases it. The caller must hold mu.
 func (n *Node) unstage(g *Generation) {
 	if i := slices.IndexFunc(n.staged, func(s *staging) bool { return s.generation == g }); i >= 0 {
 		n.staged = slices.Delete(n.staged, i, i+1)
@@ -162,7 +164,7 @@ func (n *Node) unstage(g *Generation) {
 	}
 }
 
-// load is the one verifier: a deployment and boot convergence both pass through it.
+// load fetches, compiles and verifies a bundle. Deployments and convergence both use it, so they apply the same checks.
 func (n *Node) load(ctx context.Context, want bundle.Identity) (g *Generation, err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -1,7 +1,6 @@
-// Package participant is a daemon's part in deployments: it holds the loaded modules, answers the
-// coordinator's calls, converges to the live target, and gates the requests that need a module.
-//
-// This file: the node's state, and the actor that alone changes what is loaded.
+// Package participant implements a daemon's part in deployments. It holds the loaded modules, answers the coordinator's
+// calls, converges to the live target, and delays the requests that need a module during a deployment. A single actor
+// makes all changes to what is loaded.
 package participant
 
 import (
@@ -31,7 +30,7 @@ type Views interface {
 	Changes() (hint <-chan struct{}, stop func())
 }
 
-// Config is everything that a participant uses.
+// Config holds a participant's settings and dependencies.
 type Config struct {
 	DB          record.DB
 	Blobs       artifact.Kept // nil without an artifact store
@@ -41,14 +40,14 @@ type Config struct {
 	DataDir     string
 	Build       string
 	Coordinates bool
-	Converge    bool // load the live target; without it a node that differs stays unready
+	Converge    bool // Converge loads the live target. Otherwise a node on another revision stays unready.
 
-	Timeout            time.Duration // of one phase
+	Timeout            time.Duration // Timeout limits one phase.
 	TokenTTL           time.Duration
-	RetryMin, RetryMax time.Duration // of convergence
+	RetryMin, RetryMax time.Duration // These limit the backoff of convergence.
 
-	Changed func()              // called after this node ended a deployment in PostgreSQL
-	Fenced  func(time.Duration) // told how long each transaction kept the node unready
+	Changed func()              // Changed is called after this node has expired a deployment in PostgreSQL.
+	Fenced  func(time.Duration) // Fenced receives how long each transaction kept the node unready.
 	Logger  *slog.Logger
 	Now     func() time.Time
 }
@@ -57,14 +56,14 @@ type Config struct {
 type Node struct {
 	cfg     Config
 	mailbox chan func()
-	wake    *loop.Wake // of the convergence worker
+	wake    *loop.Wake // wakes the convergence actor
 
-	ctx    context.Context // of staging, which outlives the call that began it
+	ctx    context.Context // used for staging, which outlives the call that began it
 	cancel context.CancelFunc
 	work   tasks.Children
 
 	downloads atomic.Int64 // bundles written to the cache
-	included  atomic.Bool  // it has read the live target as a member, so it takes part in every later deployment
+	included  atomic.Bool  // set once the node has read the live target as a member; every later deployment includes it
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
@@ -77,14 +76,14 @@ type Node struct {
 	settled     []settlement // newest last
 	unverified  bool         // a rollback failed, so what is loaded is unknown
 
-	live      model.Target // as PostgreSQL or the last finalize said
+	live      model.Target // according to PostgreSQL or the last Finalize call
 	deploying string       // the deployment that PostgreSQL showed in flight
-	checked   time.Time    // of the last read of PostgreSQL; zero before the first
+	checked   time.Time    // the time of the last read of PostgreSQL; zero before the first
 	deployed  bool         // the data directory shows an earlier deployment
-	failure   error        // of the last try to converge
+	failure   error        // the error of the last attempt to converge
 }
 
-// New makes a participant that runs the empty set. Call Boot before it serves requests.
+// New returns a participant without modules. Call Boot before it serves requests.
 func New(ctx context.Context, cfg Config) (*Node, error) {
 	empty, err := cfg.Loader.Load(ctx, nil)
 	if err != nil {
@@ -100,7 +99,7 @@ func New(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// Close releases all modules. The actors must have ended.
+// Close releases all modules. The actors must have stopped.
 func (n *Node) Close() {
 	n.cancel()
 	n.work.Wait()
@@ -133,7 +132,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 var errPanicked = errors.New("the participant panicked")
 
-// onActor runs f on the participant actor. Once f has begun it runs to its end, whatever becomes of ctx.
+// onActor runs f on the participant actor. Once f has started, it runs to completion even if ctx is cancelled.
 func (n *Node) onActor(ctx context.Context, f func(context.Context) error) error {
 	done := make(chan error, 1)
 	job := func() {
@@ -156,17 +155,17 @@ func (n *Node) update(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	change()
-	n.announce()
+	n.notifyWaiters()
 }
 
-// announce needs the lock.
-func (n *Node) announce() {
+// notifyWaiters wakes the requests that wait for a change of state. The caller must hold mu.
+func (n *Node) notifyWaiters() {
 	n.version++
 	close(n.changed)
 	n.changed = make(chan struct{})
 }
 
-// Caller is the process that made a call, as its certificate and hello name it.
+// Caller identifies the process that made a call, from its certificate and handshake.
 type Caller struct {
 	Node        fsm.NodeID
 	Incarnation fsm.IncarnationID

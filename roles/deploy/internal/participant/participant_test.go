@@ -1,4 +1,4 @@
-// A participant on its own: who may call it, what a token binds, and what expiry does in each state.
+// These tests cover a single participant's authorization of callers, its tokens, and expiry in each state.
 
 package participant
 
@@ -95,7 +95,7 @@ func (r *rig) prepared(deployment string, then ...Method) Request {
 	return request
 }
 
-func TestOnlyTheRolesOwnerAtItsEpochMayCall(t *testing.T) {
+func TestParticipantAcceptsOnlyTheCurrentCoordinator(t *testing.T) {
 	r := newRig(t)
 	request, old := r.prepared("d", Apply), r.owner
 	r.owner, r.epoch = newCaller(), r.epoch+1
@@ -120,9 +120,9 @@ func TestOnlyTheRolesOwnerAtItsEpochMayCall(t *testing.T) {
 	require.Empty(t, reply.Report.Revision)
 }
 
-func TestStageComparesEveryIdentity(t *testing.T) {
+func TestStageRefusesAnyMismatchInTheBundleIdentity(t *testing.T) {
 	r := newRig(t)
-	for range 2 { // fetched, and then compiled already
+	for range 2 { // The first pass fetches the bundle, and the second finds it compiled.
 		for cause, change := range map[string]func(*bundle.Identity){
 			"fetch bundle":    func(i *bundle.Identity) { i.Revision = bundle.DigestOf(nil) },
 			"manifest digest": func(i *bundle.Identity) { i.Manifest = bundle.DigestOf(nil) },
@@ -139,7 +139,7 @@ func TestStageComparesEveryIdentity(t *testing.T) {
 	require.True(t, r.Report().Ready, "staging is invisible")
 }
 
-func TestTokenBindsTheWholeDeployment(t *testing.T) {
+func TestTokenIsValidOnlyForItsDeployment(t *testing.T) {
 	r := newRig(t)
 	request, other := r.prepared("d"), r.prepared("other")
 	require.Len(t, request.Token, 32)
@@ -171,7 +171,7 @@ func TestTokenBindsTheWholeDeployment(t *testing.T) {
 	require.False(t, next.Report().Ready, "a process that finds the fence boots fenced")
 }
 
-func TestFourArePreparedAndOneIsApplied(t *testing.T) {
+func TestAtMostFourTransactionsArePreparedAndOneApplied(t *testing.T) {
 	r := newRig(t)
 	var requests []Request
 	for i := range maxPrepared {

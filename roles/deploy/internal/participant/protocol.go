@@ -1,4 +1,4 @@
-// The messages between the coordinator and the participants.
+// This file defines the messages between the coordinator and the participants.
 
 package participant
 
@@ -9,13 +9,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// Method names a call on the deploy family.
+// Method names a call from the coordinator to a participant.
 type Method string
 
-// The calls. Each may be repeated.
+// These are the methods. Each may safely be repeated.
 const (
 	Inspect  Method = "inspect" // changes nothing; any member may call it
-	Stage    Method = "stage"   // fetch, verify and compile; invisible
+	Stage    Method = "stage"   // fetches, verifies and compiles a bundle without activating it
 	Prepare  Method = "prepare"
 	Apply    Method = "apply"
 	Verify   Method = "verify"
@@ -32,7 +32,7 @@ func Methods() []Method {
 // ErrRefused (FY-DEPLOY-009): a participant refused a call.
 var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a participant refused the call"}
 
-// Binding is everything that a token stands for. Every call of a transaction repeats it.
+// Binding holds the parameters of a deployment for which a token is valid. Every call of a transaction repeats it.
 type Binding struct {
 	Deployment string
 	Target     string
@@ -54,6 +54,6 @@ type Request struct {
 // Reply is the answer of every call.
 type Reply struct {
 	Report  model.Report
-	Token   []byte            // of Prepare
-	Outcome model.NodeOutcome // of Rollback
+	Token   []byte            // Token is set only by Prepare.
+	Outcome model.NodeOutcome // Outcome is set only by Rollback.
 }

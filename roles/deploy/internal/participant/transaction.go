@@ -27,13 +27,13 @@ import (
 
 const (
 	maxPrepared = 4
-	maxSettled  = 64 // remembered, to answer repeated and late calls
+	maxSettled  = 64 // the number of finished transactions kept to answer repeated and late calls
 )
 
 type transaction struct {
 	binding          Binding
-	generation       fsm.Generation    // of the cluster, at the prepare
-	token            [sha256.Size]byte // its hash
+	generation       fsm.Generation    // the cluster's generation at the time of Prepare
+	token            [sha256.Size]byte // the token's hash
 	state            model.TransactionState
 	candidate, prior *Generation
 	began            time.Time
@@ -70,8 +70,8 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		reply.Token, err = n.prepare(r.Binding)
 		return reply, err
 	case t == nil && m == Rollback:
-		// Remember it, so that a prepare that is still on its way is refused.
-		n.update(func() { n.remember(id, model.Untouched) })
+		// Record the outcome, so that a delayed Prepare is refused.
+		n.update(func() { n.recordOutcome(id, model.Untouched) })
 		return Reply{Outcome: model.Untouched}, nil
 	case t == nil:
 		return reply, ErrRefused.Because("deployment %s is not prepared on this node", id)
@@ -115,7 +115,7 @@ func (n *Node) expired(t *transaction) bool { return n.cfg.Now().Sub(t.began) >=
 
 func (n *Node) setState(t *transaction, s model.TransactionState) { n.update(func() { t.state = s }) }
 
-// prepare fences the node and captures the prior generation. A repeated prepare replaces the token.
+// prepare makes the node unready, and retains the prior generation for a rollback. A repeated call replaces the token.
 func (n *Node) prepare(b Binding) (token []byte, err error) {
 	token = make([]byte, 32)
 	_, _ = rand.Read(token) // it never fails
@@ -140,7 +140,8 @@ func (n *Node) prepare(b Binding) (token []byte, err error) {
 	return token, nil
 }
 
-// begin is the target-scoped health check: the node must run exactly the revision that this deployment replaces. It needs the lock.
+// begin creates a transaction, provided that the node runs exactly the revision that the deployment replaces. The
+// caller must hold mu.
 func (n *Node) begin(b Binding) (*transaction, error) {
 	self := n.cfg.Views.Self()
 	candidate := n.loaded(b.Candidate.Revision)
@@ -167,7 +168,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	return t, nil
 }
 
-// appliedTransaction needs the lock. At most one transaction is applied.
+// appliedTransaction returns the applied transaction, of which there is at most one. The caller must hold mu.
 func (n *Node) appliedTransaction() *transaction {
 	for _, t := range n.open {
 		if t.applied() {
@@ -217,7 +218,8 @@ func (n *Node) switchTo(ctx context.Context, g *Generation) error {
 	return g.verify(ctx)
 }
 
-// restore swaps the held prior generation back. If that cannot be verified, the node stays unready until convergence repairs it.
+// restore reactivates the prior generation. If that cannot be verified, the node stays unready until convergence
+// repairs it.
 func (n *Node) restore(ctx context.Context, prior *Generation) error {
 	n.update(func() { n.unverified = true }) // stays set if the loader panics
 	if err := n.switchTo(ctx, prior); err != nil {
@@ -253,14 +255,15 @@ func (n *Node) finalize(t *transaction) {
 	})
 }
 
-// settle ends a transaction. It runs also in the same critical section, so that no request sees one change without the other.
-func (n *Node) settle(t *transaction, outcome model.NodeOutcome, also func()) {
+// settle finishes a transaction. It calls onSettled in the same critical section, so that no request sees one change
+// without the other.
+func (n *Node) settle(t *transaction, outcome model.NodeOutcome, onSettled func()) {
 	id := t.binding.Deployment
 	n.update(func() {
 		delete(n.open, id)
-		n.remember(id, outcome)
+		n.recordOutcome(id, outcome)
 		n.unstage(t.candidate)
-		also()
+		onSettled()
 	})
 	t.release()
 	n.cfg.Fenced(n.cfg.Now().Sub(t.began))
@@ -271,12 +274,12 @@ func (n *Node) settle(t *transaction, outcome model.NodeOutcome, also func()) {
 	n.Wake()
 }
 
-// remember needs the lock.
-func (n *Node) remember(deployment string, outcome model.NodeOutcome) {
+// recordOutcome records the outcome of a finished transaction. The caller must hold mu.
+func (n *Node) recordOutcome(deployment string, outcome model.NodeOutcome) {
 	n.settled = append(n.settled[max(0, len(n.settled)-maxSettled+1):], settlement{deployment, outcome})
 }
 
-// outcomeOf needs the lock.
+// outcomeOf returns the recorded outcome of a deployment. The caller must hold mu.
 func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 	for _, s := range n.settled {
 		if s.deployment == deployment {
@@ -288,9 +291,9 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 
 var errUndecided = errors.New("a deployment is open")
 
-// resolve ends the transactions that PostgreSQL has decided or lost, or that expired before their commit.
-// states holds what PostgreSQL said; it is empty when PostgreSQL is unavailable. readIn is the cluster's
-// generation before that read, and 0 without one.
+// resolve finishes the transactions that PostgreSQL has decided or lost, or that expired before their commit. states
+// holds the targets' states in PostgreSQL, and readIn is the cluster's generation before they were read. Both are zero
+// if PostgreSQL is unavailable.
 func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]

@@ -1,4 +1,4 @@
-// The coordinator's statements. Each method is one transaction under the role's fence.
+// This file has the coordinator's statements. Each method is one transaction under the role's fence.
 
 package record
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// maxCause bounds the explanation of a target's end, in bytes.
+// maxCause limits the length of a target's failure message, in bytes.
 const maxCause = 4096
 
 // Work is what the coordinator has to do.
@@ -51,13 +51,14 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 	return w, err
 }
 
-// supersedeSQL ends the built targets that have a newer one. That includes one whose insert committed after a newer target's claim.
+// supersedeSQL marks a built target as superseded if a newer one exists, even if its insert committed after the newer
+// one was claimed.
 const supersedeSQL = `
 UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
  WHERE state = 'built' AND kind = 'modules'
    AND seq < (SELECT max(seq) FROM forge.deploy_targets WHERE kind = 'modules' AND (abort_requested_by IS NULL OR state <> 'refused'))`
 
-// Refuse ends a target that was not claimed.
+// Refuse moves an unclaimed target to a final state.
 func (db DB) Refuse(ctx context.Context, g cluster.RoleGuard, target string, state model.State, code model.Code, cause string) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deploy_targets SET state = $2, code = $3, cause = $4 WHERE id = $1 AND state = 'built'`,
@@ -88,13 +89,13 @@ func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d m
 	return claimed, err
 }
 
-// Standing is what the database says of a deployment in flight.
+// Standing is the stored status of a deployment in progress.
 type Standing struct {
 	State     model.State
 	AbortedBy string // "" unless an abort was requested
 }
 
-// Advance stores the intent of a phase.
+// Advance stores the phase that the coordinator is about to run.
 func (db DB) Advance(ctx context.Context, g cluster.RoleGuard, deployment string, p model.Phase) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deployments SET phase = $2,
@@ -121,8 +122,8 @@ type Verdict struct {
 	RollbackVerified bool
 }
 
-// Conclude writes the outcome and the receipt, and returns what holds afterwards. That differs from the
-// verdict when a participant has expired the deployment, or when an abort came before a live verdict.
+// Conclude writes the outcome and the receipt, and returns the resulting status. That differs from v if a participant
+// has expired the deployment, or if an abort was requested before it could go live.
 func (db DB) Conclude(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

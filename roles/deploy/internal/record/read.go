@@ -1,6 +1,5 @@
-// Package record is the state of deployments in PostgreSQL: targets, deployments and receipts.
-//
-// This file: reads that need no fence, and the writes that any daemon may make.
+// Package record stores targets, deployments and receipts in PostgreSQL. The methods that take a guard are the
+// coordinator's, and any daemon may call the others.
 package record
 
 import (
@@ -19,7 +18,7 @@ import (
 // DB reads and writes the deployment tables.
 type DB struct{ Store *store.Store }
 
-// Column names are the JSON names of the model, so rows travel as JSON.
+// These queries return rows as JSON, because the columns have the same names as the model's JSON fields.
 const (
 	bareTargetSQL = `to_jsonb(t) - 'manifest'`
 	targetsSQL    = `
@@ -38,7 +37,7 @@ func (db DB) targets(ctx context.Context, where string, args ...any) ([]model.Ta
 	return pgx.CollectRows(rows, pgx.RowTo[model.Target])
 }
 
-// first returns nil when there is no row.
+// first returns the first target, or nil if there is none.
 func first(targets []model.Target, err error) (*model.Target, error) {
 	if err != nil || len(targets) == 0 {
 		return nil, err
@@ -66,12 +65,12 @@ func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }
 
-// Predecessor returns the newest target that was live before live with another revision; nil when there is none.
+// Predecessor returns the most recent earlier live target whose revision differs from live's, or nil if there is none.
 func (db DB) Predecessor(ctx context.Context, live model.Target) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
 }
 
-// Manifest returns a target's manifest. That of nil, and of the empty set, is the zero Manifest.
+// Manifest returns a target's manifest, or the zero Manifest if t is nil or the empty module set.
 func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, error) {
 	if t == nil || t.Revision == "" {
 		return bundle.Manifest{}, nil
@@ -83,12 +82,12 @@ func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, er
 	return bundle.ParseManifest(text)
 }
 
-// Authority is one snapshot of what decides a node's readiness.
+// Authority is a consistent snapshot of the stored state that determines a node's readiness.
 type Authority struct {
 	Live      model.Target           // zero when the fleet has never deployed
 	Deploying string                 // id of the deployment in flight, if any
 	Expired   bool                   // its tokens have expired by the database's clock
-	States    map[string]model.State // of the targets of the deployments that were asked about
+	States    map[string]model.State // the target's state for each requested deployment
 }
 
 const authoritySQL = `
@@ -105,7 +104,7 @@ func (db DB) Authority(ctx context.Context, deployments []string) (a Authority, 
 	return a, err
 }
 
-// Expire fails a deployment whose tokens have expired, and reports whether this call did.
+// Expire marks a deployment as failed if its tokens have expired, and reports whether this call changed it.
 func (db DB) Expire(ctx context.Context, deployment string) (ended bool, err error) {
 	err = db.Store.QueryRow(ctx, `SELECT forge.deploy_expire($1)`, deployment).Scan(&ended)
 	return ended, err
@@ -148,8 +147,8 @@ func (db DB) Promote(ctx context.Context, r Request) (t *model.Target, created b
 	return t, t.ID == id, nil
 }
 
-// Abort ends a target that was not claimed, or asks the coordinator to roll a claimed one back.
-// It reports false when the target has ended already.
+// Abort cancels an unclaimed target, or asks the coordinator to roll a claimed one back. It returns false if the target
+// is already in a final state.
 func (db DB) Abort(ctx context.Context, target, by string) (accepted bool, err error) {
 	err = db.Store.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.deploy_targets SET abort_requested_by = coalesce(abort_requested_by, $2)

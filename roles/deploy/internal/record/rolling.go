@@ -1,4 +1,4 @@
-// The rolling strategy's rows and statements.
+// This file stores the state of rolling deployments.
 
 package record
 
@@ -17,7 +17,8 @@ func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pause holds a rolling deployment before its next node; by "" resumes it. It reports false when the target has ended or is no image.
+// Pause pauses a rolling deployment before its next node, or resumes it if by is empty. It returns false if the target
+// has finished or is not an image.
 func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err error) {
 	tag, err := db.Store.Exec(ctx, `UPDATE forge.deploy_targets SET paused_by = nullif($2, '')
 		WHERE id = $1 AND kind = 'image' AND state IN ('built', 'rolling')`, target, by)
@@ -34,7 +35,7 @@ SELECT $2, id, '', $3, '{}', 'rolling', coordination.clock() FROM claimed`, targ
 	})
 }
 
-// AddStep stores the intent of a step, with its event.
+// AddStep stores a step and its event, before the step is carried out.
 func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s model.RollingStep) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO forge.rolling_steps (deployment_id, seq, node, name, action, previous, was_drained, outcome, code, cause)
@@ -47,7 +48,8 @@ func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 	})
 }
 
-// ConcludeRolling writes the outcome and the receipt. An abort that came before a live verdict leaves the target rolling.
+// ConcludeRolling writes the outcome and the receipt. If v is live but an abort has been requested, the target stays
+// rolling.
 func (db DB) ConcludeRolling(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

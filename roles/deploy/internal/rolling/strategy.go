@@ -1,7 +1,5 @@
-// Package rolling replaces the daemons with another image, one node at a time. It runs in the
-// DeploymentCoordinator's loop. Every step is stored first and can be repeated, so a new epoch resumes it.
-//
-// This file: a deployment from its preconditions to its receipt.
+// Package rolling replaces the daemons with another image, one node at a time. It runs in the DeploymentCoordinator's
+// loop. Every step is stored first and can be repeated, so a new epoch resumes it.
 package rolling
 
 import (
@@ -27,19 +25,19 @@ import (
 )
 
 const (
-	pollEvery    = 100 * time.Millisecond // while a step waits
+	pollEvery    = 100 * time.Millisecond // the polling interval of a waiting step
 	pausedPoll   = time.Second
-	checkTimeout = 6 * time.Second // of a plan's calls to the provider; a client waits 10 s by default
+	checkTimeout = 6 * time.Second // limits a plan's calls to the provider, below a client's default of 10 s
 )
 
-// Operator changes the fleet; admin.Operator is one.
+// Operator is the part of admin.Operator that a rolling deployment uses.
 type Operator interface {
 	CheckStop(context.Context, fsm.NodeID) error
 	Drain(context.Context, admin.Request) (admin.Change, error)
 	Undrain(context.Context, admin.Request) (admin.Change, error)
 }
 
-// Config is everything that the strategy uses.
+// Config holds the strategy's settings and dependencies.
 type Config struct {
 	DB          record.DB
 	Blobs       artifact.Kept
@@ -56,13 +54,13 @@ type Config struct {
 	Now     func() time.Time
 }
 
-// Strategy drives image targets. Only the coordinator's loop may call Advance.
+// Strategy runs rolling deployments. Only the coordinator's loop may call Advance.
 type Strategy struct {
 	cfg   Config
 	timer stepTimer
 }
 
-// New makes a strategy.
+// New returns a Strategy.
 func New(cfg Config) *Strategy { return &Strategy{cfg: cfg} }
 
 // Preconditions lists every reason why a rolling deployment cannot start.
@@ -74,7 +72,7 @@ func (l *Strategy) Preconditions(ctx context.Context, nodes []model.NodeStatus) 
 		problems = append(problems, fmt.Sprintf("the fleet has %d members, and deploy.expected_fleet_size is %d", len(nodes), want))
 	}
 	for _, n := range nodes {
-		if err := serving(n); err != nil {
+		if err := checkServing(n); err != nil {
 			problems = append(problems, n.Name+": "+err.Error())
 		}
 	}
@@ -97,9 +95,9 @@ func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string
 	answers := make([]string, len(nodes))
 	var asking tasks.Children
 	for i, n := range nodes {
-		if serving(n) == nil {
+		if checkServing(n) == nil {
 			asking.Go(func() {
-				if err := l.manages(ctx, l.requestFor(n.Node, n.Name, n.Report.Image), n.Report.Image); err != nil {
+				if err := l.checkManaged(ctx, l.requestFor(n.Node, n.Name, n.Report.Image), n.Report.Image); err != nil {
 					answers[i] = n.Name + ": " + err.Error()
 				}
 			})
@@ -109,7 +107,7 @@ func (l *Strategy) Check(ctx context.Context, nodes []model.NodeStatus) []string
 	return append(problems, slices.DeleteFunc(answers, func(s string) bool { return s == "" })...)
 }
 
-// Advance does the next piece of work on a built or rolling target, and returns when the one after it is due.
+// Advance runs the next step of a built or rolling target, and returns the delay before the next call.
 func (l *Strategy) Advance(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	if t.State == model.Built {
 		return l.claim(ctx, g, t)
@@ -141,7 +139,7 @@ func (l *Strategy) Advance(ctx context.Context, g cluster.RoleGuard, t model.Tar
 func (l *Strategy) claim(ctx context.Context, g cluster.RoleGuard, t model.Target) (time.Duration, error) {
 	nodes := l.cfg.Fleet.Inspect(ctx)
 	if problems := l.Preconditions(ctx, nodes); len(problems) > 0 {
-		// A node that has just started needs a moment.
+		// Retry for a while, because a node that has just started is not ready yet.
 		if l.cfg.Provider != nil && l.elapsed(g, t) < l.cfg.Fleet.Timeout {
 			return pollEvery, nil
 		}
@@ -160,7 +158,7 @@ func (l *Strategy) claim(ctx context.Context, g cluster.RoleGuard, t model.Targe
 	return 0, l.cfg.DB.ClaimRolling(ctx, g, t.ID, d)
 }
 
-// nextNode picks among the members that have had no turn: followers first, then the coordinator, the leader last.
+// nextNode picks the next member to replace. Followers come first, then the coordinator, and the leader last.
 func (l *Strategy) nextNode(g cluster.RoleGuard, t model.Target) (fsm.Member, bool) {
 	v := l.cfg.Fleet.View()
 	left := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool {
@@ -231,7 +229,7 @@ type stepTimer struct {
 	epoch    fsm.Epoch
 	began    time.Time
 	observed time.Time // when a waiting step last asked the provider
-	failures int       // of the provider, in this step
+	failures int       // the provider's failures in this step
 	waited   bool      // this step has logged why it waits
 }
 

@@ -74,7 +74,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	cancel()
 	switch {
 	case ctx.Err() != nil:
-		return 0, ctx.Err() // the role has moved, which the drain of this node does on purpose
+		return 0, ctx.Err() // The role has moved, as expected when this node drains itself.
 	case err == nil:
 		return 0, t.store(ctx, t.guard, t.target, next)
 	case errors.As(err, new(waitError)):
@@ -101,7 +101,7 @@ func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	return 0, t.store(ctx, t.guard, t.target, failed(s, code, fmt.Sprintf("%s: %s: %v", s.Name, s.Action, err)))
 }
 
-// failed returns the step that follows a failure of s. The first failure's code stays.
+// failed returns the step that follows a failure of s. It keeps the code of the first failure.
 func failed(s model.RollingStep, code model.Code, cause string) model.RollingStep {
 	if s.Code == "" {
 		s.Code, s.Cause = code, cause
@@ -161,7 +161,7 @@ func (t turn) try(ctx context.Context) (next model.RollingStep, err error) {
 	return next, err
 }
 
-func ofProvider(err error) error {
+func wrapProviderError(err error) error {
 	if err != nil {
 		return providerError{err}
 	}
@@ -180,8 +180,8 @@ func (t turn) request(image bundle.Digest) provider.Request {
 	return r
 }
 
-// manages returns nil if the provider sees the image that the node says it runs.
-func (l *Strategy) manages(ctx context.Context, r provider.Request, running bundle.Digest) error {
+// checkManaged checks that the provider observes the same image that the node reports.
+func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running bundle.Digest) error {
 	seen, err := l.cfg.Provider.Observe(ctx, r)
 	if err == nil && seen.Image != running.Hex() {
 		err = fmt.Errorf("the node runs image %s, but the provider sees a process that is %s %.12s", running.Short(), seen.State, seen.Image)
@@ -189,25 +189,26 @@ func (l *Strategy) manages(ctx context.Context, r provider.Request, running bund
 	return err
 }
 
-// stage returns the image that the node runs. The provider must agree, or it manages another process.
+// stage hands the new image to the provider, and returns the image that the node runs now. The provider must observe
+// that same image, or else it manages the wrong process.
 func (t turn) stage(ctx context.Context) (previous bundle.Digest, err error) {
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
-	if err := serving(n); err != nil {
+	if err := checkServing(n); err != nil {
 		return "", err
 	}
 	if previous = n.Report.Image; previous == t.target.Image {
 		return previous, nil
 	}
 	request := t.request(t.target.Image)
-	if err := t.manages(ctx, request, previous); err != nil {
-		return "", ofProvider(err)
+	if err := t.checkManaged(ctx, request, previous); err != nil {
+		return "", wrapProviderError(err)
 	}
 	request.File = filepath.Join(t.cfg.DataDir, "cache", "image")
 	defer os.Remove(request.File)
 	if err := t.fetch(ctx, request.File); err != nil {
 		return "", fmt.Errorf("fetch the image: %w", err)
 	}
-	return previous, ofProvider(t.cfg.Provider.Stage(ctx, request))
+	return previous, wrapProviderError(t.cfg.Provider.Stage(ctx, request))
 }
 
 func (t turn) fetch(ctx context.Context, path string) error {
@@ -234,13 +235,14 @@ func (t turn) fetch(ctx context.Context, path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// replace asks the provider first, because an earlier epoch may have begun or finished this step.
+// replace restarts the node on the new image. It first checks the node's state with the provider, because an earlier
+// epoch may have begun or finished this step.
 func (t turn) replace(ctx context.Context) error {
 	request := t.request(t.target.Image)
 	seen, err := t.cfg.Provider.Observe(ctx, request)
 	switch {
 	case err != nil:
-		return ofProvider(err)
+		return wrapProviderError(err)
 	case seen.State == provider.Changing:
 		return errors.New("the provider is still changing the process")
 	case seen.Image == request.Image:
@@ -258,11 +260,11 @@ func (t turn) replace(ctx context.Context) error {
 	if err := t.guard.CheckActive(); err != nil {
 		return err
 	}
-	return ofProvider(t.cfg.Provider.Replace(ctx, request))
+	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// restore restarts the node on its previous image, once the quorum can spare it. A node that is
-// stopped, or that still runs that image, costs no vote.
+// restore restarts the node on its previous image, once the quorum can spare it. The quorum is unaffected if the node
+// is stopped or still runs that image.
 func (t turn) restore(ctx context.Context) error {
 	request := t.request(t.step.Previous)
 	if unsafe := t.canStop(ctx, t.step.Node); unsafe != nil {
@@ -274,14 +276,14 @@ func (t turn) restore(ctx context.Context) error {
 	if err := t.guard.CheckActive(); err != nil {
 		return err
 	}
-	return ofProvider(t.cfg.Provider.Replace(ctx, request))
+	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
 // verify returns nil once the node is a member that runs exactly the image, has caught up and would be ready if undrained.
 func (t turn) verify(ctx context.Context, image bundle.Digest) error {
 	index := t.cfg.Fleet.View().Index
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
-	err := serving(n)
+	err := checkServing(n)
 	switch {
 	case err != nil:
 	case n.Report.Image != image:
@@ -299,8 +301,8 @@ func (t turn) verify(ctx context.Context, image bundle.Digest) error {
 	return err
 }
 
-// serving says why a node does not count as healthy.
-func serving(n model.NodeStatus) error {
+// checkServing returns an error if a node is not healthy.
+func checkServing(n model.NodeStatus) error {
 	switch r := n.Report; {
 	case r == nil:
 		return errors.New(n.Error)

@@ -1,4 +1,4 @@
-// Why a rolling deployment stands still until an operator or the fleet does something.
+// This file defines the conditions under which a rolling deployment waits without a timeout.
 
 package rolling
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// waitError is a reason to wait that does not use up the step's time.
+// waitError is a reason to wait that does not count against the step's timeout.
 type waitError struct{ error }
 
 // knownAction is false for a step that a newer build has stored.
@@ -39,7 +39,7 @@ func (l *Strategy) maintenance() error {
 	return nil
 }
 
-// wait restarts the step's time, logs the reason once, and returns when to look again.
+// wait restarts the step's timeout, logs the reason once, and returns the delay before the next check.
 func (l *Strategy) wait(reason error) time.Duration {
 	l.timer.began = l.cfg.Now()
 	if !l.timer.waited {
@@ -49,7 +49,8 @@ func (l *Strategy) wait(reason error) time.Duration {
 	return pausedPoll
 }
 
-// Waiting says why a target stands still, as this daemon sees it; "" when it does not. Any goroutine may call it.
+// Waiting returns the reason why a target is waiting, according to this daemon, or "" if it is not. It is safe for
+// concurrent use.
 func (l *Strategy) Waiting(ctx context.Context, t model.Target) string {
 	if t.State != model.Rolling {
 		return ""

@@ -1,5 +1,5 @@
-// Compiled code on disk. wazero runs whatever it finds under an entry's name, so an entry is used only if it
-// matches the digest that was recorded when it was compiled.
+// This file caches compiled code on disk. wazero runs whatever it finds under an entry's name, so an entry is used only
+// if it matches the digest that was recorded when it was compiled.
 
 package wasmhost
 
@@ -18,7 +18,7 @@ import (
 	"github.com/tetratelabs/wazero"
 )
 
-// spareEntries is how many entries of modules that are not loaded stay on disk, for a rollback after a restart.
+// spareEntries is the number of unloaded modules that stay in the cache, for a rollback after a restart.
 const spareEntries = 6
 
 var errEntryChanged = errors.New("the compiled code does not match its recorded digest, and is compiled again")
@@ -36,7 +36,8 @@ func (h *Host) cacheEntry(key moduleKey) cacheEntry {
 func (e cacheEntry) codeDir() string    { return filepath.Join(string(e), "code") }
 func (e cacheEntry) digestFile() string { return filepath.Join(string(e), "digest") }
 
-// compile loads the entry, or else compiles the module and stores it. A problem of the cache only costs time.
+// compile loads the entry, or else compiles the module and stores it. A failure of the cache is returned as problem,
+// and only makes the call slower.
 func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p *program, problem, err error) {
 	if sha256.Sum256(code) != key.Digest {
 		return nil, nil, errors.New("the loaded code does not match its sha256")
@@ -50,14 +51,15 @@ func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p 
 			return p, errors.Join(problem, unstored), nil
 		}
 	}
-	// wazero reports a full disk as a failure to compile, so only this try can blame the module.
+	// wazero reports a full disk as a failure to compile, so only an attempt without the cache shows that the module is
+	// at fault.
 	if p, err = compile(ctx, code, key.Memory, nil); err != nil {
 		return nil, nil, err
 	}
 	return p, errors.Join(problem, unstored), nil
 }
 
-// load returns nil twice when there is no entry.
+// load returns the cached program, or nil and no error if there is no entry.
 func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*program, error) {
 	recorded, err := os.ReadFile(e.digestFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -86,7 +88,7 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 		p.close()
 		return nil, errEntryChanged
 	}
-	_ = os.Chtimes(string(e), time.Time{}, time.Now()) // it only orders the pruning
+	_ = os.Chtimes(string(e), time.Time{}, time.Now()) // The time only affects the order of pruning.
 	return p, nil
 }
 
@@ -107,10 +109,10 @@ func (e cacheEntry) store(ctx context.Context, key moduleKey, code []byte) (*pro
 	if err != nil {
 		return p, err
 	}
-	return p, os.WriteFile(e.digestFile(), []byte(digest), 0o600) // a torn write matches nothing
+	return p, os.WriteFile(e.digestFile(), []byte(digest), 0o600) // A partial write only invalidates the entry.
 }
 
-// digest covers the module's key too, so that another module's entry does not pass with its own digest file.
+// digest hashes the entry together with the module's key, so that a copy of another module's entry is rejected.
 func (e cacheEntry) digest(key moduleKey) (string, error) {
 	sum, files := sha256.New(), os.DirFS(e.codeDir())
 	fmt.Fprintf(sum, "%x %d\n", key.Digest, key.Memory)

@@ -1,4 +1,4 @@
-// Compiled code on disk: it is reused, and never trusted without its digest.
+// These tests check that cached code is reused, but only if its digest matches.
 
 package wasmhost_test
 

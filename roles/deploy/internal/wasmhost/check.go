@@ -1,4 +1,4 @@
-// What a module must satisfy: size limits before it is compiled, and its imports and exports afterwards.
+// This file checks a module's size limits before it is compiled, and its imports and exports afterwards.
 
 package wasmhost
 
@@ -25,7 +25,7 @@ const (
 // The compiler cannot be interrupted inside a function, and its memory grows faster than the function does.
 const (
 	maxFunctionBody = 128 << 10 // bytes
-	maxLocals       = 50_000    // of one function
+	maxLocals       = 50_000    // for each function
 	maxTableEntries = 1 << 20
 )
 
@@ -135,7 +135,7 @@ func checkFunctions(r *reader) error {
 	return nil
 }
 
-// reader reads LEB128 numbers. After the first error it is short and yields zeros.
+// reader reads LEB128 numbers. After the first error it sets short and returns zeros.
 type reader struct {
 	rest  []byte
 	short bool

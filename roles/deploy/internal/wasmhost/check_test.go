@@ -1,4 +1,4 @@
-// The size limits that are checked before a module is compiled.
+// This test covers the size limits that are checked before a module is compiled.
 
 package wasmhost
 

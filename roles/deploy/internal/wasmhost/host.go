@@ -1,10 +1,8 @@
-// Package wasmhost is the daemon's Loader: it runs modules as WebAssembly on wazero, in child processes.
+// Package wasmhost implements the daemon's Loader, which runs modules as WebAssembly on wazero, in child processes.
 //
-// Go cannot interrupt compiled WebAssembly, and a call that does not return blocks the garbage collector and
-// with it the whole process. So a module is compiled and called only in a worker: a child process of low
-// priority that serves one request at a time, and is killed when that request passes its deadline.
-//
-// This file: generations, and the modules that they share.
+// Go cannot interrupt compiled WebAssembly, and a call that does not return blocks the garbage collector and with it
+// the whole process. A module is therefore compiled and called only in a worker, which is a child process of low
+// priority. A worker serves one request at a time, and is killed when that request exceeds its deadline.
 package wasmhost
 
 import (
@@ -27,7 +25,7 @@ const ABI = "forgeyard-wasm/1"
 // deadlinePerMiB is added to a module's deadline for each full MiB of input, so that a large push can be parsed.
 const deadlinePerMiB = 250 * time.Millisecond
 
-// Config is what a Host uses. The zero value keeps nothing on disk and logs nothing.
+// Config configures a Host. The zero value keeps nothing on disk and logs nothing.
 type Config struct {
 	CacheDir string // keeps compiled code across restarts
 	Logger   *slog.Logger
@@ -37,12 +35,12 @@ type Config struct {
 // It has workers only while a module is loaded, so it needs no Close.
 type Host struct {
 	cfg       Config
-	perModule int           // calls of one module at a time; below the number of workers, so a faulty module cannot take them all
-	busy      chan struct{} // bounds the workers, and so the memory
+	perModule int           // limits concurrent calls of one module, so that a faulty one cannot occupy all workers
+	busy      chan struct{} // a semaphore that limits the workers, and thus their memory
 
 	mu      sync.Mutex
 	shared  map[moduleKey]*module
-	modules int       // that have a user
+	modules int       // the number of modules in use
 	idle    []*worker // most recently used last
 }
 
@@ -55,13 +53,13 @@ type moduleKey struct {
 type module struct {
 	key     moduleKey
 	code    []byte        // as handed to the compiler
-	users   int           // generations; guarded by the Host's mutex
-	proven  atomic.Bool   // it has compiled and started once
-	calls   chan struct{} // bounds the calls in flight
+	users   int           // the number of generations that use the module; guarded by the Host's mutex
+	proven  atomic.Bool   // set once the module has compiled and started successfully
+	calls   chan struct{} // a semaphore that limits concurrent calls
 	loading chan struct{} // held by the one worker that reads or writes the module's cache entry
 }
 
-// New makes a Host.
+// New returns a Host.
 func New(cfg Config) *Host {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	perModule := min(max(runtime.GOMAXPROCS(0)/2, 2), 4)
@@ -157,7 +155,7 @@ func (g *generation) Call(ctx context.Context, name string, input []byte) (outpu
 	defer leave(m.calls)
 	deadline := m.deadline + time.Duration(len(input)>>20)*deadlinePerMiB
 	err = g.host.withInstance(ctx, m, func(w *worker) error {
-		r, err := w.ask(ctx, request{Op: opCall, Key: m.key, Data: input}, deadline)
+		r, err := w.roundTrip(ctx, request{Op: opCall, Key: m.key, Data: input}, deadline)
 		output = r.Output
 		return err
 	})

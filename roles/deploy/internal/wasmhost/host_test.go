@@ -1,4 +1,4 @@
-// The module host: calls, limits, and what a module may import and must export.
+// These tests cover module calls, their limits, and the checks of imports and exports.
 
 package wasmhost_test
 

@@ -1,4 +1,4 @@
-// The pool of workers: choosing one, bringing a module into it, and replacing one that has ended.
+// This file manages the pool of workers. It chooses a worker, loads a module into it, and replaces one that has exited.
 
 package wasmhost
 
@@ -12,7 +12,7 @@ import (
 
 const (
 	compileDeadline = 5 * time.Minute
-	// startDeadline is the least time that an instance gets to initialise itself.
+	// startDeadline is the minimum timeout for initializing an instance.
 	startDeadline = 2 * time.Second
 	// spareIdle is how long an idle worker is kept while another one serves the calls.
 	spareIdle = time.Minute
@@ -48,7 +48,7 @@ func (h *Host) withInstance(ctx context.Context, m namedModule, f func(*worker) 
 	}
 	// An idle worker may have been killed from outside. Modules keep no state, so the request can be repeated.
 	if w := h.takeIdle(m.key); w != nil {
-		if err := try(w); !errors.Is(err, errWorkerEnded) {
+		if err := try(w); !errors.Is(err, errWorkerExited) {
 			return err
 		}
 	}
@@ -59,13 +59,13 @@ func (h *Host) withInstance(ctx context.Context, m namedModule, f func(*worker) 
 	return try(w)
 }
 
-// prepare compiles and starts m in the worker, as far as that is still to do.
+// prepare compiles and starts m in the worker, skipping the steps that are already done.
 func (h *Host) prepare(ctx context.Context, w *worker, m namedModule) error {
 	if w.holds[m.key] == absent {
 		if err := enter(ctx, m.loading); err != nil {
 			return err
 		}
-		r, err := w.ask(ctx, request{Op: opCompile, Key: m.key, Data: m.code, CacheEntry: h.cacheEntry(m.key)}, compileDeadline)
+		r, err := w.roundTrip(ctx, request{Op: opCompile, Key: m.key, Data: m.code, CacheEntry: h.cacheEntry(m.key)}, compileDeadline)
 		leave(m.loading)
 		if r.CacheProblem != "" {
 			h.cfg.Logger.Warn("the cache of compiled code was not used", "module", m.name, "cause", r.CacheProblem)
@@ -75,7 +75,7 @@ func (h *Host) prepare(ctx context.Context, w *worker, m namedModule) error {
 		}
 	}
 	if w.holds[m.key] == compiled {
-		if _, err := w.ask(ctx, request{Op: opStart, Key: m.key}, max(m.deadline, startDeadline)); err != nil {
+		if _, err := w.roundTrip(ctx, request{Op: opStart, Key: m.key}, max(m.deadline, startDeadline)); err != nil {
 			return fmt.Errorf("it does not start: %w", err)
 		}
 	}

@@ -1,4 +1,4 @@
-// What a worker needs of Linux.
+// This file starts workers and measures their CPU time on Linux.
 
 package wasmhost
 
@@ -15,12 +15,13 @@ import (
 // startSelf starts this program at a low priority. /proc/self/exe is this build even after an upgrade has replaced its file.
 func startSelf(cmd *exec.Cmd) error {
 	cmd.Path = "/proc/self/exe"
-	// A worker inside a call cannot notice that its pipe has closed.
+	// Kill the worker when the daemon dies, because it cannot notice a closed pipe during a call.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	// A sandbox may forbid both settings, and the worker is correct without them. Naming the group reaches all its threads.
+	// Errors are ignored, because a sandbox may forbid both settings and neither is essential. Setting the process
+	// group's priority covers all its threads.
 	if raw, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err == nil {
 		_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 20-raw+niceness) // the system call returns 20 minus the nice value
 	}

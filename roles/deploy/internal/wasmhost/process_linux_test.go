@@ -1,4 +1,4 @@
-// Workers as processes: their priority, their end, and what a faulty module cannot disturb.
+// These tests cover the priority and replacement of worker processes, and the isolation of a faulty module.
 
 package wasmhost_test
 
@@ -30,7 +30,7 @@ const (
 )
 
 func stat(path string) []string {
-	text, _ := os.ReadFile(path) // the process may have ended
+	text, _ := os.ReadFile(path) // The process may have exited.
 	return strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 }
 
@@ -68,7 +68,7 @@ func TestWorkerHasLowPriorityAndIsReplaced(t *testing.T) {
 	require.Empty(t, workers())
 }
 
-func TestTimeWithoutAProcessorDoesNotCount(t *testing.T) {
+func TestDeadlineCountsOnlyCPUTime(t *testing.T) {
 	g, err := wasmhost.New(wasmhost.Config{}).Load(t.Context(), one(deploytest.Answering(`{}`), 50*time.Millisecond))
 	require.NoError(t, err)
 	defer g.Close()
@@ -80,7 +80,7 @@ func TestTimeWithoutAProcessorDoesNotCount(t *testing.T) {
 	require.Equal(t, []int{pid}, workers())
 }
 
-func TestRunawayModuleDisturbsNobody(t *testing.T) {
+func TestRunawayModuleIsIsolated(t *testing.T) {
 	g, err := wasmhost.New(wasmhost.Config{}).Load(t.Context(), append(one(deploytest.Answering(`{}`), time.Second),
 		loader.Module{Name: "hook.runaway", Code: deploytest.Recursing(), Memory: 1 << 20, Deadline: time.Hour}))
 	require.NoError(t, err)
@@ -93,7 +93,7 @@ func TestRunawayModuleDisturbsNobody(t *testing.T) {
 		})
 	}
 	require.Eventually(t, func() bool { return len(workers()) >= 2 }, time.Minute, time.Millisecond)
-	runtime.GC() // it would wait for ever for a call inside this process
+	runtime.GC() // This would block forever if the module ran in this process.
 	requireAnswer(t, g, `{}`)
 	cancel()
 	calls.Wait()

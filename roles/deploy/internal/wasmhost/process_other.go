@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Workers on other systems, where only `deploy build` starts them.
+// This file supports workers on systems other than Linux, where only `deploy build` starts them.
 
 package wasmhost
 
@@ -18,7 +18,7 @@ func startSelf(cmd *exec.Cmd) (err error) {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, niceness) // the worker is correct without it
+	_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, niceness) // The lower priority is not essential.
 	return nil
 }
 

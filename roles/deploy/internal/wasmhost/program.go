@@ -1,4 +1,4 @@
-// One compiled module and its instance, inside a worker.
+// This file runs one compiled module inside a worker.
 
 package wasmhost
 
@@ -22,18 +22,18 @@ const (
 )
 
 type program struct {
-	cache    wazero.CompilationCache // nil without one
+	cache    wazero.CompilationCache // nil if there is no cache
 	runtime  wazero.Runtime          // one for each module, because the memory limit belongs to the runtime
 	compiled wazero.CompiledModule
 	limit    int64 // bytes of memory
 
 	instance      api.Module // nil until it is started, and after it is discarded
 	alloc, handle api.Function
-	startSize     int64 // of the instance's memory
+	startSize     int64 // the initial size of the instance's memory
 	stderr        headWriter
 }
 
-// compile takes over the cache, which may be nil. It runs none of the module's code.
+// compile compiles a module without running any of its code. It takes ownership of cache, which may be nil.
 func compile(ctx context.Context, code []byte, memory int64, cache wazero.CompilationCache) (_ *program, err error) {
 	cfg := wazero.NewRuntimeConfig().WithMemoryLimitPages(uint32(memory / pageSize)).WithDebugInfoEnabled(false).WithCompilationCache(cache)
 	p := &program{cache: cache, runtime: wazero.NewRuntimeWithConfig(ctx, cfg), limit: memory}
@@ -66,7 +66,8 @@ func (p *program) stage() stage {
 	return started
 }
 
-// start relies on wazero's defaults: no files, sockets or environment, and a fake clock and random source.
+// start instantiates the module. wazero's defaults give it no files, sockets or environment, and a fake clock and
+// random source.
 func (p *program) start(ctx context.Context) error {
 	p.stderr = nil
 	in, err := p.runtime.InstantiateModule(ctx, p.compiled, wazero.NewModuleConfig().WithName("").WithStartFunctions(exportInitialize).WithStderr(&p.stderr))
@@ -79,8 +80,8 @@ func (p *program) start(ctx context.Context) error {
 
 func (p *program) call(ctx context.Context, input []byte) ([]byte, error) {
 	output, err := p.exchange(ctx, input)
-	// After a trap the memory is in an unknown state. And memory never shrinks, so an instance that has
-	// used a quarter of its room is replaced before a later call runs out of it.
+	// Discard the instance after a trap, which leaves its memory in an unknown state. Memory never shrinks, so also
+	// discard one that has used a quarter of its headroom, before a later call runs out.
 	if err != nil || p.instance.IsClosed() || int64(p.instance.Memory().Size())-p.startSize > (p.limit-p.startSize)/4 {
 		_ = p.instance.Close(ctx) // it has no files whose closing could fail
 		p.instance, p.alloc, p.handle = nil, nil, nil

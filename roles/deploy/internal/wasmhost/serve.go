@@ -1,4 +1,4 @@
-// The worker's side: the messages, becoming a worker, and answering requests.
+// This file defines the messages between the daemon and a worker, and the worker's main loop.
 
 package wasmhost
 
@@ -27,7 +27,7 @@ const (
 	opCall
 )
 
-// stage is how far a worker has got with a module.
+// stage is a worker's progress in loading a module.
 type stage int
 
 const (
@@ -36,23 +36,23 @@ const (
 	started
 )
 
-// request and reply never cross builds: a worker is the daemon's own executable.
+// request is a message to a worker. It needs no versioning, because a worker runs the daemon's own executable.
 type request struct {
 	Op         operation
 	Key        moduleKey
 	Data       []byte     // the code, or the input
-	CacheEntry cacheEntry // of opCompile
+	CacheEntry cacheEntry // set only for opCompile
 	Unload     []moduleKey
 }
 
 type reply struct {
-	Stage        stage // of the module, after the request
+	Stage        stage // the module's stage after the request
 	Output       []byte
 	Failure      string
 	CacheProblem string
 }
 
-// largeData is the size of code or input after which the worker returns its garbage to the system.
+// largeData is the size of code or input above which the worker returns its freed memory to the system.
 const largeData = 2 << 20
 
 // serve answers requests until the daemon closes its pipes.

@@ -1,4 +1,4 @@
-// A worker as the daemon sees it: starting the process, one request with its deadline, and killing it.
+// This file starts a worker process, sends it requests with deadlines, and kills it.
 
 package wasmhost
 
@@ -17,7 +17,7 @@ import (
 const (
 	// niceness lowers a worker's priority below the daemon's. A higher value starves compiling on a busy machine.
 	niceness = 5
-	// cancelGrace lets a short call finish after its caller has left, which is cheaper than a new worker.
+	// cancelGrace lets a short call finish after it was cancelled, which is cheaper than starting a new worker.
 	cancelGrace = 100 * time.Millisecond
 	// A worker that gets no processor is killed after stallFactor times the deadline, plus stallMargin. With the
 	// default deadline and the largest payload, that is just below the minute in which the API must answer.
@@ -25,7 +25,7 @@ const (
 	stallMargin = 5 * time.Second
 )
 
-var errWorkerEnded = errors.New("its process ended")
+var errWorkerExited = errors.New("its process ended")
 
 // worker is used by one goroutine at a time. It has no goroutine of its own, so an idle one does not hold up virtual time.
 type worker struct {
@@ -34,7 +34,7 @@ type worker struct {
 	enc     *gob.Encoder
 	dec     *gob.Decoder
 	holds   map[moduleKey]stage
-	unload  []moduleKey // sent with the next request
+	unload  []moduleKey // the modules to unload with the next request
 	used    time.Time
 	stopped bool
 }
@@ -61,15 +61,16 @@ func startWorker() (*worker, error) {
 	return &worker{cmd: cmd, pipes: p, enc: gob.NewEncoder(p), dec: gob.NewDecoder(p), holds: map[moduleKey]stage{}}, nil
 }
 
-// stop kills the process and waits for it. The errors say only that it had ended already, or was killed.
+// stop kills the process and waits for it. It ignores errors, which only mean that the process had exited or was
+// killed.
 func (w *worker) stop() {
 	w.stopped = true
 	_ = errors.Join(w.cmd.Process.Kill(), w.pipes.requests.Close(), w.pipes.replies.Close())
 	_ = w.cmd.Wait()
 }
 
-// ask sends one request. If no reply comes, the worker is stopped.
-func (w *worker) ask(ctx context.Context, q request, deadline time.Duration) (r reply, err error) {
+// roundTrip sends one request. If no reply comes, the worker is stopped.
+func (w *worker) roundTrip(ctx context.Context, q request, deadline time.Duration) (r reply, err error) {
 	if err := ctx.Err(); err != nil {
 		return r, err
 	}
@@ -98,7 +99,7 @@ func (w *worker) ask(ctx context.Context, q request, deadline time.Duration) (r 
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return reply{}, fmt.Errorf("it ran past its deadline of %s", deadline)
 		}
-		return reply{}, fmt.Errorf("%w: %s", errWorkerEnded, w.cmd.ProcessState)
+		return reply{}, fmt.Errorf("%w: %s", errWorkerExited, w.cmd.ProcessState)
 	}
 	w.holds[q.Key] = r.Stage
 	if r.Failure != "" {
