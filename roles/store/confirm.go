@@ -1,4 +1,4 @@
-// Confirming that what a request has read is on the synchronous standby.
+// This file confirms that what a request has read is on the synchronous standby.
 //
 // A commit that waits for a standby becomes visible when the wait is cancelled or the primary restarts, although no standby has
 // it. Its own caller learns that the outcome is unknown, and repeats the request. The repetition finds the row, writes nothing,

@@ -206,7 +206,7 @@ type panickingArgument struct{}
 
 func (panickingArgument) Value() (driver.Value, error) { panic("boom") }
 
-// The caller has no rows to close yet. A connection that stayed acquired would also make Close wait for ever.
+// The caller has no rows to close yet. A connection that stayed acquired would also make Close wait forever.
 func TestPanicAtTheStartOfAQueryFreesItsConnection(t *testing.T) {
 	s := open(t, newDatabase(t), func(c *Config) { c.MaxConns = 2; c.Timeout = 2 * time.Second })
 	for range 3 {

@@ -131,7 +131,7 @@ func (p *prober) state() (ok bool, since time.Duration) {
 	return p.ok, now.Sub(p.since)
 }
 
-// WriteLatency returns how long the last probe took to write to PostgreSQL; 0 if it failed.
+// WriteLatency returns how long the last probe took to write to PostgreSQL, or 0 if it failed.
 func (s *Store) WriteLatency() time.Duration {
 	s.probe.mu.Lock()
 	defer s.probe.mu.Unlock()

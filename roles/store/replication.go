@@ -1,4 +1,4 @@
-// Finding out which of the DSN's servers are standbys that follow the primary.
+// This file finds out which of the DSN's servers are standbys that follow the primary.
 //
 // The primary's pg_stat_replication hides addresses and states from a role without pg_monitor, and lists a dead standby until
 // wal_sender_timeout. So each server is asked itself. The commit witness advances every second, which makes it a measure of lag

@@ -1,4 +1,4 @@
-// The sockets to PostgreSQL: how long the server has been silent, and the closing of sessions that will never answer.
+// This file tracks the sockets to PostgreSQL, to detect a silent server and close the sessions that will never answer.
 //
 // The driver finds dead sessions one at a time, each after a timeout, and keeps each one's place in its pool for up to 15 s
 // more. After a failover from a silent machine, the pools would stay useless for that long.

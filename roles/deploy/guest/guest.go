@@ -39,7 +39,7 @@ type Promotion struct {
 	Run      string `json:"run,omitempty"`      // id of the run that built the release, if one did
 }
 
-// Decision is the answer of an admission module. The zero Decision admits the request unchanged.
+// Decision is the response of an admission module. The zero Decision admits the request unchanged.
 type Decision struct {
 	Deny  string               `json:"deny,omitempty"`  // the reason that the caller sees
 	Queue string               `json:"queue,omitempty"` // moves the run to this queue
@@ -121,7 +121,7 @@ type Delivery struct {
 	Body    json.RawMessage   `json:"body,omitempty"`    // up to 25 MiB; for a form, the value of its field "payload"
 }
 
-// Response is the answer of a hook module.
+// Response is the response of a hook module.
 type Response struct {
 	Status  int    `json:"status,omitempty"`  // 200 to 299 or 400 to 499; 0 means 201 for a new run, else 200
 	Message string `json:"message,omitempty"` // shown to the sender

@@ -6,7 +6,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// HookResult is the answer of a hook.
+// HookResult is the response of a hook.
 type HookResult struct {
 	Message  string        `json:"message,omitempty"`
 	Run      string        `json:"run,omitempty"` // id of the run that the delivery started

@@ -43,7 +43,7 @@ const (
 	Stopped  State = "stopped"
 )
 
-// Observation is the answer of Observe.
+// Observation is the response of Observe.
 type Observation struct {
 	State  State  `json:"state"`
 	Image  string `json:"image,omitempty"`  // the SHA-256 of a running process's executable, in hex

@@ -27,7 +27,7 @@ var ErrHookFailed = &access.Fault{
 // Hooks serves the hook route.
 type Hooks struct {
 	Modules
-	// Secret returns a hook's HMAC secret; nil when it has none.
+	// Secret returns a hook's HMAC secret, or nil if it has none.
 	Secret func(hook string) ([]byte, error)
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger

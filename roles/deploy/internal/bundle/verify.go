@@ -33,7 +33,7 @@ func (a *Artifact) Load(ctx context.Context, l loader.Loader) (loader.Generation
 	return g, nil
 }
 
-// Docs returns the pages of the docs catalog by path; nil when the bundle has none.
+// Docs returns the pages of the docs catalog by path, or nil if the bundle has none.
 func (a *Artifact) Docs() (pages map[string]string, err error) {
 	if data, ok := a.Code[DocsCatalog]; ok {
 		if err := json.Unmarshal(data, &pages); err != nil {

@@ -51,7 +51,7 @@ type Request struct {
 	Token []byte
 }
 
-// Reply is the answer of every call.
+// Reply is the response of every call.
 type Reply struct {
 	Report  model.Report
 	Token   []byte            // Token is set only by Prepare.

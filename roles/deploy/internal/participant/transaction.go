@@ -1,4 +1,4 @@
-// A node's transactions. Every function here runs on the participant actor.
+// This file implements a node's transactions. Every function here runs on the participant actor.
 //
 //	(none) --prepare--> prepared --apply--> verifying --verify--> verified --commit--> committed --finalize--> (settled)
 //

@@ -55,12 +55,12 @@ func (db DB) Find(ctx context.Context, prefix string) ([]model.Target, error) {
 	return db.targets(ctx, `WHERE starts_with(t.id, $1) OR d.id = $1 LIMIT 2`, prefix)
 }
 
-// Live returns the target that the fleet should run; nil when it has never deployed.
+// Live returns the target that the fleet should run, or nil if it has never deployed.
 func (db DB) Live(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pending returns the target in flight, or else the newest one that waits; nil when there is neither.
+// Pending returns the target in flight, or else the newest one that waits, or nil if there is neither.
 func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// LiveImage returns the newest image target that went live; nil when there is none.
+// LiveImage returns the newest image target that went live, or nil if there is none.
 func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }

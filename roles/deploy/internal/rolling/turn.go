@@ -1,4 +1,4 @@
-// One node's turn.
+// This file replaces one node, in these steps.
 //
 //	stage -> drain -> replace -> verify ---------------------> undrain -> done
 //	  |        |         |         |                             ^
