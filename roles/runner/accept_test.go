@@ -1,4 +1,4 @@
-// Two processes under one certificate: who of them may start a lease.
+// This test covers two agent processes that use the same certificate.
 
 package runner_test
 
@@ -11,9 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestAcceptedLeaseIsOneProcesss: two processes under one certificate may both
-// hold an order while the agent's link moves; only the first one starts it.
-func TestAcceptedLeaseIsOneProcesss(t *testing.T) {
+// Two processes with the same certificate may both receive an offer while the agent reconnects. Only the first to
+// accept it may start it.
+func TestOnlyOneAgentProcessCanAcceptALease(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

@@ -1,4 +1,4 @@
-// The agent: the public names of the packages agent and journal.
+// This file re-exports the public names of the packages agent and journal.
 
 package runner
 

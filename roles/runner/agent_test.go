@@ -1,4 +1,4 @@
-// An agent's leases across daemons: from order to result, over lost links and lost daemons.
+// These tests follow leases from the offer to the result, across lost connections and daemons.
 
 package runner_test
 
@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// TestJobFromOrderToResult follows one lease through offer, start, output and completion.
-func TestJobFromOrderToResult(t *testing.T) {
+// TestJobFromOfferToResult follows one lease through offer, start, output and completion.
+func TestJobFromOfferToResult(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
@@ -27,7 +27,7 @@ func TestJobFromOrderToResult(t *testing.T) {
 	lease := p.lease("a", func(j *runner.JobSpec) {
 		j.Argv, j.Env = []string{"sh", "-c", "echo out $GREETING $FORGEYARD_ATTEMPT; echo err >&2; pwd >&2; exit 3"}, map[string]string{"GREETING": "hello"}
 	})
-	p.becomes(lease, "done")
+	p.awaitLeaseState(lease, "done")
 	run, err := runner.Get(t.Context(), p.store, one[string](p, `SELECT id FROM forge.runs`))
 	require.NoError(t, err)
 	require.Equal(t, runner.RunFailed, run.State)
@@ -48,8 +48,7 @@ func TestJobFromOrderToResult(t *testing.T) {
 	require.Len(t, entries(t, dir, runner.EntryFinish), 1)
 }
 
-// TestAgentReconnect kills the daemon that holds an agent's link: the agent
-// links to the next one, its lease runs on, and the other daemon takes the
+// When its daemon is killed, the agent connects to the next one. Its job keeps running, and the new daemon accepts the
 // completion.
 func TestAgentReconnect(t *testing.T) {
 	t.Parallel()
@@ -62,17 +61,16 @@ func TestAgentReconnect(t *testing.T) {
 	p.accepted(lease)
 	require.Eventually(t, func() bool { return ex.starts(lease) == 1 }, soon, time.Millisecond)
 	require.Equal(t, "d1", one[string](p, `SELECT node FROM forge.agents`))
-	p.raise(8) // the scheduler's epoch changes meanwhile: it is no business of a running lease
+	p.raise(8) // A new scheduler epoch must not affect a running lease.
 	p.net.Stop("d1")
 	require.Eventually(t, func() bool { return one[string](p, `SELECT coalesce(node, '') FROM forge.agents`) == "d2" }, soon, time.Millisecond)
 	ex.let()
-	p.becomes(lease, "done")
+	p.awaitLeaseState(lease, "done")
 	require.Equal(t, 1, ex.starts(lease))
 	require.Equal(t, "succeeded", one[string](p, `SELECT state FROM forge.jobs`))
 }
 
-// TestTransportSessionChanges at every connect, and TestAgentSessionStable shows
-// what stays: the agent links to any daemon that answers.
+// The agent connects to any daemon that answers, and gets a new transport session each time.
 func TestTransportSessionChanges(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -91,8 +89,7 @@ func TestTransportSessionChanges(t *testing.T) {
 	}
 }
 
-// TestAgentSessionStable: the session is the agent process's: the same on all
-// its links, another one for the next process.
+// The agent's session ID identifies its process. It survives a reconnect, but not a restart.
 func TestAgentSessionStable(t *testing.T) {
 	dir := t.TempDir()
 	hellos := func(s scripted) string {
@@ -113,8 +110,7 @@ func TestAgentSessionStable(t *testing.T) {
 	require.NotEqual(t, first, hellos(s))
 }
 
-// TestAgentResyncLeases: what the next daemon keeps runs on and is completed
-// there; what it does not keep is killed and reported.
+// After a reconnect, the leases that the new daemon confirms keep running. The others are killed and reported.
 func TestAgentResyncLeases(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
@@ -133,7 +129,7 @@ func TestAgentResyncLeases(t *testing.T) {
 	require.Equal(t, 1, ex.starts("kept"))
 }
 
-// severable is a daemon's way to the database.
+// severable is a database connection that the test can cut.
 type severable struct {
 	runner.Database
 	cut atomic.Bool
@@ -146,10 +142,8 @@ func (d *severable) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return d.Database.Batch(ctx, fill)
 }
 
-// TestBlindDaemonSendsItsAgentsAway takes the database from the one daemon that
-// holds an agent's link: the agent moves to a daemon that reaches it, and its
-// lease is extended and completed there.
-func TestBlindDaemonSendsItsAgentsAway(t *testing.T) {
+// When its daemon loses the database, the agent moves to another daemon, which extends and completes its lease.
+func TestDaemonWithoutDatabaseDisconnectsItsAgents(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	db := &severable{Database: p.store}
@@ -163,13 +157,12 @@ func TestBlindDaemonSendsItsAgentsAway(t *testing.T) {
 	db.cut.Store(true)
 	require.Eventually(t, func() bool { return one[string](p, `SELECT coalesce(node, '') FROM forge.agents`) == "d2" }, soon, 5*time.Millisecond)
 	ex.let()
-	p.becomes(lease, "done")
+	p.awaitLeaseState(lease, "done")
 	require.Equal(t, 1, ex.starts(lease))
 }
 
-// TestRestartedAgentStartsNothingTwice restarts an agent over its directory: a
-// new session, the lease it had started is given up at once, never run again;
-// a result that nobody had heard is reported.
+// A restarted agent has a new session. It releases the lease that it had started instead of running it again, and
+// reports the result that no daemon had received.
 func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -184,16 +177,16 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	p.net.Stop("d1") // nothing can be reported
 	first.stop()
 	require.Len(t, entries(t, dir, runner.EntryFinish), 2)
-	// The kill took the process between its two last records of the second lease: it had ended well.
+	// Simulate a crash after the second lease had succeeded, between its last two journal entries.
 	code := 0
 	appendEntry(t, dir, runner.Entry{What: runner.EntryFinish, Lease: heard, Job: "job", Attempt: 1, Outcome: runner.Succeeded, ExitCode: &code})
-	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // the worst a daemon could do
+	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // Make the daemon offer the leases again.
 
 	p.daemon("d1")
 	again := newGate()
 	second := p.agent("a", dir, again, "d1")
 	require.NotEqual(t, first.Session(), second.Session())
-	p.becomes(heard, "done")
+	p.awaitLeaseState(heard, "done")
 	require.Eventually(t, func() bool {
 		return one[bool](p, `SELECT expires_at <= coordination.clock() AND state = 'active' FROM forge.leases WHERE id = $1::text::uuid`, lost)
 	}, soon, 5*time.Millisecond, "its time is ended, so that the expiry loop queues the job again")
@@ -201,9 +194,8 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	require.Len(t, entries(t, dir, runner.EntryStart), 2)
 }
 
-// TestForgottenStartIsNotRepeated takes the end of an agent's journal away, the start of
-// a lease with it: no daemon offers the lease again to another process than the one that
-// accepted it, so it runs out and its job is repeated as another attempt.
+// The agent's journal loses the entry of a start. A daemon offers an accepted lease only to the process that accepted
+// it, so the lease expires and the job gets a new attempt.
 func TestForgottenStartIsNotRepeated(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -220,15 +212,14 @@ func TestForgottenStartIsNotRepeated(t *testing.T) {
 	again := newGate()
 	again.let()
 	p.agent("a", dir, again, "d1")
-	p.becomes(p.lease("a", nil), "done") // was offered no earlier than the forgotten one
+	p.awaitLeaseState(p.lease("a", nil), "done") // The daemon would have offered the forgotten lease by now.
 	require.Zero(t, again.starts(forgotten))
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, forgotten), "it runs out")
 }
 
-// TestFencingClockStaleOrderIsRefused shows the agent's high-water mark: an order below the
-// highest it has seen is answered "read again", also after a restart, and once
-// it carries the current epoch it runs.
-func TestFencingClockStaleOrderIsRefused(t *testing.T) {
+// The agent refuses an offer whose epoch is below the highest that it has seen, even after a restart. It runs the job
+// once the offer has the current epoch.
+func TestAgentRefusesAnOfferWithAStaleEpoch(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
 	dir := t.TempDir()
@@ -236,18 +227,18 @@ func TestFencingClockStaleOrderIsRefused(t *testing.T) {
 	ex.let()
 	a := p.agent("a", dir, ex, "d1")
 	p.raise(9)
-	p.becomes(p.lease("a", nil), "done")
+	p.awaitLeaseState(p.lease("a", nil), "done")
 
 	a.stop()
 	stale := p.lease("a", nil)
 	p.exec(`ALTER TABLE forge.dispatch DISABLE TRIGGER USER`)
-	p.exec(`UPDATE forge.dispatch SET epoch = 8 WHERE lease_id = $1::text::uuid`, stale) // as if its issuer had been overtaken
+	p.exec(`UPDATE forge.dispatch SET epoch = 8 WHERE lease_id = $1::text::uuid`, stale) // Simulate a replaced scheduler.
 	p.agent("a", dir, ex, "d1")
-	p.becomes(p.lease("a", nil), "done") // was offered no earlier than the stale one
+	p.awaitLeaseState(p.lease("a", nil), "done") // The daemon has offered the stale lease by now.
 	require.Zero(t, ex.starts(stale))
 	require.Equal(t, "open", one[string](p, `SELECT state FROM forge.dispatch WHERE lease_id = $1::text::uuid`, stale))
 	require.False(t, one[bool](p, `SELECT accepted_at IS NOT NULL FROM forge.leases WHERE id = $1::text::uuid`, stale), "a refusal is no failed start")
 	p.exec(`UPDATE forge.dispatch SET epoch = 9 WHERE lease_id = $1::text::uuid`, stale)
-	p.becomes(stale, "done")
+	p.awaitLeaseState(stale, "done")
 	require.Equal(t, 1, ex.starts(stale))
 }

@@ -1,4 +1,4 @@
-// Agents, cancellation and the queue limit over HTTP.
+// These tests cover the HTTP routes for agents, cancellation and the queue limit.
 
 package runner_test
 
@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestAgentsOverHTTP: what an operator does shows, is recorded, and may be repeated.
+// An operator's changes to an agent are visible, audited and idempotent.
 func TestAgentsOverHTTP(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	a := d.speak("a", "d1")
 	lease := d.lease("a", nil)
 	require.True(t, a.accept(lease))
@@ -55,10 +55,10 @@ func TestAgentsOverHTTP(t *testing.T) {
 	}, soon, 5*time.Millisecond)
 }
 
-// TestQueueLimit refuses what would wait beyond it, says when to come back, and stores nothing of it.
+// A submission beyond the queue limit stores nothing, and its response says when to retry.
 func TestQueueLimit(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	spec := func(queue string, n int) *strings.Reader {
 		jobs := make([]string, n)
 		for i := range jobs {
@@ -80,10 +80,10 @@ func TestQueueLimit(t *testing.T) {
 	require.Equal(t, 10, one[int](d.plane, `SELECT count(*) FROM forge.jobs`))
 }
 
-// TestCancelOverHTTP, of a job and then of its run.
+// TestCancelOverHTTP cancels a job, and then its run.
 func TestCancelOverHTTP(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	run := d.submit(runner.JobSpec{Name: "a"}, runner.JobSpec{Name: "b"})
 	var doc runner.RunDocument
 	status, _ := d.call("POST", "/v1/runs/"+run+"/cancel", strings.NewReader(`{"job":"a","reason":"typo"}`), &doc)
@@ -103,10 +103,9 @@ func TestCancelOverHTTP(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, status)
 }
 
-// What does not exist is answered with the command that lists what does.
-func TestNotFoundNamesTheList(t *testing.T) {
+func TestNotFoundErrorSuggestsTheListCommand(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	run := d.submit(runner.JobSpec{Name: "a"})
 	const none = "01ARZ3NDEKTSV4RRFFQ69G5FAV"
 	for request, want := range map[string]string{

@@ -1,4 +1,4 @@
-// What a submission and a completion cost a daemon.
+// These benchmarks measure the daemon's cost of submissions and completions.
 
 package runner_test
 
@@ -48,7 +48,7 @@ func BenchmarkSubmit1000(b *testing.B) {
 	b.ReportMetric(float64(b.N)*1000/b.Elapsed().Seconds(), "jobs/s")
 }
 
-// BenchmarkComplete ends 2,000 leases of two agents through one daemon, each by its own id.
+// BenchmarkComplete completes 2,000 leases of two agents through one daemon.
 func BenchmarkComplete(b *testing.B) {
 	const each = 1000
 	s, super := benchStore(b)

@@ -1,4 +1,4 @@
-// What an agent says of another agent's lease, in one transaction with what the owner says of it.
+// This test puts messages about one lease from its owner and from another agent into the same transaction.
 
 package runner_test
 
@@ -12,23 +12,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestForeignLeaseBesideItsOwners: whatever another agent says of a lease, and
-// whether it comes before the owner's message or after it, the owner is answered as
-// if it were alone, and the other one as if the lease were nobody's.
-func TestForeignLeaseBesideItsOwners(t *testing.T) {
+// In either order, the owner gets the same reply as if it were alone, and the other agent is answered as if the lease
+// did not exist.
+func TestAnotherAgentCannotAffectALeaseInTheSameBatch(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	d := p.daemon("d1")
 	owner, other := p.speak("owner", "d1"), p.speak(neighbour("owner"), "d1")
 	for name, kind := range map[string]struct {
 		message func(lease string) runner.Message
-		taken   func(s *spoken, lease string) bool // the answer
+		taken   func(s *scriptedAgent, lease string) bool // reports whether the daemon accepted the message
 	}{
 		"acceptance": {
 			func(l string) runner.Message {
 				return runner.Message{Answer: &runner.Answer{Lease: l, Verdict: runner.Accepted}}
 			},
-			func(s *spoken, _ string) bool {
+			func(s *scriptedAgent, _ string) bool {
 				return await(s, func(m runner.Message) *runner.Start { return m.Start }).Granted
 			},
 		},
@@ -36,7 +35,7 @@ func TestForeignLeaseBesideItsOwners(t *testing.T) {
 			func(l string) runner.Message {
 				return runner.Message{Beat: &runner.Beat{Seq: 1, Leases: []runner.Progress{{Lease: l, Bytes: 5}}}}
 			},
-			func(s *spoken, l string) bool {
+			func(s *scriptedAgent, l string) bool {
 				alive := await(s, func(m runner.Message) *runner.Pulse { return m.Pulse }).Alive
 				return len(alive) == 1 && alive[0] == l
 			},
@@ -54,7 +53,7 @@ func TestForeignLeaseBesideItsOwners(t *testing.T) {
 			completed,
 		},
 	} {
-		for order, first := range map[string]*spoken{"owner first": owner, "other first": other} {
+		for order, first := range map[string]*scriptedAgent{"owner first": owner, "other first": other} {
 			t.Run(name+", "+order, func(t *testing.T) {
 				second := owner
 				if first == owner {
@@ -80,7 +79,7 @@ func TestForeignLeaseBesideItsOwners(t *testing.T) {
 	}
 }
 
-func completed(s *spoken, lease string) bool {
+func completed(s *scriptedAgent, lease string) bool {
 	return await(s, func(m runner.Message) *runner.Completed {
 		if m.Completed == nil || m.Completed.Lease != lease {
 			return nil
@@ -97,7 +96,7 @@ func (p *plane) waits() {
 	}, soon, time.Millisecond)
 }
 
-// neighbour is an agent whose messages the same worker of a desk handles.
+// neighbour returns another agent ID that maps to the same batch worker.
 func neighbour(of string) string {
 	worker := func(agent string) uint32 {
 		h := fnv.New32a()

@@ -1,4 +1,4 @@
-// Bytes through a daemon with a real artifact store: who may move which, and what a client reads of them.
+// These tests cover the authorization and the results of transfers, through a daemon with a real artifact store.
 
 package runner_test
 
@@ -23,21 +23,20 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// depot is a daemon with an artifact store that can go away.
-type depot struct {
+// storeDaemon is a daemon whose artifact store the test can make unavailable.
+type storeDaemon struct {
 	*plane
-	dir    string // of the store
+	dir    string // the store's directory
 	blobs  *outage
 	logs   *artifact.Logs
 	server *runner.Transfers
 	http   *httptest.Server
 	topics chan string
-	small  atomic.Bool  // a completion may bring its log
-	wakes  atomic.Int64 // of the readers of logs
+	small  atomic.Bool  // allows a completion to carry its log
+	wakes  atomic.Int64 // counts the notifications to log readers
 }
 
-// outage is a store that answers ErrUnavailable while it is away, and to
-// readers also while it is blind.
+// outage is a store that can return ErrUnavailable for all calls, or only for reads.
 type outage struct {
 	artifact.Store
 	away, blind atomic.Bool
@@ -57,14 +56,14 @@ func (o *outage) Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int
 	return o.Store.Get(ctx, d)
 }
 
-func newDepot(t *testing.T) *depot {
+func newStoreDaemon(t *testing.T) *storeDaemon {
 	t.Helper()
 	p := newPlane(t)
 	dir := t.TempDir()
 	s, err := artifact.Open(t.Context(), "file://"+dir, cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	d := &depot{plane: p, dir: dir, blobs: &outage{Store: s}, topics: make(chan string, 1000)}
+	d := &storeDaemon{plane: p, dir: dir, blobs: &outage{Store: s}, topics: make(chan string, 1000)}
 	d.logs, err = artifact.NewLogs(d.blobs, p.store)
 	require.NoError(t, err)
 	t.Cleanup(d.logs.Close)
@@ -90,7 +89,7 @@ func newDepot(t *testing.T) *depot {
 }
 
 // call makes a request and returns its status, headers and whole body.
-func (d *depot) call(method, path string, body io.Reader, into any) (int, http.Header) {
+func (d *storeDaemon) call(method, path string, body io.Reader, into any) (int, http.Header) {
 	d.Helper()
 	r, err := http.NewRequestWithContext(d.Context(), method, d.http.URL+path, body)
 	require.NoError(d, err)
@@ -110,7 +109,7 @@ func (d *depot) call(method, path string, body io.Reader, into any) (int, http.H
 }
 
 // open begins a transfer as an agent.
-func (d *depot) open(agent string, what runner.Transfer) (runner.TransferStream, runner.Ready, error) {
+func (d *storeDaemon) open(agent string, what runner.Transfer) (runner.TransferStream, runner.Ready, error) {
 	d.Helper()
 	l, err := d.net.Dialer(agent).Dial(d.Context(), "d1")
 	require.NoError(d, err)
@@ -121,7 +120,7 @@ func (d *depot) open(agent string, what runner.Transfer) (runner.TransferStream,
 	return runner.OpenTransfer(d.Context(), f, what)
 }
 
-func (d *depot) refused(agent string, what runner.Transfer, code string, retry bool) {
+func (d *storeDaemon) refused(agent string, what runner.Transfer, code string, retry bool) {
 	d.Helper()
 	_, _, err := d.open(agent, what)
 	var r *runner.Refused
@@ -143,7 +142,7 @@ func tree(t *testing.T, files map[string]string) []byte {
 }
 
 // keep stores an output as an agent would.
-func (d *depot) keep(agent, lease, name, path string, bytes []byte, digest string) error {
+func (d *storeDaemon) keep(agent, lease, name, path string, bytes []byte, digest string) error {
 	d.Helper()
 	s, _, err := d.open(agent, runner.Transfer{Store: &runner.Store{Lease: lease, Name: name, Path: path, Size: int64(len(bytes)), Digest: digest}})
 	if err != nil {
@@ -160,7 +159,7 @@ func (d *depot) keep(agent, lease, name, path string, bytes []byte, digest strin
 }
 
 // fetch reads a blob as an agent would.
-func (d *depot) fetch(agent, lease, digest string) []byte {
+func (d *storeDaemon) fetch(agent, lease, digest string) []byte {
 	d.Helper()
 	s, ready, err := d.open(agent, runner.Transfer{Fetch: &runner.Fetch{Lease: lease, Digest: digest}})
 	require.NoError(d, err)
@@ -175,7 +174,7 @@ func offerOf(m runner.Message) *runner.Offer { return m.Offer }
 // TestSourceAndArtifacts follows a tree from its upload through two jobs to a client.
 func TestSourceAndArtifacts(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	source, output := tree(t, map[string]string{"main.go": "package main"}), tree(t, map[string]string{"prog": "binary"})
 	var up runner.SourceDocument
 	status, _ := d.call("POST", "/v1/sources", bytes.NewReader(source), &up)
@@ -262,11 +261,11 @@ func TestSourceAndArtifacts(t *testing.T) {
 
 // logs is a log stream of an agent under the test's control.
 type logs struct {
-	*depot
+	*storeDaemon
 	runner.TransferStream
 }
 
-func (d *depot) logStream(agent, lease string) (logs, int64) {
+func (d *storeDaemon) logStream(agent, lease string) (logs, int64) {
 	d.Helper()
 	s, ready, err := d.open(agent, runner.Transfer{Log: &runner.Log{Lease: lease}})
 	require.NoError(d, err)
@@ -281,11 +280,11 @@ func (l logs) write(at int64, text string) int64 {
 	return f.Ack.Offset
 }
 
-// TestLogsAreFollowed from their first byte to their last one, whichever stream
-// brought them; bytes come once, and an answer that cannot go on breaks off.
+// A client that follows a log gets each byte exactly once, whichever stream delivered it. A response that cannot
+// continue is aborted.
 func TestLogsAreFollowed(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	a := d.speak("a", "d1")
 	lease := d.lease("a", nil)
 	run := one[string](d.plane, `SELECT j.run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lease)
@@ -321,7 +320,7 @@ func TestLogsAreFollowed(t *testing.T) {
 	next("hello")
 	require.EqualValues(t, 7, first.write(3, "lo, "), "what is stored already is acknowledged and not stored again")
 	next(", ")
-	second, at := d.logStream("a", lease) // as on another daemon
+	second, at := d.logStream("a", lease) // Simulate a stream to another daemon.
 	require.EqualValues(t, 7, at)
 	require.NoError(t, second.Send(t.Context(), runner.Frame{Chunk: &runner.Chunk{Offset: 9, Data: []byte("x")}}))
 	_, err := second.Receive(t.Context())
@@ -353,7 +352,7 @@ func TestLogsAreFollowed(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, status, whole)
 	d.blobs.away.Store(false)
 
-	// A log that stays unfinished is waited for, but not for ever; a store that goes away breaks the answer.
+	// The wait for an unfinished log has a timeout, and an outage of the store aborts the response.
 	lost := d.lease("a", nil)
 	path = "/v1/runs/" + one[string](d.plane, `SELECT j.run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lost) + "/jobs/job/logs"
 	third, _ := d.logStream("a", lost)
@@ -373,10 +372,10 @@ func TestLogsAreFollowed(t *testing.T) {
 	d.refused("a", runner.Transfer{Log: &runner.Log{Lease: lost}}, "FY-RUN-005", false)
 }
 
-// TestFollowBreaksWithTheStore: a client must not take what it has for the whole.
-func TestFollowBreaksWithTheStore(t *testing.T) {
+// A client must not mistake a partial log for the whole one.
+func TestFollowingALogFailsWhenTheStoreIsDown(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", nil)
 	run := one[string](d.plane, `SELECT run_id FROM forge.jobs`)

@@ -1,4 +1,4 @@
-// The fixture of an agent's carrier: a daemon that a test plays by hand, and the place where its bytes go.
+// This file has a scripted daemon and an in-memory store, for tests of an agent's transfers.
 
 package runner_test
 
@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// warehouse plays the daemons' end of all transfers: blobs, stored outputs and logs in memory.
-type warehouse struct {
+// memoryStore serves the daemon's side of all transfers, and keeps blobs, outputs and logs in memory.
+type memoryStore struct {
 	mu      sync.Mutex
 	down    bool
 	blobs   map[string][]byte
@@ -28,26 +28,26 @@ type warehouse struct {
 	logs    map[string][]byte
 	final   map[string]bool
 	repeats int             // chunks that did not begin where the log ends
-	streams int             // opened
-	cutLogs int             // that many log streams break after one chunk, before or after it is acknowledged
-	puts    int             // outputs that came whole
-	slow    []time.Duration // how long the next ones take to be stored, once they have come
+	streams int             // the number of streams opened
+	cutLogs int             // the number of log streams to break after one chunk, before or after its acknowledgement
+	puts    int             // the number of outputs received completely
+	slow    []time.Duration // the delays for storing the next outputs
 }
 
-func newWarehouse() *warehouse {
-	return &warehouse{blobs: map[string][]byte{}, outputs: map[string]runner.Store{}, logs: map[string][]byte{}, final: map[string]bool{}}
+func newMemoryStore() *memoryStore {
+	return &memoryStore{blobs: map[string][]byte{}, outputs: map[string]runner.Store{}, logs: map[string][]byte{}, final: map[string]bool{}}
 }
 
-func (w *warehouse) locked(f func()) {
+func (w *memoryStore) locked(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func (w *warehouse) setDown(down bool) { w.locked(func() { w.down = down }) }
+func (w *memoryStore) setDown(down bool) { w.locked(func() { w.down = down }) }
 
 // keep stores a tree as a blob and returns its digest.
-func (w *warehouse) keep(t *testing.T, files map[string]string) string {
+func (w *memoryStore) keep(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range files {
@@ -64,7 +64,7 @@ func (w *warehouse) keep(t *testing.T, files map[string]string) string {
 }
 
 // ServeTransfer implements runner.TransferServer.
-func (w *warehouse) ServeTransfer(ctx context.Context, _ string, open runner.Transfer, s runner.TransferStream) error {
+func (w *memoryStore) ServeTransfer(ctx context.Context, _ string, open runner.Transfer, s runner.TransferStream) error {
 	w.mu.Lock()
 	w.streams++
 	down := w.down
@@ -81,7 +81,7 @@ func (w *warehouse) ServeTransfer(ctx context.Context, _ string, open runner.Tra
 	return w.log(ctx, open.Log.Lease, s)
 }
 
-func (w *warehouse) fetch(ctx context.Context, f runner.Fetch, s runner.TransferStream) error {
+func (w *memoryStore) fetch(ctx context.Context, f runner.Fetch, s runner.TransferStream) error {
 	w.mu.Lock()
 	b, ok := w.blobs[f.Digest]
 	w.mu.Unlock()
@@ -97,7 +97,7 @@ func (w *warehouse) fetch(ctx context.Context, f runner.Fetch, s runner.Transfer
 	return s.Send(ctx, runner.Frame{End: &runner.End{}})
 }
 
-func (w *warehouse) store(ctx context.Context, st runner.Store, s runner.TransferStream) error {
+func (w *memoryStore) store(ctx context.Context, st runner.Store, s runner.TransferStream) error {
 	if err := s.Send(ctx, runner.Frame{Ready: &runner.Ready{}}); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (w *warehouse) store(ctx context.Context, st runner.Store, s runner.Transfe
 	return s.Send(ctx, runner.Frame{Done: &runner.Done{}})
 }
 
-func (w *warehouse) log(ctx context.Context, lease string, s runner.TransferStream) error {
+func (w *memoryStore) log(ctx context.Context, lease string, s runner.TransferStream) error {
 	var have int64
 	w.locked(func() { have = int64(len(w.logs[lease])) })
 	if err := s.Send(ctx, runner.Frame{Ready: &runner.Ready{Offset: have}}); err != nil {
@@ -156,8 +156,8 @@ func (w *warehouse) log(ctx context.Context, lease string, s runner.TransferStre
 	}
 }
 
-// theLog waits until a lease's log is final and returns it.
-func (w *warehouse) theLog(t *testing.T, lease string) string {
+// awaitFinalLog waits until a lease's log is final and returns it.
+func (w *memoryStore) awaitFinalLog(t *testing.T, lease string) string {
 	t.Helper()
 	var log string
 	require.Eventually(t, func() bool {
@@ -169,22 +169,22 @@ func (w *warehouse) theLog(t *testing.T, lease string) string {
 	return log
 }
 
-// carried is a scripted daemon whose transfers a warehouse serves.
+// carried is a scripted daemon whose transfers a memoryStore serves.
 type carried struct {
 	*testing.T
 	runner.Link
-	*warehouse
+	*memoryStore
 	scripted
 	dir  string
 	stop func()
 }
 
-// carry runs an agent that executes processes against a scripted daemon and a warehouse.
-func carry(t *testing.T, dir string, w *warehouse, ex runner.Executor, change ...func(*runner.AgentConfig)) *carried {
+// carry runs an agent against a scripted daemon and a memoryStore.
+func carry(t *testing.T, dir string, w *memoryStore, ex runner.Executor, change ...func(*runner.AgentConfig)) *carried {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
-	transfers := runner.NewSessions(runner.SessionsConfig{Transfers: w, Timing: quick}) // without links
+	transfers := runner.NewSessions(runner.SessionsConfig{Transfers: w, Timing: quick}) // It serves only transfers.
 	serve := func(f runner.Frames) {
 		serving.Go(func() {
 			defer f.Close()
@@ -196,13 +196,13 @@ func carry(t *testing.T, dir string, w *warehouse, ex runner.Executor, change ..
 	s := scripted{t: t, links: make(chan runner.Link, 1), serve: serve, change: change}
 	l, stop := s.run(dir, ex, runner.Welcome{TTL: quick.LeaseTTL, Every: 50 * time.Millisecond})
 	p := &pumped{Link: l, in: make(chan runner.Message, 1<<14)}
-	serving.Go(p.pump) // ends with the link, and that with the agent
+	serving.Go(p.pump) // It returns when the agent closes the link.
 	t.Cleanup(stop)
-	return &carried{T: t, Link: p, warehouse: w, scripted: s, dir: dir, stop: stop}
+	return &carried{T: t, Link: p, memoryStore: w, scripted: s, dir: dir, stop: stop}
 }
 
-// pumped is a daemon's end of a link that takes everything at once and answers
-// heartbeats, however long the test looks elsewhere.
+// pumped is the daemon's side of a link. It reads messages and answers heartbeats in the background, so the test need
+// not.
 type pumped struct {
 	runner.Link
 	in chan runner.Message
@@ -220,7 +220,7 @@ func (p *pumped) pump() {
 			for _, l := range m.Beat.Leases {
 				pulse.Alive = append(pulse.Alive, l.Lease)
 			}
-			_ = p.Send(context.Background(), runner.Message{Pulse: pulse}) // a broken link shows in Receive
+			_ = p.Send(context.Background(), runner.Message{Pulse: pulse}) // Receive reports a broken link.
 		}
 		p.in <- m
 	}

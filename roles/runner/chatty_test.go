@@ -1,4 +1,4 @@
-// An agent whose jobs write without a pause: what is left of its streams for the others, in virtual time.
+// This test checks, in virtual time, that jobs that log continuously do not occupy all of an agent's streams.
 
 package runner_test
 
@@ -18,14 +18,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestChattyLogsLeaveStreams: as many jobs as an agent has streams never stop to
-// write. Another job gets its input and keeps its output all the same, and its
-// log is brought away while they go on; so are theirs.
-func TestChattyLogsLeaveStreams(t *testing.T) {
+// The agent has as many continuously logging jobs as it has streams. Another job can still fetch its input and store
+// its output, and the logs of all jobs are shipped.
+func TestNoisyLogsDoNotStarveOtherTransfers(t *testing.T) {
 	t.Parallel()
 	const chatty = 64
 	synctest.Test(t, func(t *testing.T) {
-		w := newWarehouse()
+		w := newMemoryStore()
 		c := carry(t, t.TempDir(), w, runner.ExecutorFunc(func(ctx context.Context, tk runner.Task, out io.Writer) runner.Exit {
 			if !strings.HasPrefix(tk.Lease, "chatty") {
 				_, _ = io.WriteString(out, "made\n")
@@ -39,7 +38,7 @@ func TestChattyLogsLeaveStreams(t *testing.T) {
 		for i := range chatty {
 			c.begin(order(fmt.Sprintf("chatty%d", i), 1, 1))
 		}
-		<-time.After(5 * time.Second) // they have all the streams that they can have
+		<-time.After(5 * time.Second) // Let the logs take all the streams that they may.
 		o := order("l1", 1, 1)
 		o.Source, o.Timeout = w.keep(t, map[string]string{"given": "content"}), time.Minute
 		o.Outputs = []runner.Output{{Name: "made", Path: "made"}}

@@ -1,4 +1,5 @@
-// What agents say, through a link under the test's control: completions in batches, needs, retries, cancellation.
+// These tests send agent messages over a scripted link, to cover batched completions, dependencies, retries and
+// cancellation.
 
 package runner_test
 
@@ -13,34 +14,34 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// spoken is an agent's end of a link, without an agent behind it.
-type spoken struct {
+// scriptedAgent is the agent's side of a link, which the test drives directly.
+type scriptedAgent struct {
 	*plane
 	runner.Link
 	id      string
 	welcome runner.Welcome
 
-	logBytes int64 // what completions say
+	logBytes int64 // the log length that completions report
 }
 
-func (p *plane) speak(agent, daemon string) *spoken {
+func (p *plane) speak(agent, daemon string) *scriptedAgent {
 	p.Helper()
 	l, err := p.net.Dialer(agent).Dial(p.Context(), daemon)
 	require.NoError(p, err)
 	p.Cleanup(func() { _ = l.Close() })
-	s := &spoken{plane: p, Link: l, id: agent}
+	s := &scriptedAgent{plane: p, Link: l, id: agent}
 	s.say(runner.Message{Hello: &runner.Hello{Protocol: runner.ProtocolVersion, Session: "s-" + agent, Slots: 100}})
 	s.welcome = *await(s, func(m runner.Message) *runner.Welcome { return m.Welcome })
 	return s
 }
 
-func (s *spoken) say(m runner.Message) {
+func (s *scriptedAgent) say(m runner.Message) {
 	s.Helper()
 	require.NoError(s, s.Send(s.Context(), m))
 }
 
-// await reads messages until one is picked.
-func await[T any](s *spoken, pick func(runner.Message) *T) *T {
+// await reads messages until pick returns a value.
+func await[T any](s *scriptedAgent, pick func(runner.Message) *T) *T {
 	s.Helper()
 	ctx, done := context.WithTimeout(s.Context(), soon)
 	defer done()
@@ -54,7 +55,7 @@ func await[T any](s *spoken, pick func(runner.Message) *T) *T {
 }
 
 // accept answers the offer of a lease and waits for its start.
-func (s *spoken) accept(lease string) bool {
+func (s *scriptedAgent) accept(lease string) bool {
 	s.Helper()
 	await(s, func(m runner.Message) *runner.Offer {
 		if m.Offer == nil || m.Offer.Lease != lease {
@@ -65,14 +66,14 @@ func (s *spoken) accept(lease string) bool {
 	return s.answer(lease)
 }
 
-func (s *spoken) answer(lease string) bool {
+func (s *scriptedAgent) answer(lease string) bool {
 	s.Helper()
 	s.say(runner.Message{Answer: &runner.Answer{Lease: lease, Verdict: runner.Accepted}})
 	return await(s, func(m runner.Message) *runner.Start { return m.Start }).Granted
 }
 
 // complete reports outcomes, all sent before any answer is read, and returns how many were accepted.
-func (s *spoken) complete(of map[string]runner.Outcome) int {
+func (s *scriptedAgent) complete(of map[string]runner.Outcome) int {
 	s.Helper()
 	for lease, o := range of {
 		s.say(runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: o, Reason: "because", LogBytes: s.logBytes}})
@@ -86,7 +87,7 @@ func (s *spoken) complete(of map[string]runner.Outcome) int {
 	return n
 }
 
-func (s *spoken) beat(seq uint64, of ...runner.Progress) runner.Pulse {
+func (s *scriptedAgent) beat(seq uint64, of ...runner.Progress) runner.Pulse {
 	s.Helper()
 	s.say(runner.Message{Beat: &runner.Beat{Seq: seq, Leases: of}})
 	return *await(s, func(m runner.Message) *runner.Pulse { return m.Pulse })
@@ -111,15 +112,15 @@ func (p *plane) leaseJob(run, job, agent string) string {
 	return one[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 AND j.name = $2 AND l.state = 'active'`, run, job)
 }
 
-// stateOf is a job as "state unmet failures reason".
+// stateOf formats a job as "state unmet failures reason".
 func (p *plane) stateOf(run, job string) string {
 	p.Helper()
 	return one[string](p, `SELECT concat_ws(' ', state, unmet, failures, reason) FROM forge.jobs WHERE run_id = $1 AND name = $2`, run, job)
 }
 
-// TestNeedsAreSettled: each end of a job tells those that need it, once, whether
-// they end together or apart, and whether it is reported twice.
-func TestNeedsAreSettled(t *testing.T) {
+// A finished job updates its dependents exactly once, whether jobs finish in one batch or several, and even if a
+// completion is repeated.
+func TestCompletionUpdatesDependentJobsOnce(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
@@ -147,8 +148,7 @@ func TestNeedsAreSettled(t *testing.T) {
 	require.Equal(t, "leased 1 0 ", p.stateOf(run, "last"))
 }
 
-// TestFailedAttemptsAreRepeated until the retries are used up, each time later;
-// nothing that needs the job learns of it before.
+// A failed job is retried with a growing backoff. Its dependents are unaffected until its retries are exhausted.
 func TestFailedAttemptsAreRepeated(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -168,7 +168,7 @@ func TestFailedAttemptsAreRepeated(t *testing.T) {
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND finished_at IS NOT NULL FROM forge.jobs WHERE run_id = $1 AND name = 'flaky'`, run))
 }
 
-// TestCancelRun marks what has not ended, tells the agents by lease, and starts nothing more.
+// Cancelling a run marks its unfinished jobs, sends a cancellation for each lease, and starts no further job.
 func TestCancelRun(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -194,7 +194,7 @@ func TestCancelRun(t *testing.T) {
 		}
 		done <- n
 	}()
-	s.beat(1) // the daemon goes on while rows are held
+	s.beat(1) // The daemon keeps working while the rows are locked.
 	require.Empty(t, done, "what somebody holds is waited for")
 	require.NoError(t, tx.Commit(t.Context()))
 	require.Equal(t, 4, <-done)
@@ -223,8 +223,7 @@ func TestCancelRun(t *testing.T) {
 	require.Equal(t, "queued 0 0 ", p.stateOf(second, "a"))
 }
 
-// TestStillWorkIsNotExtended: heartbeats alone do not keep a lease whose work stands still.
-func TestStillWorkIsNotExtended(t *testing.T) {
+func TestHeartbeatsDoNotExtendAStalledLease(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	timing := quick
@@ -249,7 +248,7 @@ func TestStillWorkIsNotExtended(t *testing.T) {
 	require.Equal(t, []string{stuck}, pulse.Alive, "it moves again in time")
 }
 
-// TestDrainReachesTheAgent, and a closing agent says so until its next hello.
+// The agent is notified of a drain. An agent that is shutting down is shown as closing until its next Hello.
 func TestDrainReachesTheAgent(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

@@ -1,4 +1,4 @@
-// Package runner is the public face of the job plane: runs, the agents that execute
+// Package runner is the public API for runs, the agents that execute
 // them, and the daemon's side of both. Module wires that side into a daemon; the
 // other names are re-exported from
 //

@@ -1,4 +1,4 @@
-// An agent whose daemon falls silent.
+// This test covers an agent whose daemon stops responding.
 
 package runner_test
 
@@ -44,7 +44,7 @@ func cable(t *testing.T, server net.Addr, cut *atomic.Bool) string {
 	return conn.LocalAddr().String()
 }
 
-// noticing is a log that notes one message.
+// noticing is a log that records whether a given message was written.
 type noticing struct {
 	slog.Handler
 	message string
@@ -72,7 +72,7 @@ func TestAgentLeavesASilentDaemonOnceAnotherHasLostIt(t *testing.T) {
 	daemon := func(node string) net.Addr {
 		e := runnertest.Endpoint(t, ca, pki.Node(ca.Cluster(), cluster.NewNodeID()), pki.KindAgent)
 		s := runner.NewSessions(runner.SessionsConfig{
-			Store: p.store, Node: node, Timing: quick, Transfers: newWarehouse(), Patience: 100 * time.Millisecond,
+			Store: p.store, Node: node, Timing: quick, Transfers: newMemoryStore(), Patience: 100 * time.Millisecond,
 			Lost: func(doubted string) bool { asked.Add(1); return doubted == "first" && lost.Load() },
 		})
 		runner.Attach(e, s)
@@ -102,6 +102,6 @@ func TestAgentLeavesASilentDaemonOnceAnotherHasLostIt(t *testing.T) {
 	require.Eventually(t, at("second"), soon, 5*time.Millisecond)
 	require.True(t, left.Load(), "it did not wait for its connection to time out")
 	ex.let()
-	p.becomes(lease, "done")
+	p.awaitLeaseState(lease, "done")
 	require.Equal(t, 1, ex.starts(lease))
 }

@@ -1,4 +1,4 @@
-// An agent that takes nothing new: drained, stopping, or stuck.
+// These tests cover agents that are drained, shutting down or stalled.
 
 package runner_test
 
@@ -19,7 +19,7 @@ import (
 
 func releases(m runner.Message) *runner.Release { return m.Release }
 
-// TestDrain: a draining agent finishes what it runs and gives what it is offered back unstarted.
+// A draining agent finishes its running jobs, and releases new offers without starting them.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
@@ -40,7 +40,7 @@ func TestDrain(t *testing.T) {
 	require.Zero(t, ex.starts("l2"))
 }
 
-// graceful runs an agent that has a grace against a script.
+// graceful runs an agent with a shutdown grace period against a scripted daemon.
 func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent, shut context.CancelFunc, ended <-chan struct{}) {
 	t.Helper()
 	s := scripted{t: t, links: make(chan runner.Link, 1)}
@@ -61,8 +61,8 @@ func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent,
 	return l, a, cancel, over
 }
 
-// TestGrace: an agent that shall stop says so, finishes what it runs and reports
-// it; hurried, it gives it up at once.
+// An agent that is shutting down notifies its daemon, and then finishes and reports its jobs. After Hurry it releases
+// them at once.
 func TestGrace(t *testing.T) {
 	t.Parallel()
 	t.Run("the job ends", func(t *testing.T) {
@@ -95,11 +95,10 @@ func TestGrace(t *testing.T) {
 	})
 }
 
-// TestWorkIsShown: while its supervisor answers, an attempt's work counter
-// rises; when the supervisor stands still, so does the counter, whatever the beats say.
-func TestWorkIsShown(t *testing.T) {
+// An attempt's progress counter rises only while its supervisor responds, even though heartbeats continue.
+func TestProgressCounterStopsWhenTheSupervisorHangs(t *testing.T) {
 	t.Parallel()
-	c := carry(t, t.TempDir(), newWarehouse(), processes())
+	c := carry(t, t.TempDir(), newMemoryStore(), processes())
 	c.begin(shell("l1", "echo $PPID > pids; exec sleep 300"))
 	work := func() uint64 {
 		return hear(t, c.Link, func(m runner.Message) *runner.Progress {
@@ -116,7 +115,7 @@ func TestWorkIsShown(t *testing.T) {
 		b, err := os.ReadFile("/proc/" + strconv.Itoa(supervisor) + "/stat")
 		return err == nil && strings.Contains(string(b), ") T ")
 	}, soon, time.Millisecond)
-	for range 2 { // what it had answered before
+	for range 2 { // Skip the heartbeats that may include earlier progress.
 		work()
 	}
 	still := work()

@@ -1,4 +1,4 @@
-// Transfers and answers that meet the end of what they are about.
+// These tests cover transfers and responses that race with a completion, a shutdown or a panic.
 
 package runner_test
 
@@ -17,11 +17,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestNoOutputAfterTheCompletion: an output that meets the completion of its
-// lease waits for it, and is not kept once it has happened.
+// An upload that races with the completion of its lease waits for that transaction, and is then refused.
 func TestNoOutputAfterTheCompletion(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", func(j *runner.JobSpec) { j.Outputs = []runner.Output{{Name: "bin", Path: "out"}} })
 	completion, err := pgx.Connect(t.Context(), d.super.Config().ConnString())
@@ -43,9 +42,9 @@ func TestNoOutputAfterTheCompletion(t *testing.T) {
 	require.Zero(t, one[int](d.plane, `SELECT count(*)::int FROM forge.artifacts`))
 }
 
-// TestFollowerOfNothingIsCut: a daemon that stops while an attempt is still to
-// begin gives no answer; an empty one would say that the log is whole.
-func TestFollowerOfNothingIsCut(t *testing.T) {
+// A daemon that stops before the attempt has begun aborts the response. An empty response would mean that the log is
+// complete.
+func TestShutdownAbortsARequestForAPendingLog(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	run, _, err := runner.Submit(t.Context(), p.store, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
@@ -65,7 +64,7 @@ func TestFollowerOfNothingIsCut(t *testing.T) {
 	require.Zero(t, answer.Body.Len())
 }
 
-// stopping is the database of a daemon that stops once something was read.
+// stopping is a database that stops the daemon after a read.
 type stopping struct {
 	runner.Database
 	stop func()
@@ -76,8 +75,7 @@ func (s stopping) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return s.Database.Batch(ctx, fill)
 }
 
-// TestTransferThatPanicsLeaves: its place and its count are given back.
-func TestTransferThatPanicsLeaves(t *testing.T) {
+func TestPanickingTransferReleasesItsSlot(t *testing.T) {
 	t.Parallel()
 	s := runner.NewTransfers(runner.TransfersConfig{Store: panickingDatabase{}})
 	lease := "00000000-0000-4000-8000-000000000000"

@@ -1,4 +1,4 @@
-// Executors and the job supervisor: the public names of package executor.
+// This file re-exports the public names of the packages executor and supervisor.
 
 package runner
 

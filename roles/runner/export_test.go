@@ -1,4 +1,4 @@
-// Internals that the external tests use.
+// This file exposes internals to the external tests.
 
 package runner
 

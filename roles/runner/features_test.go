@@ -1,4 +1,4 @@
-// Secrets, outputs that are kept always and patterns, from the submission to the client.
+// These tests follow secrets, output patterns and outputs with `when: always` from the submission to the client.
 
 package runner_test
 
@@ -19,7 +19,7 @@ import (
 )
 
 // realAgent links an agent that runs processes.
-func (d *depot) realAgent(id, secrets string) {
+func (d *storeDaemon) realAgent(id, secrets string) {
 	a, err := runner.NewAgent(runner.AgentConfig{
 		Endpoints: []string{"d1"}, Dialer: d.net.Dialer(id), Dir: d.TempDir(), Slots: 4, Executor: processes(), Timing: quick, SecretsDir: secrets,
 		Resolve: func(context.Context, string) ([]string, error) { return nil, nil },
@@ -35,10 +35,10 @@ func (d *depot) realAgent(id, secrets string) {
 }
 
 // finish runs a job on agent a and returns its run's path, the job and its log.
-func (d *depot) finish(job runner.JobSpec) (path string, j runner.Job, log string) {
+func (d *storeDaemon) finish(job runner.JobSpec) (path string, j runner.Job, log string) {
 	job.Name = "job"
 	lease := d.lease("a", func(j *runner.JobSpec) { *j = job })
-	d.becomes(lease, "done")
+	d.awaitLeaseState(lease, "done")
 	require.Eventually(d, func() bool {
 		return one[bool](d.plane, `SELECT log_final FROM forge.leases WHERE id = $1::text::uuid`, lease)
 	}, soon, 5*time.Millisecond)
@@ -50,7 +50,7 @@ func (d *depot) finish(job runner.JobSpec) (path string, j runner.Job, log strin
 }
 
 // downloaded lists the files and links of all artifacts of a run.
-func (d *depot) downloaded(run string) (names []string) {
+func (d *storeDaemon) downloaded(run string) (names []string) {
 	var list runner.ArtifactListDocument
 	d.call("GET", run+"/artifacts", nil, &list)
 	for _, x := range list.Artifacts {
@@ -71,7 +71,7 @@ func (d *depot) downloaded(run string) (names []string) {
 
 func TestSecretsStayOnTheAgent(t *testing.T) {
 	t.Parallel()
-	d, secrets := newDepot(t), t.TempDir()
+	d, secrets := newStoreDaemon(t), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "TOKEN"), []byte("swordfish\r\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "OTHER"), []byte("unnamed"), 0o600))
 	d.realAgent("a", secrets)
@@ -92,7 +92,7 @@ func TestSecretsStayOnTheAgent(t *testing.T) {
 // Schedulers of every release lease a job only to agents that have all its stored labels.
 func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.speak("old", "d1")
 	d.realAgent("new", "")
 	d.realAgent("vault", t.TempDir())
@@ -116,7 +116,7 @@ func TestNewFieldsFitOnlyAgentsThatAdvertiseThem(t *testing.T) {
 func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.realAgent("a", "")
 	reports := []runner.Output{{Name: "absent", Path: "none", When: runner.Always}, {Name: "bin", Path: "bin"}, {Name: "report", Path: "report", When: runner.Always}}
 	at := func(path string) []runner.Output { return []runner.Output{{Name: "o", Path: path}} }
@@ -143,9 +143,9 @@ func TestOutputsArriveOrTheLogSaysWhyNot(t *testing.T) {
 	}
 }
 
-func TestExitStatusesAreTheShells(t *testing.T) {
+func TestExitStatusesFollowShellConventions(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.realAgent("a", "")
 	script := func(mode, argv0 string) []runner.Step {
 		return []runner.Step{{Run: "mkdir bin; echo exit 7 > bin/tool; chmod " + mode + " bin/tool"}, {Argv: []string{argv0}}}

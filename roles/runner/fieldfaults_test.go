@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind.
+// This test covers a race that has been reported in similar systems.
 
 package runner_test
 
@@ -14,7 +14,7 @@ import (
 
 // Two daemons take the same submission at the same moment. The database decides
 // which is the first; the other answers with the same run.
-func TestFieldFaultDoubleRun(t *testing.T) {
+func TestConcurrentDuplicateSubmissionsCreateOneRun(t *testing.T) {
 	t.Parallel()
 	t.Run("one key on two daemons", func(t *testing.T) {
 		p := newPlane(t)

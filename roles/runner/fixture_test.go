@@ -1,4 +1,5 @@
-// The fixture of these tests: a real database, leases made by raw fenced SQL, daemons and agents linked in memory.
+// This file has the tests' fixture: a real database, leases that fenced SQL creates directly, and daemons and agents
+// that are connected in memory.
 
 package runner_test
 
@@ -45,20 +46,21 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// What this test binary does instead of testing when it is its only argument.
+// These arguments make the test binary act as another process instead of running tests.
 const (
 	supervise = "supervise"
-	execute   = "execute" // and a directory: run the script in it as a task, whose lease lasts 2 s
+	execute   = "execute" // runs the script in the given directory as a task with a short lease
 )
 
-// processes execute tasks below this test binary. By default the race detector would sleep a second at each exit.
+// processes returns an executor that uses this test binary as its supervisor. It turns off the race detector's sleep of
+// one second at each exit.
 func processes() runner.Process {
 	return runner.Process{Supervisor: []string{"env", "GORACE=atexit_sleep_ms=0", os.Args[0], supervise}, Grace: 100 * time.Millisecond}
 }
 
 const soon = 30 * time.Second
 
-// quick keeps the protocol's shape at a fifth of its times and less.
+// quick shortens the protocol's timers to a fifth or less.
 var quick = runner.Timing{
 	LeaseTTL: 20 * time.Second, Heartbeat: 100 * time.Millisecond, Margin: time.Second,
 	Retry: 100 * time.Millisecond, Poll: 10 * time.Millisecond, Claim: 200 * time.Millisecond, Blind: 300 * time.Millisecond,
@@ -133,7 +135,7 @@ func (p *plane) lease(agent string, change func(*runner.JobSpec)) string {
 	return one[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1`, run)
 }
 
-// daemon starts one under an address, which is its node id too.
+// daemon starts a daemon, with addr as both its address and its node ID.
 func (p *plane) daemon(addr string) *runner.Sessions { return p.daemonOver(addr, p.store) }
 
 func (p *plane) daemonOver(addr string, db runner.Database) *runner.Sessions {
@@ -142,11 +144,11 @@ func (p *plane) daemonOver(addr string, db runner.Database) *runner.Sessions {
 	return s
 }
 
-// running is an agent that runs.
+// running is an agent that the test has started.
 type running struct {
 	*runner.Agent
 	dir   string
-	stop  func() // gracefully
+	stop  func() // shuts the agent down gracefully
 	ended <-chan struct{}
 }
 
@@ -173,8 +175,8 @@ func (p *plane) agent(id, dir string, ex runner.Executor, endpoints ...string) *
 	return r
 }
 
-// becomes waits for a lease's state.
-func (p *plane) becomes(lease, state string) {
+// awaitLeaseState waits for a lease's state.
+func (p *plane) awaitLeaseState(lease, state string) {
 	p.Helper()
 	require.Eventually(p, func() bool {
 		return one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, lease) == state
@@ -188,7 +190,7 @@ func (p *plane) accepted(lease string) {
 	}, soon, 5*time.Millisecond)
 }
 
-// entries reads an agent's own log.
+// entries returns the entries of one kind from an agent's journal.
 func entries(t testing.TB, dir string, what runner.EntryKind) []runner.Entry {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, runner.StartsFile))
@@ -207,7 +209,7 @@ func entries(t testing.TB, dir string, what runner.EntryKind) []runner.Entry {
 	return all
 }
 
-// gate is an executor whose tasks wait until they are let go.
+// gate is an executor whose tasks block until the test releases them.
 type gate struct {
 	mu      sync.Mutex
 	started map[string]int
@@ -230,7 +232,7 @@ func (g *gate) Run(ctx context.Context, t runner.Task, out io.Writer) runner.Exi
 	}
 }
 
-// let lets go every task that waits; shut makes later ones wait again.
+// let releases all blocked tasks. shut makes later tasks block again.
 func (g *gate) let() { close(g.open) }
 
 func (g *gate) shut() {

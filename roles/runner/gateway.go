@@ -1,4 +1,4 @@
-// The daemon's side of agent sessions and transfers: the public names of package gateway.
+// This file re-exports the public names of package gateway, the daemon's side of agent sessions and transfers.
 
 package runner
 

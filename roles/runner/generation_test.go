@@ -1,4 +1,4 @@
-// What an agent accepted under an older generation, once a new one gives orders.
+// This test covers a lease that an agent accepted before the cluster's generation changed.
 
 package runner_test
 
@@ -11,9 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestOlderGenerationIsNotStarted: a lease that was accepted before a disaster
-// recovery is not started after it, though leave to start it was on its way; under
-// an order of the new generation it is.
+// A lease that was accepted before a disaster recovery is not started afterwards, even if its Start was in flight. It
+// starts once the new generation offers it again.
 func TestOlderGenerationIsNotStarted(t *testing.T) {
 	t.Parallel()
 	ex := newGate()

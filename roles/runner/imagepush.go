@@ -1,4 +1,5 @@
-// The agent's registry on loopback, for a program that takes one image from the runtime on its own machine.
+// This file exposes the agent's loopback registry, so that a program can receive an image from the local container
+// runtime.
 
 package runner
 

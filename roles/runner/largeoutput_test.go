@@ -1,4 +1,4 @@
-// Outputs that take a daemon long to store once it has all of their bytes, in virtual time.
+// This test covers, in virtual time, outputs that a daemon is slow to store after it has received them.
 
 package runner_test
 
@@ -17,12 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestLargeOutputHasTimeToBeStored: a daemon begins to store a large output only
-// when it has all of it. One that takes longer than a small output is given, and
-// no longer than this size is, gets it once; one that hangs is left all the same.
+// A daemon stores a large output only after receiving all of it, so the agent's timeout grows with the size. A slow
+// daemon gets the output once, and a hung one still times out.
 func TestLargeOutputHasTimeToBeStored(t *testing.T) {
 	t.Parallel()
-	content := make([]byte, 16<<20) // does not shrink when it is packed
+	content := make([]byte, 16<<20) // The content must be incompressible.
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	for name, c := range map[string]struct {
 		slow []time.Duration
@@ -33,7 +32,7 @@ func TestLargeOutputHasTimeToBeStored(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWarehouse()
+				w := newMemoryStore()
 				w.slow = c.slow
 				o := order("l1", 1, 1)
 				o.Outputs, o.Timeout = []runner.Output{{Name: "x", Path: "x"}}, time.Minute

@@ -1,4 +1,4 @@
-// Which Raft leader this daemon has just lost, for the agents that ask about theirs.
+// This file tracks which Raft leader this daemon has just lost, to answer agents whose own daemon has gone silent.
 
 package runner
 
@@ -24,12 +24,12 @@ type leaders struct {
 	leaderless   time.Time // since when no leader is known; zero while one is
 }
 
-// follow notes every change of the leader until ctx ends.
+// follow notes every change of the leader until ctx is done.
 func (l *leaders) follow(ctx context.Context) {
 	changes, stop := l.backend.Changes()
 	defer stop()
 	for {
-		l.look()
+		l.refresh()
 		select {
 		case <-changes:
 		case <-ctx.Done():
@@ -38,15 +38,15 @@ func (l *leaders) follow(ctx context.Context) {
 	}
 }
 
-// look returns the leader that is lost at the moment, if any.
-func (l *leaders) look() (lost fsm.NodeID) {
+// refresh reads the current leader, and returns the recently lost one, if any.
+func (l *leaders) refresh() (lost fsm.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.note(l.backend.View().KnownLeader, time.Now())
+	return l.observe(l.backend.View().KnownLeader, time.Now())
 }
 
-// note is look for the leader that is known at a time.
-func (l *leaders) note(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
+// observe records the leader at a given time, and returns the recently lost one, if any.
+func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 	if leader.IsZero() {
 		if l.leaderless.IsZero() {
 			l.leaderless = now
@@ -69,6 +69,6 @@ func (l *leaders) note(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 
 // lost reports whether node has led until a moment ago.
 func (l *leaders) lost(node string) bool {
-	lost := l.look()
+	lost := l.refresh()
 	return !lost.IsZero() && lost.String() == node
 }

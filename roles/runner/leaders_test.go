@@ -1,4 +1,4 @@
-// For how long a daemon tells agents that it has lost a leader.
+// This test checks for how long a daemon reports a leader as lost.
 
 package runner
 
@@ -24,6 +24,6 @@ func TestLeaderCountsAsLostOnlyBriefly(t *testing.T) {
 		{time.Hour, a, none}, {time.Hour, none, a}, {time.Second, b, a}, {lostFor, b, none},
 	} {
 		now = now.Add(step.after)
-		require.Equal(t, step.lost, l.note(step.leader, now), "step %d", i)
+		require.Equal(t, step.lost, l.observe(step.leader, now), "step %d", i)
 	}
 }

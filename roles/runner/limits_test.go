@@ -1,4 +1,4 @@
-// Tasks that take too much of their machine.
+// These tests cover the resource limits of tasks.
 
 package runner_test
 
@@ -15,8 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestLimits: a task that takes too much of its machine is killed whole and
-// says why; its neighbour runs on.
+// A task that exceeds a limit is killed with all its processes, and reports the reason. Another task keeps running.
 func TestLimits(t *testing.T) {
 	neighbour := task(t, `echo $$ > pids; exec sleep 300`)
 	end, exits := started(t, processes(), neighbour)
@@ -55,12 +54,11 @@ func TestLimits(t *testing.T) {
 	exitSoon(t, exits)
 }
 
-// TestHostileJobHarmsItself: a fork bomb and a flood fail or end by themselves,
-// while the agent serves the job beside them.
-func TestHostileJobHarmsItself(t *testing.T) {
+// A fork bomb and a flood affect only their own jobs, while the agent keeps serving another one.
+func TestHostileJobDoesNotAffectOtherJobs(t *testing.T) {
 	ex := processes()
 	ex.Limits = runner.Limits{Processes: 64}
-	w := newWarehouse()
+	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, ex)
 	c.begin(shell("bomb", `bomb() { bomb | bomb & }; bomb; sleep 300`))
 	c.begin(shell("beside", `sleep 0.3; echo done`))
@@ -73,16 +71,15 @@ func TestHostileJobHarmsItself(t *testing.T) {
 	require.Equal(t, runner.Failed, ended["bomb"].Outcome)
 	require.Contains(t, ended["bomb"].Reason, "killed: more than 64 processes")
 	require.Equal(t, runner.Succeeded, ended["beside"].Outcome, ended["beside"].Reason)
-	require.Equal(t, "done\n", w.theLog(t, "beside"))
+	require.Equal(t, "done\n", w.awaitFinalLog(t, "beside"))
 }
 
-// TestPriorityIsKeptFromJobs: the supervisor comes before what it watches, and passes
-// none of that on: a job has the priority that the agent was started with.
-func TestPriorityIsKeptFromJobs(t *testing.T) {
+// The supervisor has a higher priority than its job, which runs at the agent's original priority.
+func TestJobsDoNotInheritTheSupervisorsPriority(t *testing.T) {
 	t.Parallel()
 	own, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
 	require.NoError(t, err)
-	own = 20 - own // the system call counts from the other end
+	own = 20 - own // The system call returns 20 minus the nice value.
 	for _, more := range []int{0, 5} {
 		var out bytes.Buffer
 		ex := processes()

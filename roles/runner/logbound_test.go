@@ -1,4 +1,4 @@
-// The bound of a stored log against an agent that does not keep it.
+// This test checks that the daemon enforces the size limit of a log, even if the agent does not.
 
 package runner_test
 
@@ -11,11 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestLogIsBounded: a daemon stores a log to its limit, which is what honest
-// agents keep and their last line, and refuses the next byte for good.
+// The daemon stores as much as a correct agent sends, including its truncation notice, and permanently refuses the next
+// byte.
 func TestLogIsBounded(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	d.speak("a", "d1")
 	lease := d.lease("a", nil)
 	d.exec(`UPDATE forge.leases SET log_bytes = $2 WHERE id = $1::text::uuid`, lease, runner.MaxLog-10)

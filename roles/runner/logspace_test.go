@@ -1,4 +1,4 @@
-// What all logs of an agent take of its disk together, while no daemon can store them; in virtual time.
+// This test covers, in virtual time, the disk quota of an agent's logs while no daemon can store them.
 
 package runner_test
 
@@ -25,7 +25,7 @@ var writer = runner.ExecutorFunc(func(_ context.Context, _ runner.Task, out io.W
 	return exit(0)
 })
 
-// wrote runs such a task to its end.
+// wrote runs a task of writer to completion.
 func wrote(c *carried, lease string) {
 	c.Helper()
 	c.begin(order(lease, 1, 1))
@@ -55,9 +55,8 @@ func spooled(t *testing.T, dir string) (bytes int64) {
 	return bytes
 }
 
-// TestLogsShareTheirSpace: logs that cannot be stored take no more of the disk
-// than all of them may, also over a restart and with what an earlier process has
-// left; what is dropped is told in its place, and what is stored makes room again.
+// Unsent logs stay within their shared quota, including those from before a restart. A notice replaces dropped output,
+// and storing a log frees its space.
 func TestLogsShareTheirSpace(t *testing.T) {
 	const most = 1_000_000
 	ends := func(n int, why string) string {
@@ -66,7 +65,7 @@ func TestLogsShareTheirSpace(t *testing.T) {
 	full := fmt.Sprintf("the logs that the agent holds are limited to %d bytes together", most)
 	bound := func(cfg *runner.AgentConfig) { cfg.LogSpace = most }
 	synctest.Test(t, func(t *testing.T) {
-		w, dir := newWarehouse(), t.TempDir()
+		w, dir := newMemoryStore(), t.TempDir()
 		w.setDown(true)
 		c := carry(t, dir, w, writer, bound)
 		wrote(c, "l1")
@@ -77,17 +76,17 @@ func TestLogsShareTheirSpace(t *testing.T) {
 		require.LessOrEqual(t, spooled(t, dir), int64(most+1000))
 		w.setDown(false)
 		for lease, want := range map[string]string{"l1": strings.Repeat("x", 600_000), "l2": ends(400_000, full), "l3": ends(0, full)} {
-			require.True(t, w.theLog(t, lease) == want, "the log of %s", lease)
+			require.True(t, w.awaitFinalLog(t, lease) == want, "the log of %s", lease)
 		}
 		synctest.Wait()
 		require.Zero(t, spooled(t, dir))
 		wrote(c, "l4")
-		require.Len(t, w.theLog(t, "l4"), 600_000, "those that are stored made room")
+		require.Len(t, w.awaitFinalLog(t, "l4"), 600_000, "those that are stored made room")
 		c.stop()
 	})
 	t.Run("left by another configuration", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w, dir := newWarehouse(), t.TempDir()
+			w, dir := newMemoryStore(), t.TempDir()
 			w.setDown(true)
 			c := carry(t, dir, w, writer)
 			wrote(c, "l1")
@@ -96,7 +95,7 @@ func TestLogsShareTheirSpace(t *testing.T) {
 			c.stop()
 			w.setDown(false)
 			c = carry(t, dir, w, writer, bound)
-			logs := []string{w.theLog(t, "l1"), w.theLog(t, "l2")}
+			logs := []string{w.awaitFinalLog(t, "l1"), w.awaitFinalLog(t, "l2")}
 			require.ElementsMatch(t, []int{600_000, len(ends(400_000, full))}, []int{len(logs[0]), len(logs[1])})
 			require.Contains(t, logs, ends(400_000, full))
 			c.stop()
@@ -104,7 +103,7 @@ func TestLogsShareTheirSpace(t *testing.T) {
 	})
 	t.Run("a disk with little left", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w, dir := newWarehouse(), t.TempDir()
+			w, dir := newMemoryStore(), t.TempDir()
 			w.setDown(true)
 			c := carry(t, dir, w, writer)
 			wrote(c, "l1")
@@ -113,8 +112,8 @@ func TestLogsShareTheirSpace(t *testing.T) {
 			c = carry(t, dir, w, writer, func(cfg *runner.AgentConfig) { cfg.DiskFree = 1 << 60 })
 			wrote(c, "l2")
 			low := "fewer than %d bytes are free on the agent's disk"
-			require.Equal(t, ends(0, fmt.Sprintf(low, 1<<56)), w.theLog(t, "l1"))
-			require.Equal(t, fmt.Sprintf("\n== output is missing here: "+low+"\n", 1<<59), w.theLog(t, "l2"), "600 writes, one line")
+			require.Equal(t, ends(0, fmt.Sprintf(low, 1<<56)), w.awaitFinalLog(t, "l1"))
+			require.Equal(t, fmt.Sprintf("\n== output is missing here: "+low+"\n", 1<<59), w.awaitFinalLog(t, "l2"), "600 writes, one line")
 			c.stop()
 		})
 	})

@@ -1,4 +1,4 @@
-// Run specifications and documents: the public names of package model.
+// This file re-exports the run specifications and documents of package model.
 
 package runner
 

@@ -1,4 +1,4 @@
-// The agent's session under rapid: links that come and go, orders that are doubled, late and of old epochs, restarts of the process.
+// This property test subjects an agent to broken links, restarts, and duplicate, late and stale offers.
 
 package runner_test
 
@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// peer is the one daemon of the machine: it welcomes, answers heartbeats and keeps what it hears.
+// peer is the simulated daemon. It answers hellos and heartbeats, and records the messages that it receives.
 type peer struct {
 	mu     sync.Mutex
 	up     bool
@@ -86,7 +86,7 @@ func (p *peer) serve(l runner.Link) {
 	}
 }
 
-// say sends one message if there is a link; what was heard since is what it made the agent say.
+// say sends one message if the agent is connected. The messages recorded afterwards are the agent's response.
 func (p *peer) say(m runner.Message) (sent bool) {
 	var l runner.Link
 	p.locked(func() { l, p.heard = p.link, nil })
@@ -105,7 +105,7 @@ func (p *peer) cut() {
 	})
 }
 
-// bench executes in process and counts every start of every agent process.
+// bench is an in-process executor that counts starts across the agent's restarts.
 type bench struct {
 	mu      sync.Mutex
 	starts  map[string]int
@@ -146,13 +146,13 @@ func (b *bench) finish(lease string) {
 	b.running[lease] = make(chan struct{}) // until Run has returned
 }
 
-// offered is what the machine knows of a lease.
+// offered is the model's state of a lease.
 type offered struct {
-	generation int  // of the newest order for it that was accepted before its start
+	generation int  // the generation of the newest offer that was accepted before the start
 	granted    bool // a Start was sent for it
 }
 
-// session is the machine.
+// session is the state machine that rapid drives.
 type session struct {
 	dir   string
 	peer  *peer
@@ -161,8 +161,8 @@ type session struct {
 
 	leases           []string
 	known            map[string]*offered
-	waiting          map[string]bool // accepted over the link that is up, and not told to start or not to
-	generation, mark int             // the highest order that the agent was offered
+	waiting          map[string]bool // leases accepted on the current link that have not had a Start yet
+	generation, mark int             // the highest generation and epoch that the agent was offered
 	done             map[string]int
 }
 
@@ -183,13 +183,13 @@ func (s *session) begin(t *rapid.T) {
 	s.stop = func() {
 		cancel()
 		if err := <-ended; err != nil {
-			panic(err) // the directory is the test's own
+			panic(err) // Nothing else uses the directory.
 		}
 	}
 	synctest.Wait()
 }
 
-// offer sends an order and requires that an older one is refused, and no other.
+// offer sends an offer, and asserts that the agent refuses it exactly if it is stale.
 func (s *session) offer(t *rapid.T, lease string, generation, epoch int) {
 	if !s.peer.say(runner.Message{Offer: order(lease, generation, epoch)}) {
 		return
@@ -235,10 +235,11 @@ func (s *session) check(t *rapid.T) {
 	require.LessOrEqual(t, s.bench.most, slots)
 }
 
-// TestAgentSession: a lease is started once at most, whatever is repeated, lost or
-// restarted; no order below the highest that was seen is obeyed; nothing runs that
-// the database no longer gives to the agent; every result is told until it is taken,
-// and every acceptance until it is answered.
+// TestAgentSession checks these properties, whatever is repeated, lost or restarted:
+//   - A lease starts at most once.
+//   - An offer below the highest epoch seen is refused.
+//   - A lease that the agent no longer owns does not run.
+//   - Every result and every acceptance is repeated until it is answered.
 func TestAgentSession(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
@@ -248,7 +249,7 @@ func TestAgentSession(t *testing.T) {
 	t.Log(done)
 }
 
-// noDeadline hides what may not be asked for in a bubble.
+// noDeadline hides the Deadline method, which must not be called in a synctest bubble.
 type noDeadline struct{ rapid.TB }
 
 func sessionMachine(t *rapid.T, done map[string]int) {
@@ -265,7 +266,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		s.peer.serves.Wait()
 		_ = os.RemoveAll(dir)
 	})
-	some := func(t *rapid.T, do func(lease string)) { // nothing while there is none
+	some := func(t *rapid.T, do func(lease string)) { // It does nothing while there is no lease.
 		if len(s.leases) > 0 {
 			do(s.leases[rapid.IntRange(0, len(s.leases)-1).Draw(t, "lease")])
 		}
@@ -308,7 +309,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		"the database gives it to nobody any more": func(t *rapid.T) {
 			running(t, func(lease string) {
 				s.peer.locked(func() { s.peer.gone[lease] = true })
-				<-time.After(20 * time.Second) // a heartbeat, a new link, or its deadline
+				<-time.After(20 * time.Second) // Wait for a heartbeat, a reconnect or the lease's deadline.
 				require.False(t, s.bench.has(lease), "%s runs on", lease)
 				done["lost"]++
 			})
@@ -361,7 +362,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		"": s.check,
 	})
 
-	// In the end, with a link and everybody's answers, nothing stays untold.
+	// Once the daemon is reachable and answers everything, no report may remain unsent.
 	s.peer.locked(func() { s.peer.up = true })
 	<-time.After(6 * time.Second)
 	for _, lease := range s.leases {

@@ -1,4 +1,4 @@
-// The daemon module: the routes of runs and agents, and the agents' sessions.
+// This file assembles the daemon module from the routes of runs and agents, and the agents' sessions.
 
 package runner
 
@@ -17,13 +17,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// beatsPerLease is how many heartbeats fit into a lease, as by default.
+// beatsPerLease is the number of heartbeats in one lease TTL. It matches the default timing.
 const beatsPerLease = 6
 
-// ModuleConfig is what the module uses besides its host.
+// ModuleConfig holds the module's settings and its dependencies other than the host.
 type ModuleConfig struct {
 	Admit    Admit         // nil admits every run
-	LeaseTTL time.Duration // the scheduler's; 0 is the default
+	LeaseTTL time.Duration // LeaseTTL must match the scheduler's. Zero selects the default.
 	// Patience is how long a follower waits for a silent leader; with 0, agents leave a dead daemon only when their connection times out.
 	Patience time.Duration
 	// Secrets returns the stored secrets of an agent's lease; nil refuses them.
@@ -52,7 +52,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		if err != nil {
 			return module.Module{}, nil, err
 		}
-		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // an embedder's own store; everything else works with it
+		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // An embedder's own store may support everything but images.
 			host.Logger.Warn("jobs cannot push images", "err", err)
 		}
 		transfers := NewTransfers(TransfersConfig{

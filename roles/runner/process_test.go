@@ -1,4 +1,4 @@
-// Tasks as real processes: their steps, their files, their end, and what they leave behind.
+// These tests run tasks as real processes, and check their steps, open files, termination and cleanup.
 
 package runner_test
 
@@ -46,7 +46,7 @@ func pids(t *testing.T, dir string, n int) []int {
 	return all
 }
 
-// ended reports whether a process is gone; a zombie that nobody reaps here is.
+// ended reports whether a process has exited. A zombie counts as exited.
 func ended(pid int) bool {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	return err != nil || strings.Contains(string(b), ") Z ")
@@ -81,7 +81,7 @@ func TestProcessExit(t *testing.T) {
 	require.ErrorContains(t, runner.Process{}.Run(t.Context(), missing, &out).Err, "no supervisor")
 }
 
-// TestNoInheritedFiles: a step has its three standard files and nothing else,
+// A step has its three standard files and nothing else,
 // also when the agent itself was given some.
 func TestNoInheritedFiles(t *testing.T) {
 	r, w, err := os.Pipe()
@@ -97,7 +97,7 @@ func TestNoInheritedFiles(t *testing.T) {
 	require.Equal(t, "0\n1\n2\n/dev/null\n", out.String())
 }
 
-// TestSteps run in order in one place; the first that fails ends the task.
+// Steps run in order in one directory, and the first failure stops the task.
 func TestSteps(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
@@ -113,7 +113,7 @@ func TestSteps(t *testing.T) {
 	gone(t, pids(t, tk.Dir, 1)[0])
 }
 
-// started runs a task and returns how to end it.
+// started starts a task, and returns a function that cancels it.
 func started(t *testing.T, p runner.Process, tk runner.Task) (end func(error), exits <-chan runner.Exit) {
 	t.Helper()
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -135,7 +135,7 @@ func exitSoon(t *testing.T, exits <-chan runner.Exit) runner.Exit {
 	}
 }
 
-// TestTreeIsKilled: whatever a task does to get away, nothing of it is left when Run returns.
+// No process of a task is left when Run returns, however it tries to escape.
 func TestTreeIsKilled(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
@@ -157,8 +157,7 @@ func TestTreeIsKilled(t *testing.T) {
 	}
 }
 
-// TestLeftoversAreKilled: what a task leaves behind ends with it, wherever it
-// went, and does not hold up its end.
+// A task's background processes are killed when it exits, and do not delay its result.
 func TestLeftoversAreKilled(t *testing.T) {
 	t.Parallel()
 	tk := task(t, `sleep 300 & echo $! > pids; (setsid sh -c '(setsid sleep 300 & echo $! >> pids)'); until [ $(wc -l < pids) = 2 ]; do sleep 0.01; done; echo over`)
@@ -171,8 +170,8 @@ func TestLeftoversAreKilled(t *testing.T) {
 	}
 }
 
-// TestProcessMayEndByItself: SIGTERM comes first, and a task that handles the signal ends in its own way.
-func TestProcessMayEndByItself(t *testing.T) {
+// A task gets SIGTERM first, so that it can exit gracefully.
+func TestTaskCanHandleSIGTERM(t *testing.T) {
 	t.Parallel()
 	tk := task(t, `trap 'echo bye; exit 5' TERM; echo $$ > pids; while :; do sleep 0.01; done`)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -187,12 +186,11 @@ func TestProcessMayEndByItself(t *testing.T) {
 	require.Contains(t, out.String(), "bye\n") // the shell may also say that its sleep was terminated
 }
 
-// uniqueLease is no other task's on this machine: what is left of a task whose
-// supervisor was killed is found by its lease.
+// uniqueLease returns a lease ID that no other task on this machine has, because orphaned processes are found and
+// killed by that ID.
 func uniqueLease(tk runner.Task) string { return "attacked-" + filepath.Base(filepath.Dir(tk.Dir)) }
 
-// TestSupervisorIsAttacked: a job that kills or stops its own supervisor gains nothing.
-func TestSupervisorIsAttacked(t *testing.T) {
+func TestJobCannotEscapeByKillingOrStoppingItsSupervisor(t *testing.T) {
 	t.Run("killed", func(t *testing.T) {
 		tk := task(t, `setsid sleep 300 & echo $! > pids; kill -9 $PPID; sleep 300`)
 		tk.Lease = uniqueLease(tk)
@@ -212,7 +210,7 @@ func TestSupervisorIsAttacked(t *testing.T) {
 	})
 }
 
-// next is the script of a second step; the steps have names if there is one.
+// next names the script of an optional second step. With that step, both steps have names.
 const next = "next"
 
 // agentProcess plays an agent in a process of its own: it runs a task, of one step or
@@ -229,7 +227,7 @@ func agentProcess(t *testing.T, script string, second ...string) (*exec.Cmd, str
 	return agent, dir
 }
 
-// playAgent is the other side of agentProcess.
+// playAgent is the main function of the process that agentProcess starts.
 func playAgent(dir string) {
 	steps := []runner.Step{{Argv: []string{"sh", "script"}}}
 	if _, err := os.Stat(filepath.Join(dir, next)); err == nil {
@@ -258,7 +256,7 @@ func TestTreeDiesWithItsAgent(t *testing.T) {
 	}
 }
 
-// TestTreeDiesAtItsDeadline stops the agent: its task must not outlive the lease all the same.
+// A task must not outlive its lease, even while its agent is suspended.
 func TestTreeDiesAtItsDeadline(t *testing.T) {
 	t.Parallel()
 	agent, dir := agentProcess(t, escapes)
@@ -271,8 +269,8 @@ func TestTreeDiesAtItsDeadline(t *testing.T) {
 	require.NoError(t, agent.Wait(), "it sees that its task has ended")
 }
 
-// TestDeadlineHoldsBetweenSteps: nobody reads what the task writes while its agent is
-// stopped, so the line that names the next step cannot be written; the lease ends all the same.
+// While the agent is suspended, the output pipe fills up, so writing the next step's heading blocks. The task must
+// still be killed at its deadline.
 func TestDeadlineHoldsBetweenSteps(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()
@@ -300,6 +298,6 @@ func blocked(t *testing.T, pid int) {
 		if asleep++; err != nil || !strings.Contains(string(b), ") S ") {
 			asleep = 0
 		}
-		return asleep > 20 // while somebody reads it sleeps for moments only
+		return asleep > 20 // While the pipe has a reader, the process sleeps only briefly.
 	}, soon, 5*time.Millisecond)
 }

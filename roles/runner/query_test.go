@@ -1,4 +1,4 @@
-// Reading a run: an answer has its bound whatever the run's jobs wrote.
+// This test checks that the size of a run's document is limited, however much its jobs wrote.
 
 package runner_test
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestTailsAreBounded: of many full tails those of failed attempts come first, then the newest.
+// When the output tails exceed the limit, those of failed attempts are kept first, and then the newest.
 func TestTailsAreBounded(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

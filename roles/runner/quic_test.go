@@ -1,4 +1,4 @@
-// Agents and daemons over the real transport.
+// This test connects agents and daemons over real QUIC.
 
 package runner_test
 
@@ -37,7 +37,7 @@ func TestAgentOverQUIC(t *testing.T) {
 	p := newPlane(t)
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)
-	w := newWarehouse()
+	w := newMemoryStore()
 	first, second := p.served(ca, w), p.served(ca, w)
 	dials := runnertest.Endpoint(t, ca, pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: "builder-1"}, "")
 	ex := newGate()
@@ -61,9 +61,9 @@ func TestAgentOverQUIC(t *testing.T) {
 	require.NoError(t, first.Close())
 	require.Eventually(t, at(second), soon, 5*time.Millisecond)
 	ex.let()
-	p.becomes(lease, "done")
+	p.awaitLeaseState(lease, "done")
 	require.Equal(t, 1, ex.starts(lease))
-	require.Equal(t, "done\n", w.theLog(t, lease), "on a stream of its own")
+	require.Equal(t, "done\n", w.awaitFinalLog(t, lease), "on a stream of its own")
 
 	// A graceful stop gives a running lease up at once.
 	ex.shut()

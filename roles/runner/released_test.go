@@ -1,4 +1,4 @@
-// A lease that its agent gave up, and that nobody has ended yet.
+// This test covers a lease that its agent has released, and that the scheduler has not expired yet.
 
 package runner_test
 
@@ -10,16 +10,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestReleasedIsNotOfferedAgain: a lease that its agent gave up is active until a
-// scheduler ends it. The agent does not know it any more when it links again, and
-// must not be offered it: its attempt has been started once.
-func TestReleasedIsNotOfferedAgain(t *testing.T) {
+// A released lease stays active until the scheduler expires it. The agent no longer lists it when it reconnects, but
+// must not be offered it again, because its attempt has already run.
+func TestReleasedLeaseIsNotOfferedAgain(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")
 	first := p.speak("a", "d1")
 	lost, given := p.lease("a", nil), p.lease("a", nil)
-	require.True(t, first.accept(lost)) // whose Start the agent never heard
+	require.True(t, first.accept(lost)) // The agent never receives this lease's Start.
 	require.True(t, first.accept(given))
 	first.say(runner.Message{Release: &runner.Release{Lease: given, Reason: "its time is over", Started: true}})
 	require.True(t, completed(first, given))

@@ -1,4 +1,4 @@
-// An agent that links anew while what it said by the link before is still being written down.
+// This test covers an agent that reconnects while a message from its previous link is still being committed.
 
 package runner_test
 
@@ -12,9 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// TestAcceptanceDuringRelinkIsOfferedAgain: the acceptance of a lease commits after
-// its agent has begun to register elsewhere. Its Start goes to a link that is no more,
-// so the lease is offered again by the new one, at once and not when its time is over.
+// An acceptance commits after the agent has begun to register with another daemon, so its Start goes to a closed link.
+// The new link must offer the lease again at once, instead of letting it expire.
 func TestAcceptanceDuringRelinkIsOfferedAgain(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -35,7 +34,7 @@ CREATE TRIGGER hold BEFORE UPDATE ON forge.dispatch FOR EACH ROW WHEN (OLD.state
 	link, err := p.net.Dialer("a").Dial(t.Context(), "d2")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = link.Close() })
-	second := &spoken{plane: p, Link: link, id: "a"}
+	second := &scriptedAgent{plane: p, Link: link, id: "a"}
 	second.say(runner.Message{Hello: &runner.Hello{Protocol: runner.ProtocolVersion, Session: "s-a", Slots: 100}})
 	require.Eventually(t, func() bool {
 		return one[bool](p, `SELECT (SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock') > 1

@@ -1,4 +1,5 @@
-// Idempotency over HTTP: a submission that is repeated gets its first answer, whoever else uses the key and whatever changed since.
+// These tests check that a repeated submission gets its original response, even if another caller uses the same key or
+// the state has changed.
 
 package runner_test
 
@@ -21,22 +22,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// desk is the routes of runs, asked by callers of different names.
-type desk struct {
+// runsClient calls the routes of runs as different callers.
+type runsClient struct {
 	*plane
 	mux *http.ServeMux
 }
 
-func newDesk(p *plane, cfg runner.APIConfig) desk {
+func newRunsClient(p *plane, cfg runner.APIConfig) runsClient {
 	cfg.Store = p.store
-	d := desk{plane: p, mux: http.NewServeMux()}
+	d := runsClient{plane: p, mux: http.NewServeMux()}
 	for _, r := range runner.NewAPI(cfg).Routes() {
 		d.mux.Handle(r.Method+" "+r.Pattern, r.Handler)
 	}
 	return d
 }
 
-func (d desk) submit(caller, key, spec string) (status int, run string, answer *httptest.ResponseRecorder) {
+func (d runsClient) submit(caller, key, spec string) (status int, run string, answer *httptest.ResponseRecorder) {
 	d.Helper()
 	r := httptest.NewRequestWithContext(d.Context(), http.MethodPost, "/v1/runs", strings.NewReader(spec))
 	r.Header.Set(runner.IdempotencyHeader, key)
@@ -50,11 +51,11 @@ func (d desk) submit(caller, key, spec string) (status int, run string, answer *
 	return w.Code, doc.ID, w
 }
 
-// TestReplayAtAFullQueue: what was accepted is answered as before when there is
-// room for nothing new; a new run and a changed one are refused, each for its own reason.
+// At a full queue, a repeated submission gets its original response. A new run and a changed one are refused with
+// different errors.
 func TestReplayAtAFullQueue(t *testing.T) {
 	t.Parallel()
-	d := newDesk(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
+	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]},{"name":"b","argv":["x"]}]}`
 	status, first, _ := d.submit("ann", "k", spec)
 	require.Equal(t, http.StatusCreated, status)
@@ -74,11 +75,10 @@ func TestReplayAtAFullQueue(t *testing.T) {
 	require.Equal(t, 1, one[int](d.plane, `SELECT count(*) FROM forge.runs`))
 }
 
-// TestKeysOfCallers never meet: the same key of another caller is another run,
-// and tells nothing of the first one's.
-func TestKeysOfCallers(t *testing.T) {
+// The same key from another caller creates another run, and reveals nothing about the first.
+func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 	t.Parallel()
-	d := newDesk(newPlane(t), runner.APIConfig{})
+	d := newRunsClient(newPlane(t), runner.APIConfig{})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]}]}`
 	status, ann, _ := d.submit("ann", "k", spec)
 	require.Equal(t, http.StatusCreated, status)
@@ -94,16 +94,15 @@ func TestKeysOfCallers(t *testing.T) {
 	require.NotContains(t, []string{ann, bob}, cy)
 }
 
-// TestOldSource: a run may name a source that was uploaded long ago. It is
-// stored anew first, so that no collection takes it from under the run; and the
-// replay of a run needs its source no more.
-func TestOldSource(t *testing.T) {
+// A source that was uploaded long ago is stored again at submission, so that garbage collection spares it. A repeated
+// submission no longer needs the source.
+func TestSubmissionProtectsAnOldSourceFromCollection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	blobs, err := artifact.Open(t.Context(), "file://"+dir, cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, blobs.Close()) })
-	d := newDesk(newPlane(t), runner.APIConfig{Blobs: blobs})
+	d := newRunsClient(newPlane(t), runner.APIConfig{Blobs: blobs})
 	stored, err := blobs.Put(t.Context(), strings.NewReader("a tree"), artifact.Want{})
 	require.NoError(t, err)
 	hex := strings.TrimPrefix(stored.Digest.String(), "sha256:")
@@ -133,7 +132,7 @@ func TestResubmissionFromAFreshCheckout(t *testing.T) {
 	blobs, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, blobs.Close()) })
-	d := newDesk(newPlane(t), runner.APIConfig{Blobs: blobs, Limits: runner.QueueLimits{Queue: 2}})
+	d := newRunsClient(newPlane(t), runner.APIConfig{Blobs: blobs, Limits: runner.QueueLimits{Queue: 2}})
 	seen := map[artifact.Digest]bool{}
 	checkout := func(name, content string, mode os.FileMode) (spec string) {
 		dir := t.TempDir()

@@ -1,4 +1,4 @@
-// An agent's next process, and what the one before it left running.
+// These tests check how a restarted agent cleans up after its previous process.
 
 package runner_test
 
@@ -18,12 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestRestartedAgentWaitsForTheDead: a new process gives a lease up only once
-// nothing of the old process's work runs, and clears its directories away, also
-// those that the job has locked.
-func TestRestartedAgentWaitsForTheDead(t *testing.T) {
+// A restarted agent releases a lease only after the old job's processes have exited. It removes their directories, even
+// those that the job made inaccessible.
+func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	sample.Long(t)
-	dir, lease := t.TempDir(), rand.Text() // whatever carries it on this machine is killed
+	dir, lease := t.TempDir(), rand.Text() // The ID must be unique, because every process that has it is killed.
 	left := filepath.Join(dir, "work", lease, "job", "locked")
 	require.NoError(t, os.MkdirAll(left, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(left, "file"), nil, 0o600))
@@ -53,8 +52,8 @@ func TestRestartedAgentWaitsForTheDead(t *testing.T) {
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: lease, Accepted: true}})
 }
 
-// TestRestartedAgentKillsOrphans: supervisors that were killed together with their agent have ended nothing. The next
-// process does so before it gives the leases up, and leaves the jobs of another agent on the machine alone.
+// Supervisors that are killed together with their agent leave their jobs running. The restarted agent kills those
+// before it releases the leases, and spares the jobs of other agents.
 func TestRestartedAgentKillsOrphans(t *testing.T) {
 	orphan := func(dir string) (pid int) {
 		lease := rand.Text()
@@ -62,7 +61,7 @@ func TestRestartedAgentKillsOrphans(t *testing.T) {
 		job := exec.CommandContext(t.Context(), "sleep", "300")
 		job.Env = runner.Environment(runner.Task{Lease: lease})
 		require.NoError(t, job.Start())
-		t.Cleanup(func() { _ = job.Wait() }) // killed, by whomever
+		t.Cleanup(func() { _ = job.Wait() }) // Wait only reports that the job was killed.
 		return job.Process.Pid
 	}
 	dir := t.TempDir()

@@ -1,4 +1,4 @@
-// Runs over HTTP: submitted, listed, shown and refused.
+// These tests submit, list and read runs over HTTP.
 
 package runner_test
 
@@ -93,7 +93,7 @@ func TestRunRoutes(t *testing.T) {
 	}
 }
 
-// TestRefusedSpecifications names what is wrong, and stores nothing.
+// An invalid specification stores nothing, and the error names the problem.
 func TestRefusedSpecifications(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

@@ -1,4 +1,4 @@
-// The HTTP API of runs and agents: the public names of package runapi.
+// This file re-exports the public names of package runapi, the HTTP API of runs and agents.
 
 package runner
 

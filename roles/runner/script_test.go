@@ -1,4 +1,4 @@
-// An agent against a daemon that the test plays word by word: what it refuses, keeps, kills and repeats.
+// These tests run an agent against a daemon that they script message by message.
 
 package runner_test
 
@@ -21,8 +21,8 @@ import (
 type scripted struct {
 	t      *testing.T
 	links  chan runner.Link
-	serve  func(runner.Frames)         // transfer streams; nil refuses them
-	change []func(*runner.AgentConfig) // of the agents
+	serve  func(runner.Frames)         // serves transfer streams; nil refuses them
+	change []func(*runner.AgentConfig) // changes to the agents' configuration
 }
 
 func (s scripted) Dial(context.Context, string) (runner.Uplink, error) {
@@ -35,7 +35,7 @@ func (s scripted) Dial(context.Context, string) (runner.Uplink, error) {
 	}
 }
 
-// hangingUp dials for one agent, until it has hung up.
+// hangingUp is a dialer for one agent, which stops working once hangUp is called.
 type hangingUp struct {
 	scripted
 	mu   sync.Mutex
@@ -62,7 +62,7 @@ func (h *hangingUp) hangUp() {
 	}
 }
 
-// script runs an agent against a scripted daemon and returns its first link, welcomed.
+// script runs an agent against a scripted daemon, and returns its first link after the handshake.
 func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, scripted, func()) {
 	t.Helper()
 	s := scripted{t: t, links: make(chan runner.Link, 1)}
@@ -70,11 +70,12 @@ func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome
 	return l, s, stop
 }
 
-// run runs an agent that links to the script and returns the first link, welcomed.
+// run starts an agent, and returns its first link after the handshake.
 func (s scripted) run(dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, func()) {
 	t := s.t
-	// A scripted daemon answers no farewell, so it hangs up on one. A short Timing.Request would end the wait too, but
-	// it also bounds the hello and every write, and would break the link whenever the machine stalls.
+	// A scripted daemon does not answer the reports of a stopping agent, so it disconnects instead. A short
+	// Timing.Request would also stop the agent's wait, but it limits every write too, and would break the link whenever
+	// the machine stalls.
 	dialer := &hangingUp{scripted: s}
 	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: dialer, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: quick}
 	cfg.Timing.Request = soon
@@ -141,9 +142,9 @@ func order(lease string, generation, epoch int) *runner.Offer {
 	return &runner.Offer{Lease: lease, Role: 1, Generation: fsmGeneration(generation), Epoch: fsmEpoch(epoch), Job: "job-" + lease, Attempt: 1, Timeout: time.Hour, Steps: []runner.Step{{Argv: []string{"x"}}}}
 }
 
-// TestFencingClockHighWaterMark is the rule of refusal, offer by offer: generation before
-// epoch, equal is admitted, and a restarted agent remembers.
-func TestFencingClockHighWaterMark(t *testing.T) {
+// The agent compares the generation and then the epoch with its watermark, accepts equal values, and keeps the
+// watermark across a restart.
+func TestAgentEnforcesAndPersistsItsEpochWatermark(t *testing.T) {
 	dir := t.TempDir()
 	ex := newGate()
 	l, _, stop := script(t, dir, ex, runner.Welcome{})
@@ -175,7 +176,7 @@ func TestFencingClockHighWaterMark(t *testing.T) {
 	require.Equal(t, 1, ex.starts("l1"))
 }
 
-// TestAgentKillsBeforeItsDeadline: without an answered heartbeat the agent kills its job Margin before its lease can end.
+// Without an answered heartbeat the agent kills its job Margin before its lease can end.
 func TestAgentKillsBeforeItsDeadline(t *testing.T) {
 	killed := make(chan time.Time, 1)
 	ex := runner.ExecutorFunc(func(ctx context.Context, _ runner.Task, _ io.Writer) runner.Exit {
@@ -209,7 +210,7 @@ func TestAgentKillsBeforeItsDeadline(t *testing.T) {
 	require.True(t, strings.Contains(r.Reason, "could not be extended"), r.Reason)
 }
 
-// TestLostLeaseIsDropped: what the daemon does not confirm is killed, in a heartbeat's answer and in a resync.
+// The agent kills a job whose lease the daemon does not confirm, in a heartbeat's reply or after a reconnect.
 func TestLostLeaseIsDropped(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
@@ -230,11 +231,11 @@ func TestLostLeaseIsDropped(t *testing.T) {
 	require.Equal(t, "l1", hear(t, l, release).Lease)
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: "l1"}})
 	require.NoError(t, l.Close())
-	l = s.accept(runner.Welcome{}) // keeps nothing
+	l = s.accept(runner.Welcome{}) // This confirms no lease.
 	require.Equal(t, "l2", hear(t, l, release).Lease)
 }
 
-// TestCompletionIsRepeatedUntilAnswered across links and on one.
+// A completion is repeated on the same link, and on a new one.
 func TestCompletionIsRepeatedUntilAnswered(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -256,8 +257,7 @@ func TestCompletionIsRepeatedUntilAnswered(t *testing.T) {
 	require.Eventually(t, func() bool { return len(entries(t, dir, runner.EntryClose)) == 1 }, soon, time.Millisecond)
 }
 
-// TestDirectoryIsTheAgentsAlone: a second process on the same directory is refused.
-func TestDirectoryIsTheAgentsAlone(t *testing.T) {
+func TestSecondAgentOnTheSameDirectoryIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	script(t, dir, newGate(), runner.Welcome{})
 	b, err := runner.NewAgent(runner.AgentConfig{Endpoints: []string{"x:1"}, Dialer: scripted{}, Dir: dir, Slots: 1, Executor: newGate()})

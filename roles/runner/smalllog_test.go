@@ -1,4 +1,4 @@
-// A small log that travels in its attempt's completion.
+// These tests cover small logs, which are sent as part of the completion.
 
 package runner_test
 
@@ -15,7 +15,7 @@ import (
 )
 
 // logOf waits until a lease's log is final, and reads it from an offset as a client does.
-func (d *depot) logOf(lease, offset string) (text string) {
+func (d *storeDaemon) logOf(lease, offset string) (text string) {
 	d.Helper()
 	run := one[string](d.plane, `SELECT j.run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lease)
 	status, _ := d.call("GET", "/v1/runs/"+run+"/jobs/job/logs?follow=true&offset="+offset, nil, &text)
@@ -25,7 +25,7 @@ func (d *depot) logOf(lease, offset string) (text string) {
 
 func TestCompletionCarriesASmallLog(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")
 	const text = "one\n\xff\x00two\n"
 	complete := func(lease string, whole bool) bool {
@@ -55,7 +55,7 @@ func TestCompletionCarriesASmallLog(t *testing.T) {
 
 func TestCompletionWithoutOutputWakesTheReadersOfItsLog(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")
 	s.say(runner.Message{Complete: &runner.Complete{Lease: d.lease("a", nil), Outcome: runner.Succeeded}})
 	await(s, func(m runner.Message) *runner.Completed { return m.Completed })
@@ -64,7 +64,7 @@ func TestCompletionWithoutOutputWakesTheReadersOfItsLog(t *testing.T) {
 
 func TestAgentLeavesNoLogBehind(t *testing.T) {
 	t.Parallel()
-	d := newDepot(t)
+	d := newStoreDaemon(t)
 	a := d.agent("a", t.TempDir(), runner.ExecutorFunc(func(_ context.Context, task runner.Task, out io.Writer) runner.Exit {
 		_, _ = io.WriteString(out, task.Steps[0].Argv[1])
 		return exit(0)

@@ -1,4 +1,4 @@
-// An attempt's bytes, from the agent's side: inputs, outputs and the log, also when the store is away.
+// These tests cover the agent's transfers of inputs, outputs and logs, including during an outage of the store.
 
 package runner_test
 
@@ -17,11 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestInputsAndOutputs: source first, then the needs' artifacts, then the steps,
-// then the outputs, and only then the completion.
+// An attempt fetches its source and its inputs, runs its steps, and stores its outputs, in that order, before it
+// completes.
 func TestInputsAndOutputs(t *testing.T) {
 	t.Parallel()
-	w := newWarehouse()
+	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, processes())
 	o := shell("l1", `sh build.sh; cat out/needed out/own > out/result; echo $HOME > home; [ -d "$HOME" -a -d "$TMPDIR" ]`)
 	o.Source = w.keep(t, map[string]string{"build.sh": "echo own > out/own", "out/needed": "of the source\n"})
@@ -45,10 +45,9 @@ func TestInputsAndOutputs(t *testing.T) {
 	}, soon, time.Millisecond, "the working directory is removed after the result was reported")
 }
 
-// TestWhatCannotBeGivenOrKept ends the attempt with the reason.
-func TestWhatCannotBeGivenOrKept(t *testing.T) {
+func TestBadInputOrOutputFailsTheAttemptWithAReason(t *testing.T) {
 	t.Parallel()
-	w := newWarehouse()
+	w := newMemoryStore()
 	garbage := artifact.DigestOf([]byte("no archive")).String()
 	w.blobs[garbage] = []byte("no archive")
 	absent := artifact.DigestOf([]byte("absent")).String()
@@ -81,11 +80,10 @@ func TestWhatCannotBeGivenOrKept(t *testing.T) {
 	}
 }
 
-// TestStoreIsAway: an attempt whose inputs cannot be fetched waits and says so;
-// it goes on when the store is back.
-func TestStoreIsAway(t *testing.T) {
+// An attempt that cannot fetch its inputs reports that it is waiting, and continues when the store is back.
+func TestAttemptWaitsForAnUnavailableStore(t *testing.T) {
 	t.Parallel()
-	w := newWarehouse()
+	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, processes())
 	waits := shell("l1", "cat file")
 	waits.Source = w.keep(t, map[string]string{"file": "content\n"})
@@ -107,11 +105,11 @@ func TestStoreIsAway(t *testing.T) {
 	require.Equal(t, "content\n", string(done.Tail))
 }
 
-// TestLogIsLiveAndWhole: output arrives while the job runs; streams break in
-// the middle, before and after acknowledgements, and no line is lost, none twice.
-func TestLogIsLiveAndWhole(t *testing.T) {
+// Output arrives while the job runs. No line is lost or duplicated when streams break before or after an
+// acknowledgement.
+func TestLogIsStreamedWithoutLossOrDuplicates(t *testing.T) {
 	t.Parallel()
-	w := newWarehouse()
+	w := newMemoryStore()
 	w.cutLogs = 4
 	c := carry(t, t.TempDir(), w, processes())
 	c.begin(shell("l1", `echo first; until [ -e go ]; do sleep 0.01; done; seq 200000; echo last`))
@@ -122,7 +120,7 @@ func TestLogIsLiveAndWhole(t *testing.T) {
 	}, soon, 5*time.Millisecond)
 	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "work", "l1", "job", "go"), nil, 0o600))
 	done := c.ends()
-	log := w.theLog(t, "l1")
+	log := w.awaitFinalLog(t, "l1")
 	require.EqualValues(t, len(log), done.LogBytes)
 	var want strings.Builder
 	want.WriteString("first\n")
@@ -138,10 +136,10 @@ func TestLogIsLiveAndWhole(t *testing.T) {
 	}, soon, 5*time.Millisecond, "the spool is gone")
 }
 
-// TestEndsOnDemand: the time limit and a client's order end a job that ignores SIGTERM.
-func TestEndsOnDemand(t *testing.T) {
+// A timeout and a cancellation both kill a job that ignores SIGTERM.
+func TestTimeoutAndCancellationKillAJob(t *testing.T) {
 	t.Parallel()
-	c := carry(t, t.TempDir(), newWarehouse(), processes())
+	c := carry(t, t.TempDir(), newMemoryStore(), processes())
 	const stubborn = `trap '' TERM; echo up; while :; do sleep 1; done`
 	slow := shell("l1", stubborn)
 	slow.Timeout = 300 * time.Millisecond
@@ -162,10 +160,10 @@ func TestEndsOnDemand(t *testing.T) {
 	require.Equal(t, runner.Cancelled, done.Outcome, done.Reason)
 }
 
-// TestFloodOfOutput costs the agent no more than the limit and the job nothing.
+// Excessive output is truncated at the limit, and does not fail the job.
 func TestFloodOfOutput(t *testing.T) {
 	t.Parallel()
-	w := newWarehouse()
+	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, processes())
 	o := shell("l1", `head -c 50000000 /dev/zero | tr '\0' x; echo; echo the end`)
 	o.LogLimit = 1 << 20
@@ -173,13 +171,12 @@ func TestFloodOfOutput(t *testing.T) {
 	done := c.ends()
 	require.Equal(t, runner.Succeeded, done.Outcome)
 	require.True(t, strings.HasSuffix(string(done.Tail), "x\nthe end\n"))
-	log := w.theLog(t, "l1")
+	log := w.awaitFinalLog(t, "l1")
 	require.Equal(t, strings.Repeat("x", 1<<20)+"\n== the log ends here: it is limited to 1048576 bytes, the rest of the output was dropped\n", log)
 }
 
-// TestLogOutlivesItsAgent: a log that could not be stored is brought away by the agent's next process.
-func TestLogOutlivesItsAgent(t *testing.T) {
-	w, dir := newWarehouse(), t.TempDir()
+func TestRestartedAgentShipsUnsentLogs(t *testing.T) {
+	w, dir := newMemoryStore(), t.TempDir()
 	w.setDown(true)
 	c := carry(t, dir, w, processes())
 	c.begin(shell("l1", "echo kept"))
@@ -189,13 +186,13 @@ func TestLogOutlivesItsAgent(t *testing.T) {
 	require.Empty(t, w.logs)
 	w.setDown(false)
 	again := carry(t, dir, w, processes())
-	require.Equal(t, "kept\n", w.theLog(t, "l1"))
+	require.Equal(t, "kept\n", w.awaitFinalLog(t, "l1"))
 	require.EqualValues(t, 5, again.ends().LogBytes, "the completion was not acknowledged")
 }
 
-// TestShortenedLogSaysSo: what a power cut took of an ended log is not passed over, whether or not a daemon has taken
-// the result, which does not wait for the log, and however much of the log was stored before.
-func TestShortenedLogSaysSo(t *testing.T) {
+// If a power loss truncates the spool of a finished job, the log gets a notice. That holds whether or not the
+// completion was accepted, and however much of the log was already stored.
+func TestTruncatedLogGetsANotice(t *testing.T) {
 	sample.Long(t)
 	const size, onDisk = 200, 4
 	output := strings.Repeat("0", size)
@@ -204,7 +201,7 @@ func TestShortenedLogSaysSo(t *testing.T) {
 		"much more stored": {stored: 150}, "all stored": {stored: size}, "the journal was cut": {journalLimit: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, dir := newWarehouse(), t.TempDir()
+			w, dir := newMemoryStore(), t.TempDir()
 			w.setDown(true)
 			c := carry(t, dir, w, processes(), func(c *runner.AgentConfig) { c.JournalLimit = tc.journalLimit })
 			c.begin(shell("closed", "printf "+output))
@@ -224,7 +221,7 @@ func TestShortenedLogSaysSo(t *testing.T) {
 				require.NoError(t, os.Truncate(filepath.Join(dir, "logs", lease+".log"), onDisk))
 				w.locked(func() { w.logs[lease] = []byte(output[:tc.stored]) })
 			}
-			carry(t, dir, w, processes()).stop() // a process that reaches no store leaves it to the next
+			carry(t, dir, w, processes()).stop() // This process cannot reach the store, so it leaves the log to the next.
 			w.setDown(false)
 			carry(t, dir, w, processes())
 			want := output[:max(onDisk, tc.stored)]
@@ -232,19 +229,19 @@ func TestShortenedLogSaysSo(t *testing.T) {
 				want += fmt.Sprintf("\n== output is missing here: the log had %d bytes, and the agent's disk has kept %d\n", size, onDisk)
 			}
 			for _, lease := range leases {
-				require.Equal(t, want, w.theLog(t, lease), lease)
+				require.Equal(t, want, w.awaitFinalLog(t, lease), lease)
 			}
 		})
 	}
 }
 
-// TestShortenedLogOfUnknownLength: the power went while the job ran, and only what is stored shows that the disk lost some.
+// After a power loss during the job, only the length of the stored log shows that the spool was truncated.
 func TestShortenedLogOfUnknownLength(t *testing.T) {
 	t.Parallel()
-	w, dir := newWarehouse(), t.TempDir()
+	w, dir := newMemoryStore(), t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "logs", "l1.log"), []byte("one\n"), 0o600))
 	w.logs["l1"] = []byte("one\ntwo\n")
 	carry(t, dir, w, processes())
-	require.Equal(t, "one\ntwo\n\n== the log ends here: the agent's disk has kept only 4 bytes of it\n", w.theLog(t, "l1"))
+	require.Equal(t, "one\ntwo\n\n== the log ends here: the agent's disk has kept only 4 bytes of it\n", w.awaitFinalLog(t, "l1"))
 }

@@ -1,4 +1,4 @@
-// Transactions that commit while the daemon that sent them hears nothing of it.
+// This test covers transactions that commit although the daemon never receives the reply.
 
 package runner_test
 
@@ -17,9 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// unheard commits every batch. Of each kind of batch, told by its statements, it
-// loses the first replies.
-type unheard struct {
+// replyLosingDatabase is a database that commits every batch, but loses the first replies for each distinct sequence of statements.
+type replyLosingDatabase struct {
 	runner.Database
 	each int // replies lost of each kind
 
@@ -27,7 +26,7 @@ type unheard struct {
 	lost map[uint64]int
 }
 
-func (u *unheard) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
+func (u *replyLosingDatabase) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	kind := fnv.New64a()
 	err := u.Database.Batch(ctx, func(b *pgx.Batch) {
 		fill(b)
@@ -47,19 +46,17 @@ func (u *unheard) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return errors.New("the reply of a commit was lost")
 }
 
-// TestUnheardCommits: whatever a daemon did not hear of, a hello, orders, an
-// acceptance, a heartbeat, an end, the agent goes on with it and none of its
-// slots stays taken: each job runs once, in its first attempt.
-func TestUnheardCommits(t *testing.T) {
+// Whichever reply the daemon misses, no slot of the agent stays occupied, and each job runs once, in its first attempt.
+func TestJobsRunOnceWhenCommitRepliesAreLost(t *testing.T) {
 	t.Parallel()
 	for _, each := range []int{1, 3} {
 		t.Run(fmt.Sprintf("%d of each kind", each), func(t *testing.T) {
 			p := newPlane(t)
-			db := &unheard{Database: p.store, each: each, lost: map[uint64]int{}}
+			db := &replyLosingDatabase{Database: p.store, each: each, lost: map[uint64]int{}}
 			p.daemonOver("d1", db)
 			g := newGate()
 			a := p.agent("a", t.TempDir(), g, "d1")
-			const slots = 4 // of an agent of this fixture
+			const slots = 4 // This is the fixture's number of slots for each agent.
 			for round := range 3 {
 				g.shut()
 				var leases []string
@@ -71,7 +68,7 @@ func TestUnheardCommits(t *testing.T) {
 				}
 				g.let()
 				for _, l := range leases {
-					p.becomes(l, "done")
+					p.awaitLeaseState(l, "done")
 				}
 			}
 			require.Len(t, entries(t, a.dir, runner.EntryStart), 3*slots)

@@ -1,4 +1,4 @@
-// Ends of links that the database could not be told of at once.
+// This test covers disconnects that happen while the database is unavailable.
 
 package runner_test
 
@@ -15,14 +15,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// patchy is a database that can be away.
-type patchy struct {
+// flakyDatabase is a database that the test can make unavailable.
+type flakyDatabase struct {
 	runner.Database
 	away   atomic.Bool
 	missed atomic.Int64
 }
 
-func (p *patchy) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
+func (p *flakyDatabase) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	if p.away.Load() {
 		p.missed.Add(1)
 		return errors.New("the database is away")
@@ -30,13 +30,12 @@ func (p *patchy) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return p.Database.Batch(ctx, fill)
 }
 
-// TestEndOfALinkIsRecordedLater: an agent that went while its daemon could not reach
-// the database looks linked, and would be leased work. The daemon tells of it as
-// soon as it can, also when no agent is linked to it any more; of an agent that is
-// back it tells nothing. A hello that failed meanwhile makes it forget no end.
-func TestEndOfALinkIsRecordedLater(t *testing.T) {
+// An agent that disconnected during a database outage still looks connected, and would be given leases. The daemon must
+// record the disconnect afterwards, even if it has no other agent or a Hello has failed meanwhile, but not if the agent
+// has reconnected.
+func TestDisconnectIsRecordedAfterADatabaseOutage(t *testing.T) {
 	p := newPlane(t)
-	db := &patchy{Database: p.store}
+	db := &flakyDatabase{Database: p.store}
 	p.daemonOver("d1", db)
 	p.daemon("d2")
 	linked := func(agent string) bool {

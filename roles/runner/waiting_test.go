@@ -1,4 +1,4 @@
-// What an attempt waits for outside of its machine, and whose time that is.
+// This test checks which waits count against a job's timeout.
 
 package runner_test
 
@@ -17,16 +17,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestWaitingForBytesIsNotTheJobsTime: the store is away for longer than a job may
-// run, before its steps or after them: it runs once, and succeeds. What stays away
-// for more than an hour gives the lease up, or is an error. Steps that hang are
-// killed at the limit.
-func TestWaitingForBytesIsNotTheJobsTime(t *testing.T) {
+// A job succeeds in its first attempt even if the store is down for longer than the job's timeout, before or after its
+// steps. After an hour, the agent releases the lease or reports an error. Steps that hang are killed at the timeout.
+func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
 	sample.Costly(t)
 	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {
-		before, after, runs time.Duration // the store is away, from the first byte or from the end of the steps; how long the steps take
+		before, after, runs time.Duration // the store's outages before and after the steps, and the steps' duration
 		outcome             runner.Outcome
 		givenUp             bool
 		reason              string
@@ -40,7 +38,7 @@ func TestWaitingForBytesIsNotTheJobsTime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWarehouse()
+				w := newMemoryStore()
 				away := func(d time.Duration) {
 					if d > 0 {
 						w.setDown(true)

@@ -1,4 +1,4 @@
-// The protocol between agents and daemons: the public names of package wire.
+// This file re-exports the public names of package wire, the protocol between agents and daemons.
 
 package runner
 

@@ -72,7 +72,7 @@ func Catalog() []Case {
 		},
 		{
 			mutant.AgentIgnoresEpochs, "an agent starts what an overtaken scheduler ordered",
-			Test{"roles/runner", "^TestFencingClockHighWaterMark$"},
+			Test{"roles/runner", "^TestAgentEnforcesAndPersistsItsEpochWatermark$"},
 		},
 		{
 			mutant.SecretRightOfThePlan, "a job gets a secret whose right was taken away",

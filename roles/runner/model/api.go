@@ -1,4 +1,4 @@
-// The requests and answers of the routes of runs and agents.
+// This file defines the requests and responses of the routes for runs and agents.
 
 package model
 
@@ -9,10 +9,10 @@ import (
 // AgentState sums up whether an agent takes work.
 type AgentState string
 
-// The states of an agent, the first that applies.
+// These are the states of an agent. If several apply, the first one is reported.
 const (
 	AgentQuarantined AgentState = "quarantined" // gets nothing until an operator releases it
-	AgentAway        AgentState = "away"        // no daemon holds its link, or it was not heard of for AgentSilence
+	AgentAway        AgentState = "away"        // it is disconnected, or has been silent for AgentSilence
 	AgentClosing     AgentState = "closing"     // its process is stopping
 	AgentDraining    AgentState = "draining"    // finishes what it runs and gets nothing new
 	AgentReady       AgentState = "ready"
@@ -20,7 +20,7 @@ const (
 
 // AgentInfo is an agent as the daemons know it.
 type AgentInfo struct {
-	ID               string       `json:"id"` // of its certificate
+	ID               string       `json:"id"` // the ID in its certificate
 	State            AgentState   `json:"state"`
 	Node             string       `json:"node,omitempty"` // the daemon that holds its link
 	Slots            int          `json:"slots"`
@@ -30,7 +30,7 @@ type AgentInfo struct {
 	Pool             string       `json:"pool,omitempty"`     // it takes only this pool's jobs
 	Trusted          bool         `json:"trusted,omitempty"`  // it gets stored secrets
 	Build            string       `json:"build,omitempty"`
-	Session          string       `json:"session"` // its process
+	Session          string       `json:"session"` // identifies the agent's process
 	Unaccepted       int          `json:"unaccepted"`
 	FirstSeen        time.Time    `json:"first_seen"`
 	LastSeen         time.Time    `json:"last_seen"`
@@ -44,7 +44,7 @@ type AgentInfo struct {
 type AgentLease struct {
 	ID         string     `json:"id"`
 	Run        string     `json:"run"`
-	Job        string     `json:"job"` // its name
+	Job        string     `json:"job"` // the job's name
 	Attempt    int        `json:"attempt"`
 	LeasedAt   time.Time  `json:"leased_at"`
 	AcceptedAt *time.Time `json:"accepted_at,omitempty"`
@@ -52,62 +52,62 @@ type AgentLease struct {
 	Note       string     `json:"note,omitempty"`
 }
 
-// AgentDocument is the answer of GET /v1/agents/{id} and of what is done to an agent.
+// AgentDocument is the response of GET /v1/agents/{id}, and of the routes that change an agent.
 type AgentDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	AgentInfo
 }
 
-// AgentListDocument is the answer of GET /v1/agents, by id.
+// AgentListDocument is the response of GET /v1/agents, sorted by ID.
 type AgentListDocument struct {
 	APIVersion string      `json:"apiVersion"`
 	Kind       string      `json:"kind"`
 	Agents     []AgentInfo `json:"agents"`
 }
 
-// AgentRequest is the optional body of what is done to an agent.
+// AgentRequest is the optional body of the routes that change an agent.
 type AgentRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// SourceDocument is the answer of POST /v1/sources.
+// SourceDocument is the response of POST /v1/sources.
 type SourceDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	Digest     string `json:"digest"`  // give it as a run's source
+	Digest     string `json:"digest"`  // the value for RunSpec.Source
 	Size       int64  `json:"size"`    // bytes of the stored form
 	Entries    int    `json:"entries"` // files, directories and links
-	Bytes      int64  `json:"bytes"`   // of all files, unpacked
+	Bytes      int64  `json:"bytes"`   // the unpacked size of all files
 }
 
-// ArtifactListDocument is the answer of GET /v1/runs/{id}/artifacts, in the order of the jobs.
+// ArtifactListDocument is the response of GET /v1/runs/{id}/artifacts, in the order of the jobs.
 type ArtifactListDocument struct {
 	APIVersion string     `json:"apiVersion"`
 	Kind       string     `json:"kind"`
 	Artifacts  []Artifact `json:"artifacts"`
 }
 
-// Headers of a log's answer.
+// These are the headers and the trailer of a log response.
 const (
-	LogOffsetHeader  = "Forgeyard-Log-Offset"  // of the first byte that follows, in the attempt's log
-	LogAttemptHeader = "Forgeyard-Log-Attempt" // whose log it is
-	LogShortTrailer  = "Forgeyard-Log-Short"   // behind the bytes: the attempt is over, and more of its log may come
+	LogOffsetHeader  = "Forgeyard-Log-Offset"  // the position of the body's first byte in the attempt's log
+	LogAttemptHeader = "Forgeyard-Log-Attempt" // the attempt that the log belongs to
+	LogShortTrailer  = "Forgeyard-Log-Short"   // the attempt has finished, but more of its log may arrive
 )
 
-// RunDocument is the answer of POST /v1/runs, GET /v1/runs/{id} and POST /v1/runs/{id}/cancel.
+// RunDocument is the response of POST /v1/runs, GET /v1/runs/{id} and POST /v1/runs/{id}/cancel.
 type RunDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Run
 }
 
-// RunListDocument is the answer of GET /v1/runs, newest run first.
+// RunListDocument is the response of GET /v1/runs, newest run first.
 type RunListDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Runs       []Run  `json:"runs"`
-	Next       string `json:"next,omitempty"` // give it as "after" for the next page
+	Next       string `json:"next,omitempty"` // the value of "after" for the next page
 }
 
 // CancelRequest is the optional body of POST /v1/runs/{id}/cancel.

@@ -1,4 +1,4 @@
-// The label of agents that keep the bases of sources.
+// This file defines the label of agents that cache the bases of sources.
 
 package model
 

@@ -1,4 +1,4 @@
-// What a client reads: runs, jobs and the leases of each attempt.
+// This file defines runs, jobs and leases as clients read them.
 
 package model
 
@@ -11,8 +11,8 @@ import (
 // RunState sums up the jobs of a run.
 type RunState string
 
-// The states of a run. All but running mean that every job has ended: failed,
-// that one failed which was not allowed to; cancelled, that none did and one was cancelled.
+// These are the states of a run. A run is running until all its jobs have finished. It has then failed if a job without
+// allow_failure failed, and is otherwise cancelled if any job was.
 const (
 	RunRunning   RunState = "running"
 	RunSucceeded RunState = "succeeded"
@@ -56,10 +56,10 @@ type Counts struct {
 	AllowedFailures int `json:"allowed_failures,omitempty"` // those of Failed that have allow_failure
 }
 
-// Open is how many jobs have not ended.
+// Open returns the number of unfinished jobs.
 func (c Counts) Open() int { return c.Blocked + c.Queued + c.Leased + c.Backoff }
 
-// Total is how many jobs there are.
+// Total returns the number of jobs.
 func (c Counts) Total() int { return c.Open() + c.Succeeded + c.Failed + c.Cancelled + c.Skipped }
 
 // State derives the run's state.
@@ -93,15 +93,15 @@ type Run struct {
 	Concurrency *Concurrency `json:"concurrency,omitempty"`
 }
 
-// Job is one job of a run and how far it has come.
+// Job describes one job of a run and its progress.
 type Job struct {
 	ID           string     `json:"id"` // ULID
 	Name         string     `json:"name"`
 	Steps        []Step     `json:"steps"`
 	Labels       []string   `json:"labels,omitempty"`
-	Pool         string     `json:"pool,omitempty"`    // of the agents that may run it
+	Pool         string     `json:"pool,omitempty"`    // the pool of agents that may run it
 	Secrets      []string   `json:"secrets,omitempty"` // names only
-	Needs        []string   `json:"needs,omitempty"`   // with those of after
+	Needs        []string   `json:"needs,omitempty"`   // includes the jobs of JobSpec.After
 	Outputs      []Output   `json:"outputs,omitempty"`
 	Priority     int        `json:"priority"`
 	Timeout      Duration   `json:"timeout"`
@@ -112,7 +112,7 @@ type Job struct {
 	Retries      int        `json:"retries,omitempty"`
 	Failures     int        `json:"failures,omitempty"`            // attempts that failed so far
 	NotBefore    *time.Time `json:"not_before,omitempty"`          // in backoff: when it is queued again
-	CancelledAt  *time.Time `json:"cancel_requested_at,omitempty"` // when its end was asked for
+	CancelledAt  *time.Time `json:"cancel_requested_at,omitempty"` // when its cancellation was requested
 	FinishedAt   *time.Time `json:"finished_at,omitempty"`
 	Leases       []Lease    `json:"leases,omitempty"` // one per attempt, oldest first
 
@@ -120,8 +120,8 @@ type Job struct {
 	AllowFailure bool     `json:"allow_failure,omitempty"`
 	Cache        []string `json:"cache,omitempty"`
 	Image        string   `json:"image,omitempty"`
-	Services     []string `json:"services,omitempty"`    // their names
-	ReusedFrom   string   `json:"reused_from,omitempty"` // a run: the job is not repeated, and its result, log and outputs are those that it had there
+	Services     []string `json:"services,omitempty"`    // names only
+	ReusedFrom   string   `json:"reused_from,omitempty"` // the earlier run whose result, log and outputs this job reuses
 }
 
 // FailsRun reports whether the job has failed and was not allowed to.
@@ -130,8 +130,8 @@ func (j Job) FailsRun() bool { return j.State == JobFailed && !j.AllowFailure }
 // LeaseState says whether an attempt may still report.
 type LeaseState string
 
-// The states of a lease: active → done (its agent completed it) or expired
-// (only the fenced expiry loop).
+// These are the states of a lease. An active lease is done once its agent completes it. Only the scheduler can mark it
+// as expired.
 const (
 	LeaseActive  LeaseState = "active"
 	LeaseDone    LeaseState = "done"
@@ -143,7 +143,7 @@ type Lease struct {
 	ID         string         `json:"id"`
 	Attempt    int            `json:"attempt"`
 	Agent      string         `json:"agent"`
-	Epoch      fsm.Epoch      `json:"epoch,string"` // of the scheduler that made it
+	Epoch      fsm.Epoch      `json:"epoch,string"` // the epoch of the scheduler that created it
 	Generation fsm.Generation `json:"generation,string"`
 	State      LeaseState     `json:"state"`
 	LeasedAt   time.Time      `json:"leased_at"`
@@ -157,14 +157,14 @@ type Lease struct {
 	Duration   *Duration      `json:"duration,omitempty"`  // as the agent measured it
 	Reason     string         `json:"reason,omitempty"`
 	LogBytes   int64          `json:"log_bytes"`                     // stored so far
-	LogFinal   bool           `json:"log_final"`                     // no more will come
-	Cancelled  *time.Time     `json:"cancel_requested_at,omitempty"` // when its end was asked for
-	Artifacts  []Artifact     `json:"artifacts,omitempty"`           // what the attempt left behind
+	LogFinal   bool           `json:"log_final"`                     // the log is complete
+	Cancelled  *time.Time     `json:"cancel_requested_at,omitempty"` // when its cancellation was requested
+	Artifacts  []Artifact     `json:"artifacts,omitempty"`           // the attempt's stored outputs
 	OutputTail string         `json:"output_tail,omitempty"`         // the last bytes of stdout and stderr, bad UTF-8 replaced; see MaxTails
 }
 
-// Artifact is a declared output that an attempt left behind. It counts once the attempt has
-// succeeded or, if it is kept always, once the job has failed with this attempt.
+// Artifact is a stored output of an attempt. It becomes available when the attempt succeeds or, with `when: always`,
+// when the job fails with this attempt.
 type Artifact struct {
 	Job    string `json:"job"`
 	Name   string `json:"name"`
@@ -183,7 +183,7 @@ type Outcome string
 // The outcomes of an attempt.
 const (
 	Succeeded Outcome = "succeeded"
-	Failed    Outcome = "failed"    // ended by itself, not with status 0
+	Failed    Outcome = "failed"    // exited with a nonzero status
 	TimedOut  Outcome = "timeout"   // killed at its time limit
 	Cancelled Outcome = "cancelled" // killed because a client asked for it
 	Errored   Outcome = "error"     // could not be started
@@ -208,7 +208,7 @@ func (o Outcome) Valid() bool {
 	return false
 }
 
-// Ended reports whether a job in this state stays in it.
+// Ended reports whether the state is final.
 func (s JobState) Ended() bool {
 	switch s {
 	case JobSucceeded, JobFailed, JobCancelled, JobSkipped:

@@ -1,4 +1,4 @@
-// Where a job's steps run: its container image and its caches.
+// This file validates a job's container image and caches.
 
 package model
 
@@ -9,13 +9,14 @@ import (
 	"strings"
 )
 
-// Bounds of a job's caches and image.
+// These are the limits of a job's caches and image.
 const (
 	MaxCaches = 16
 	MaxImage  = 512 // bytes
 )
 
-// An image reference, loosely: the container runtime judges it. It cannot be taken for an option.
+// imageReference matches an image reference loosely, and leaves exact validation to the container runtime. A match
+// cannot be mistaken for a command-line option.
 var imageReference = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@+-]*$`)
 
 // localTransport matches the prefixes with which Podman reads an image from the agent's own files.

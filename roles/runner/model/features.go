@@ -1,4 +1,4 @@
-// Job fields that not every agent supports, and how they travel through a fleet of mixed builds.
+// This file defines the job fields that not every agent supports, and how they travel through a fleet of mixed builds.
 //
 // An older daemon drops fields that it does not know from an offer, but it passes a job's variables on
 // and matches its labels. So such fields travel as reserved variables, and the job asks for a reserved
@@ -21,10 +21,10 @@ const (
 	FeatureSecrets = "forgeyard:secrets" // the agent has a directory of secrets
 
 	FeatureCaches     = "forgeyard:caches"
-	FeatureCacheTimes = "forgeyard:cache-times" // no job asks for it: a cache does not make a changed file look built
+	FeatureCacheTimes = "forgeyard:cache-times" // caches never make a changed file look up to date; no job requires it
 	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
-	FeatureServices   = "forgeyard:services"    // and starts the services of jobs
-	FeatureDocker     = "forgeyard:docker"      // no job asks for it: jobs can reach an engine of Docker that is root
+	FeatureServices   = "forgeyard:services"    // the agent can start a job's services
+	FeatureDocker     = "forgeyard:docker"      // jobs can reach a Docker engine that runs as root; no job requires it
 )
 
 var featureLabels = []string{
@@ -58,9 +58,9 @@ type Extras struct {
 
 	StoredSecrets bool // the agent asks its daemon for Secrets
 
-	CacheScope    string // whose caches the job reads and writes; "": none are kept
+	CacheScope    string // whose caches the job reads and writes; "" means none are kept
 	CacheFallback string // whose caches it may copy when its own are empty; it never writes them
-	JobName       string // only of a job that pushes or needs an image
+	JobName       string // set only for a job that pushes or needs an image
 }
 
 // Stored returns the variables and labels with which a normalized job is stored.
@@ -90,7 +90,7 @@ func (j JobSpec) Stored() (env map[string]string, labels []string) {
 		labels = append(labels, FeatureContainers)
 	}
 	if len(j.Services) > 0 {
-		text, _ := json.Marshal(j.Services) // it has only texts and numbers
+		text, _ := json.Marshal(j.Services) // Strings and numbers cannot fail to encode.
 		env[servicesVariable], labels = string(text), append(labels, FeatureServices)
 	}
 	if len(j.Cache) > 0 {
@@ -115,7 +115,7 @@ func SplitExtras(env map[string]string) (own map[string]string, x Extras) {
 		case imageVariable:
 			x.Image = value
 		case servicesVariable:
-			_ = json.Unmarshal([]byte(value), &x.Services) // only Stored writes it
+			_ = json.Unmarshal([]byte(value), &x.Services) // The value is valid, because only Stored writes it.
 		case cachesVariable:
 			x.Caches = strings.Split(value, "\n")
 		case cacheScopeVariable:
@@ -159,7 +159,7 @@ func (j JobSpec) validateSecrets() error {
 		return fmt.Errorf("secrets: %d entries; the limit is %d", len(j.Secrets), MaxSecrets)
 	}
 	for i, name := range j.Secrets {
-		if !ValidSecretName(name) { // not quoted: it may be the secret itself
+		if !ValidSecretName(name) { // The error omits the name, which may be the secret itself.
 			return fmt.Errorf("secrets[%d]: give only a name, such as NPM_TOKEN; store the value with forgeyard secret set, or in the agent's --secrets-dir", i)
 		}
 		if _, set := j.Env[name]; set {

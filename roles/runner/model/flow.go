@@ -1,4 +1,4 @@
-// When jobs and runs start: conditions, concurrency groups and reruns.
+// This file defines the conditions, concurrency groups and reruns that decide when jobs start.
 
 package model
 
@@ -22,7 +22,7 @@ type RerunRequest struct {
 // Partial reports whether the request leaves jobs out.
 func (r RerunRequest) Partial() bool { return r.Failed || len(r.Jobs) > 0 }
 
-// Validate says what is wrong with the request; nil when nothing is.
+// Validate returns an error if the request is invalid.
 func (r RerunRequest) Validate() error {
 	if len(r.Jobs) > MaxJobs {
 		return fmt.Errorf("jobs: %d entries; the limit is %d", len(r.Jobs), MaxJobs)
@@ -76,8 +76,8 @@ func (j JobSpec) validateWhen() error {
 	return nil
 }
 
-// orderFinalJobs makes each job that has a condition and waits for nothing wait for the rest of the run: for every job
-// that does not itself wait for such a job.
+// orderFinalJobs makes each job with a condition and no dependencies run last. It then waits for every job that does
+// not itself depend on such a job.
 func orderFinalJobs(jobs []JobSpec) {
 	final := map[string]bool{}
 	for _, j := range jobs {

@@ -1,4 +1,5 @@
-// Outputs that are images: a job pushes them to its agent, and the jobs that need them pull them from theirs.
+// This file defines image outputs. A job pushes an image to its agent, and dependent jobs pull it from their own
+// agents.
 
 package model
 
@@ -13,7 +14,7 @@ const FeatureImages = "forgeyard:images"
 // ImageVariable holds the name under which a job pushes its first image, or else pulls the first that it needs.
 const ImageVariable = "FORGEYARD_IMAGE"
 
-// MaxImageBlobs bounds the manifests, configurations and layers of one image, for all its platforms.
+// MaxImageBlobs limits the manifests, configurations and layers of one image, for all its platforms.
 const MaxImageBlobs = 900
 
 // ImageVariableOf returns the variable that holds the name of one of several images.

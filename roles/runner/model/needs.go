@@ -1,4 +1,4 @@
-// Needs: which jobs of a run wait for which, and the refusal of what could never start.
+// This file validates the dependencies between a run's jobs.
 
 package model
 
@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// MaxInputBytes bounds the names and paths of all outputs that one job is given, with inputEnvelope for each.
+// MaxInputBytes limits the names and paths of all outputs that one job is given, with inputEnvelope for each.
 const MaxInputBytes = 96 << 10
 
-// inputEnvelope is what an input costs in an offer beside its names: the digest and the encoding.
+// inputEnvelope is the overhead of an input in an offer, in bytes, for its digest and encoding.
 const inputEnvelope = 96
 
-// validateNeeds refuses needs that no order of the jobs can satisfy, and two
-// outputs that one job would get at the same place. at has the index of each name.
+// validateNeeds refuses dependencies that cannot be satisfied, and two inputs of one job with the same path. at maps
+// job names to indexes.
 func (s RunSpec) validateNeeds(at map[string]int) error {
 	for i, j := range s.Jobs {
 		if len(j.Needs) > MaxNeeds {
@@ -25,7 +25,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			return fmt.Errorf("jobs[%d].%w", i, err)
 		}
 		from := map[string]string{} // path → job that puts something there
-		inputs, size := 0, 0        // what its offer will list
+		inputs, size := 0, 0        // the number and size of the inputs in the job's offer
 		for k, need := range j.Needs {
 			n, known := at[need]
 			switch {
@@ -71,8 +71,8 @@ func (j JobSpec) validateAfter(at map[string]int) error {
 	return nil
 }
 
-// cycle returns the indices of jobs that wait for each other in a circle, the
-// first one again at its end; nil when there is none.
+// cycle returns the indexes of jobs that form a dependency cycle, with the first repeated at the end, or nil if there
+// is none.
 func cycle(jobs []JobSpec, at map[string]int) []int {
 	const (
 		fresh = iota
@@ -109,7 +109,7 @@ func cycle(jobs []JobSpec, at map[string]int) []int {
 	return nil
 }
 
-// maxChain is how many names of a circle are listed.
+// maxChain limits how many jobs of a cycle an error lists.
 const maxChain = 12
 
 func chain(jobs []JobSpec, c []int) string {
@@ -124,5 +124,5 @@ func chain(jobs []JobSpec, c []int) string {
 	return strings.Join(names, " → ")
 }
 
-// MaxInputs bounds the artifacts of needs that one offer names, in artifacts.
+// MaxInputs limits the number of input artifacts in one offer.
 const MaxInputs = 512

@@ -1,4 +1,4 @@
-// Needs that no order satisfies, and other shapes of a run that are refused.
+// These tests cover dependency cycles and other invalid run specifications.
 
 package model
 
@@ -12,9 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestCircleOfNeeds: needs are refused exactly when no order of the jobs
-// satisfies them, and what is named is a circle.
-func TestCircleOfNeeds(t *testing.T) {
+// Dependencies are refused exactly if no order of the jobs satisfies them, and the error names a real cycle.
+func TestDependencyCyclesAreRefused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 9).Draw(t, "jobs")
 		spec := RunSpec{Name: "r", Jobs: make([]JobSpec, n)}
@@ -28,7 +27,7 @@ func TestCircleOfNeeds(t *testing.T) {
 				}
 			}
 		}
-		left := slices.Clone(spec.Jobs) // take away what has no need left, until nothing changes
+		left := slices.Clone(spec.Jobs) // Repeatedly remove the jobs without remaining dependencies.
 		for changed := true; changed; {
 			before := len(left)
 			left = slices.DeleteFunc(left, func(j JobSpec) bool {
@@ -50,8 +49,7 @@ func TestCircleOfNeeds(t *testing.T) {
 	})
 }
 
-// TestRefusedShapes names what is wrong with queues, sources, needs, outputs, retries and steps.
-func TestRefusedShapes(t *testing.T) {
+func TestValidationErrorsNameTheProblem(t *testing.T) {
 	job := func(name string, needs ...string) JobSpec {
 		return JobSpec{Name: name, Argv: []string{"x"}, Needs: needs}
 	}
@@ -66,7 +64,7 @@ func TestRefusedShapes(t *testing.T) {
 		j.Outputs = []Output{{Name: "o", Path: path}}
 		return j
 	}
-	many := func(n int) (jobs []JobSpec) { // each leaves as much as it may
+	many := func(n int) (jobs []JobSpec) { // Each job has the maximum number of outputs.
 		for i := range n {
 			j := job(fmt.Sprint("m", i))
 			for k := range MaxOutputs {

@@ -1,4 +1,4 @@
-// What a run may reach, whatever it asks for: pools, agents that hold no secrets, caches and concurrency groups.
+// This file confines a run to certain agents, caches and concurrency groups, regardless of its specification.
 
 package model
 
@@ -23,17 +23,19 @@ var poolName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,47}$`)
 // ValidPool reports whether s may name a pool.
 func ValidPool(s string) bool { return poolName.MatchString(s) }
 
-// Confinement keeps a run's jobs to some agents, caches and groups. The zero value allows every agent that is in no pool.
+// Confinement restricts a run's jobs to certain agents, caches and groups. The zero value allows every agent that is in
+// no pool.
 type Confinement struct {
 	Pool      string `json:"pool,omitempty"`       // only agents of this pool
 	NoSecrets bool   `json:"no_secrets,omitempty"` // only agents that hold no secrets
 
 	CacheScope    string `json:"cache_scope,omitempty"`    // as in Extras
 	CacheFallback string `json:"cache_fallback,omitempty"` // as in Extras
-	GroupScope    string `json:"group_scope,omitempty"`    // groups of the same name in different scopes have nothing in common
+	GroupScope    string `json:"group_scope,omitempty"`    // the namespace of the run's concurrency group
 }
 
-// Apply returns the run with the confinement in its jobs' labels and variables. The result is for storing; it is no valid request.
+// Apply returns the run with the confinement encoded in its jobs' labels and variables. The result is for storage only,
+// and is not a valid request.
 func (c Confinement) Apply(s RunSpec) RunSpec {
 	var labels []string
 	if c.Pool != "" {
@@ -62,7 +64,7 @@ func (c Confinement) Apply(s RunSpec) RunSpec {
 // PoolLabel is the stored label of a pool.
 func PoolLabel(pool string) string { return poolLabelPrefix + pool }
 
-// PoolOf returns the pool among stored labels; "" if there is none.
+// PoolOf returns the pool among stored labels, or "" if there is none.
 func PoolOf(labels []string) string {
 	for _, l := range labels {
 		if pool, ok := strings.CutPrefix(l, poolLabelPrefix); ok {
@@ -74,10 +76,10 @@ func PoolOf(labels []string) string {
 
 // PoolRequest is the body of POST /v1/agents/{id}/pool.
 type PoolRequest struct {
-	Pool string `json:"pool"` // "": none
+	Pool string `json:"pool"` // empty for no pool
 }
 
-// PoolDocument is its answer.
+// PoolDocument is the response to a PoolRequest.
 type PoolDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`

@@ -1,4 +1,4 @@
-// The services of a job: containers, such as a database, that run beside its steps.
+// This file defines a job's services, which are containers, such as a database, that run beside its steps.
 
 package model
 
@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// MaxServices bounds the services of one job.
+// MaxServices limits the services of one job.
 const MaxServices = 8
 
 // Service is a container that is started before a job's steps, and removed after them.
 type Service struct {
 	Image string            `json:"image"`
 	Port  int               `json:"port"`           // the steps begin once it listens on this TCP port
-	Env   map[string]string `json:"env,omitempty"`  // added to the image's
+	Env   map[string]string `json:"env,omitempty"`  // added to the image's variables
 	Argv  []string          `json:"argv,omitempty"` // in place of the image's command; its entry point stays
 }
 

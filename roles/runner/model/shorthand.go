@@ -1,4 +1,4 @@
-// Short and loose spellings of a job, and the plain form that they stand for.
+// This file expands the shorthand forms of a job.
 
 package model
 
@@ -44,7 +44,7 @@ func (j JobSpec) Expanded() JobSpec {
 	return j
 }
 
-// cleanPath returns the output's path as it is stored. An image has its name for one, which is its folder in a release.
+// cleanPath returns the output's stored path. The path of an image is its name, which is also its folder in a release.
 func (o Output) cleanPath() string {
 	if o.Image && o.Path == "" {
 		return o.Name
@@ -52,8 +52,8 @@ func (o Output) cleanPath() string {
 	return cleanPath(o.Path)
 }
 
-// cleanPath makes dist of ./dist and dist/. A path with .. stays as it is, to be refused:
-// cleaning it would change its meaning if it passes through a link.
+// cleanPath turns "./dist" and "dist/" into "dist". It leaves a path with ".." unchanged for validation to refuse,
+// because cleaning would change its meaning if it passes through a symlink.
 func cleanPath(p string) string {
 	if p == "" || slices.Contains(strings.Split(p, "/"), "..") {
 		return p

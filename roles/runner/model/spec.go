@@ -1,4 +1,4 @@
-// What a client submits: the run specification, its bounds and its refusals.
+// This file defines the run specification, its limits and its validation.
 
 package model
 
@@ -17,22 +17,22 @@ import (
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
-// Bounds of a run specification. All sizes are in bytes.
+// These are the limits of a run specification. All sizes are in bytes.
 const (
 	MaxJobs           = 2000
-	MaxRunBytes       = 8 << 20 // all texts of a run together, with textCost for each
+	MaxRunBytes       = 8 << 20 // all strings of a run together, plus textCost for each
 	MaxName           = 128
 	MaxSteps          = 64
-	MaxArguments      = 256      // of a step
+	MaxArguments      = 256      // for each step
 	MaxArgumentBytes  = 32 << 10 // all arguments of a job together
 	MaxVariables      = 256
 	MaxVariableBytes  = 32 << 10 // all names and values of a job together
 	MaxLabels         = 32
 	MaxLabel          = 64
 	MaxQueue          = 64
-	MaxNeeds          = 64 // of a job
-	MaxOutputs        = 32 // of a job
-	MaxSecrets        = 64 // of a job
+	MaxNeeds          = 64 // for each job
+	MaxOutputs        = 32 // for each job
+	MaxSecrets        = 64 // for each job
 	MaxOutputPath     = 512
 	MaxIdempotencyKey = 128
 	MaxAttemptLimit   = 10
@@ -47,7 +47,7 @@ const (
 // Duration is a time.Duration that reads and writes as text such as "90s" or "5m".
 type Duration time.Duration
 
-// MarshalText writes the duration as Go writes it.
+// MarshalText formats the duration like time.Duration.String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
 // UnmarshalText reads a number with a unit, days included.
@@ -63,7 +63,7 @@ func (d *Duration) UnmarshalText(b []byte) error {
 // RunSpec is the body of POST /v1/runs.
 type RunSpec struct {
 	Name   string    `json:"name"`
-	Queue  string    `json:"queue,omitempty"`  // of all its jobs; queues share the agents fairly. "" means DefaultQueue
+	Queue  string    `json:"queue,omitempty"`  // defaults to DefaultQueue; queues share the agents fairly
 	Source string    `json:"source,omitempty"` // digest of an uploaded source, unpacked where each job starts; "" means none
 	Jobs   []JobSpec `json:"jobs"`             // 1 to MaxJobs
 
@@ -77,7 +77,7 @@ type Step struct {
 	Run  string   `json:"run,omitempty" cbor:"-"`                     // instead of Argv: a script, stored as the Argv that ShellArgv gives
 }
 
-// JobSpec is what runs in one working directory on one agent.
+// JobSpec describes a job, whose steps run in one working directory on one agent.
 type JobSpec struct {
 	Name         string            `json:"name"`                    // unique within the run
 	Argv         []string          `json:"argv,omitempty"`          // short for one step without a name
@@ -90,7 +90,7 @@ type JobSpec struct {
 	Outputs      []Output          `json:"outputs,omitempty"`       // what is kept of the working directory
 	Priority     int               `json:"priority,omitempty"`      // -100 to 100, higher first
 	Timeout      Duration          `json:"timeout,omitempty"`       // 0 means DefaultTimeout
-	AttemptLimit int               `json:"attempt_limit,omitempty"` // of leases, lost ones among them: 1 to MaxAttemptLimit; 0 means the default
+	AttemptLimit int               `json:"attempt_limit,omitempty"` // includes lost leases; 1 to MaxAttemptLimit, or 0 for the default
 	Retries      int               `json:"retries,omitempty"`       // how often a failed attempt is repeated, 0 to MaxRetries
 	After        []string          `json:"after,omitempty"`         // like Needs, without their outputs
 	When         When              `json:"when,omitempty"`          // how the jobs that it waits for must have ended; "" means OnSuccess
@@ -128,7 +128,7 @@ func (s RunSpec) Normalized() RunSpec {
 	return s
 }
 
-// Validate says what is wrong with the specification, naming the job and the field; nil when nothing is.
+// Validate returns an error that names the job and the field if the specification is invalid.
 func (s RunSpec) Validate() error {
 	if err := ValidateName("name", s.Name); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (s RunSpec) Validate() error {
 	return s.validateNeeds(seen)
 }
 
-// textCost is what a text costs beside its bytes wherever a run is stored, sent or shown.
+// textCost is the assumed overhead of storing or sending one string, in bytes.
 const textCost = 8
 
 // size is the total size of all jobs. The per-job limits times MaxJobs would allow hundreds of
@@ -336,7 +336,7 @@ func argv(field string, argv []string) error {
 	return texts(field, argv, MaxArguments, MaxArgumentBytes)
 }
 
-// ValidateLabels says what is wrong with a set of labels; nil when nothing is.
+// ValidateLabels returns an error if the labels are invalid.
 func ValidateLabels(labels []string) error {
 	if len(labels) > MaxLabels {
 		return fmt.Errorf("labels: %d entries; the limit is %d", len(labels), MaxLabels)
@@ -371,7 +371,7 @@ func texts(field string, all []string, count, size int) error {
 	total := 0
 	for _, s := range all {
 		total += len(s)
-		// PostgreSQL stores neither; an exec'd program could not receive a NUL either.
+		// PostgreSQL cannot store invalid UTF-8 or NUL, and exec cannot pass a NUL either.
 		if !utf8.ValidString(s) || strings.ContainsRune(s, 0) {
 			return fmt.Errorf("%s: %.64q is not UTF-8 or contains a NUL", field, s)
 		}
@@ -405,12 +405,12 @@ type Output struct {
 // Brackets alone do not count, because directories such as [id] are common.
 func (o Output) IsPattern() bool { return strings.ContainsAny(o.Path, "*?{") }
 
-// When says after which attempts an output is kept, and after which results of its needs a job runs.
+// When is the condition under which an output is kept or a job runs.
 type When string
 
 // The values of When.
 const (
 	OnSuccess When = "success"
-	Always    When = "always"  // an output: also after a failed step or a timeout. A job: however its needs have ended
+	Always    When = "always"  // keeps an output even after a failure or timeout; runs a job whatever its dependencies' results
 	OnFailure When = "failure" // only for a job: if a job that it waits for, directly or not, has failed
 )

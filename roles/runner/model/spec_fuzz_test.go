@@ -1,4 +1,4 @@
-// Fuzzing of run specifications in JSON and RON.
+// This file fuzzes run specifications in JSON and RON.
 
 package model
 
@@ -50,7 +50,7 @@ func FuzzRunSpec(f *testing.F) {
 	})
 }
 
-// accepted checks what follows for a specification that Validate accepts.
+// accepted checks the invariants of a specification that Validate accepts.
 func accepted(t *testing.T, s RunSpec) {
 	if s.Validate() != nil {
 		return

@@ -1,4 +1,4 @@
-// The bound of a whole run, beside those of each job.
+// This test covers the size limit of a whole run.
 
 package model
 
@@ -10,11 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRunBytes: jobs that are each within their bounds may be too much together,
-// whichever of their texts it is; one byte less is accepted.
-func TestRunBytes(t *testing.T) {
+// Jobs that are each within their limits can exceed the run's limit together, through any of their strings. One byte
+// less is accepted.
+func TestTotalRunSizeIsLimited(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n-textCost) }
-	steps := func(n int) (s []Step) { // steps of n bytes together
+	steps := func(n int) (s []Step) { // It returns steps with n bytes in total.
 		for ; n > 0; n -= min(n, 512) {
 			s = append(s, Step{Argv: []string{text(min(n, 512) - textCost)}})
 		}

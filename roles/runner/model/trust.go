@@ -1,4 +1,4 @@
-// Which jobs of a build need a trusted agent, and the labels and variables by which they reach one.
+// This file defines which jobs of a build need a trusted agent, and the labels and variables that route them to one.
 
 package model
 
@@ -21,12 +21,12 @@ func Admits(agent, job []string) bool {
 	return PoolOf(agent) == PoolOf(job) && (!slices.Contains(agent, TrustedLabel) || slices.Contains(job, SecretRightLabel))
 }
 
-// Protection says what a build releases, and how strictly its protected jobs keep to trusted agents. A job is protected
-// if it uses a stored secret, if its output is released, or if its output reaches such a job through needs.
-// With the zero value, only the jobs that use a stored secret keep to a trusted agent.
+// Protection says what a build releases, and how strictly its protected jobs are restricted to trusted agents. A job is
+// protected if it uses a stored secret, if its output is released, or if its output reaches such a job through needs.
+// With the zero value, only the jobs that use a stored secret need a trusted agent.
 type Protection struct {
 	Released []string // the jobs whose outputs are released
-	Prefer   bool     // a protected job keeps to a trusted agent if one could run it
+	Prefer   bool     // a protected job waits for a trusted agent if one could run it
 	Require  bool     // a protected job waits for a trusted agent even if none could run it
 }
 

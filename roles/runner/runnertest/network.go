@@ -1,4 +1,5 @@
-// Package runnertest links agents to daemons: in memory, frame by frame through the real codec, or by sockets on loopback.
+// Package runnertest connects agents to daemons for tests, either in memory through the real codec, or over loopback
+// sockets.
 package runnertest
 
 import (
@@ -10,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wiretest"
 )
 
-// Network stands for the agents' sockets of some daemons. It is safe for concurrent use.
+// Network is an in-memory network between agents and daemons. It is safe for concurrent use.
 type Network struct {
 	mu      sync.Mutex
 	daemons map[string]*daemon
@@ -30,13 +31,13 @@ func NewNetwork() *Network { return &Network{daemons: map[string]*daemon{}} }
 func (n *Network) Start(addr string, s *runner.Sessions) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &daemon{sessions: s, ctx: ctx, cancel: cancel}
-	d.serving.Go(func() { _ = s.Run(ctx) }) // nil by contract
+	d.serving.Go(func() { _ = s.Run(ctx) }) // Run always returns nil.
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.daemons[addr] = d
 }
 
-// Stop ends a daemon with every link to it and waits for it; later dials are refused.
+// Stop stops a daemon, closes its links, and waits for it. Later dials are refused.
 func (n *Network) Stop(addr string) {
 	n.mu.Lock()
 	d := n.daemons[addr]
@@ -88,7 +89,7 @@ func (d dialer) open(addr string) (runner.Frames, error) {
 	}
 	a, b := wiretest.FramePipe()
 	to.serving.Go(func() {
-		defer context.AfterFunc(to.ctx, b.Close)()      // as a connection's end would
+		defer context.AfterFunc(to.ctx, b.Close)()      // Close the stream when the daemon stops.
 		_ = to.sessions.ServeStream(to.ctx, d.agent, b) // the agent sees the stream end
 	})
 	return a, nil

@@ -1,4 +1,4 @@
-// Sockets on loopback, for what needs the real transport.
+// This file opens loopback sockets for tests that need the real transport.
 
 package runnertest
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Endpoint opens a socket on loopback for a subject, which accepts one kind of
-// others ("" = none) and all that they ask. It is closed when the test ends, if not before.
+// Endpoint opens a loopback socket with the identity s. It allows every request from peers of the kind accept, or no
+// peers if that is empty. It is closed when the test finishes.
 func Endpoint(t testing.TB, ca *pki.Authority, s pki.Subject, accept pki.Kind) *transport.Endpoint {
 	t.Helper()
 	issued, err := ca.Issue(s, pki.Validity{})

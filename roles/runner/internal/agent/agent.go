@@ -1,7 +1,5 @@
 // Package agent is the process that executes leases. It accepts offers, journals every start so that no lease starts
 // twice, and runs an attempt for each. parts.go connects the packages that do the rest.
-//
-// This file: the start and the graceful stop.
 package agent
 
 import (

@@ -1,4 +1,4 @@
-// What an agent says that it can do.
+// This test covers the features that an agent advertises.
 
 package agent
 

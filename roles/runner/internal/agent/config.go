@@ -1,4 +1,4 @@
-// The agent's configuration, its defaults, and the labels that follow from it.
+// This file defines the agent's configuration, its defaults, and the labels derived from it.
 
 package agent
 
@@ -20,22 +20,22 @@ import (
 
 const defaultCacheSpace = 10 << 30
 
-// spareLogs is how many full logs may wait for a daemon beside those of attempts that run.
+// spareLogs is the number of full logs that the default quota allows in addition to one for each slot.
 const spareLogs = 16
 
 // AgentConfig holds an agent's settings and dependencies.
 type AgentConfig struct {
 	Endpoints []string // host:port of daemons' agent sockets, tried in turn; names may resolve to several
 	Dialer    wire.Dialer
-	Resolve   func(ctx context.Context, host string) ([]string, error) // nil: the system's resolver
-	Dir       string                                                   // the agent's own; one process at a time
+	Resolve   func(ctx context.Context, host string) ([]string, error) // Resolve defaults to the system's resolver.
+	Dir       string                                                   // the agent's data directory, which only one process may use
 	Slots     int                                                      // leases held at once, 1 to MaxSlots
 	Labels    []string
 	// SecretsDir holds one file for each secret that jobs may name; with "" the agent gets only stored secrets, if it is trusted.
 	SecretsDir string
 	Build      string
 	Executor   executor.Executor
-	Disk       int64 // most bytes that what one attempt is given unpacks to; 0 means 10 GiB, as Limits.Disk
+	Disk       int64 // limits the unpacked size of an attempt's inputs; 0 means 10 GiB, like Limits.Disk
 	// Containers runs the jobs that name an image; nil means that the agent takes none.
 	Containers *executor.Containers
 	// DockerAccess says that jobs can become root through Docker. Doctor warns if that exposes anything.
@@ -58,7 +58,7 @@ type AgentConfig struct {
 	JournalLimit int
 	Timing       wire.Timing // LeaseTTL and Heartbeat come from the daemon instead
 	Logger       *slog.Logger
-	Phase        func(part string) // is told what Run does next; may be nil
+	Phase        func(part string) // Phase, if set, is called with the name of each phase that Run enters.
 }
 
 // complete checks a configuration and fills in its defaults.
@@ -102,7 +102,7 @@ func complete(cfg AgentConfig) (AgentConfig, error) {
 		return cfg, fmt.Errorf("agent: %w", err)
 	}
 	cfg.Labels = labels
-	// HOME and TMPDIR lie below it, and must hold wherever a job changes to.
+	// HOME and TMPDIR are below Dir, and must stay valid when a job changes its directory.
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return cfg, fmt.Errorf("agent: %w", err)
 	}
@@ -129,7 +129,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 		if len(labels) > model.MaxLabels {
 			return nil, fmt.Errorf("an agent with containers has at most %d labels, and one fewer with secrets", model.MaxLabels-1)
 		}
-		if len(labels) < model.MaxLabels { // an agent that has no room for it worked before services did
+		if len(labels) < model.MaxLabels { // An agent with the maximum number of labels must keep working without this one.
 			labels = append(labels, model.FeatureServices)
 		}
 	}

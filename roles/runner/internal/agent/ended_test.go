@@ -1,4 +1,4 @@
-// What an attempt has come to by the end of its work, whatever happens while its directories are removed.
+// This test checks that events during the cleanup of an attempt do not change its result.
 
 package agent
 
@@ -21,26 +21,24 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// undialled is a dialer of an agent that never links.
+// undialled is a dialer for an agent that never connects.
 type undialled struct{}
 
 func (undialled) Dial(context.Context, string) (wire.Uplink, error) {
 	return nil, errors.New("no link")
 }
 
-// TestEndedWorkKeepsItsResult: an attempt whose work has ended is what it has
-// come to, also when its time limit, the agent's end, a cancellation or the end
-// of the lease comes while a large tree is removed. What came before the end of
-// the work still decides.
-func TestEndedWorkKeepsItsResult(t *testing.T) {
+// Once an attempt's work has finished, its result is final, even if a timeout, shutdown, cancellation or lease expiry
+// occurs while its directories are being removed. The same events do take effect before that.
+func TestResultIsUnaffectedByEventsDuringCleanup(t *testing.T) {
 	const limit, lease = time.Hour, "l1"
-	ended := func(code int) executor.ExecutorFunc { // two seconds before the limit
+	ended := func(code int) executor.ExecutorFunc { // The task exits two seconds before its timeout.
 		return func(context.Context, executor.Task, io.Writer) executor.Exit {
 			<-time.After(limit - 2*time.Second)
 			return executor.Exit{Code: &code}
 		}
 	}
-	polite := func(ctx context.Context, _ executor.Task, _ io.Writer) executor.Exit { // ends well once it is told to end
+	polite := func(ctx context.Context, _ executor.Task, _ io.Writer) executor.Exit { // The task exits successfully when cancelled.
 		<-ctx.Done()
 		code := 0
 		return executor.Exit{Code: &code}
@@ -56,8 +54,8 @@ func TestEndedWorkKeepsItsResult(t *testing.T) {
 		run      executor.ExecutorFunc
 		early    func(*leaseTable) // a minute after the start
 		removing func(*leaseTable) // while the directories are removed
-		lost     time.Duration     // the lease's end, as its agent counts; 0: never
-		outcome  model.Outcome     // empty: given up
+		lost     time.Duration     // when the lease expires on the agent; 0 means never
+		outcome  model.Outcome     // empty if the lease is released
 	}{
 		"succeeded, time limit":        {run: ended(0), outcome: model.Succeeded},
 		"failed, time limit":           {run: ended(3), outcome: model.Failed},

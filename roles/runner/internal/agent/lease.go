@@ -1,4 +1,4 @@
-// One lease on its agent: accepted → running → ended → acknowledged.
+// This file defines a lease on its agent, with the states accepted, running, ended and acknowledged.
 
 package agent
 
@@ -31,7 +31,7 @@ type lease struct {
 	report   wire.Message            // Complete or Release
 	reported bool                    // the report was sent at least once
 	silent   bool                    // the attempt has ended without output, so no log is being shipped
-	synced   atomic.Bool             // the start is durable; until then no heartbeat extends the lease, so that a hung disk holds none
+	synced   atomic.Bool             // set once the start is durable; heartbeats wait for that, so a hung disk cannot hold a lease
 	cancel   context.CancelCauseFunc // nil until the lease runs
 	dropped  bool                    // the agent lost the lease while it ran
 	kill     *time.Timer             // fires Margin before the agent's own lease deadline
@@ -64,7 +64,7 @@ func finishEntry(o wire.Offer, report wire.Message, logBytes int64) journal.Entr
 	return e
 }
 
-// adopted returns the lease of which e is the last entry by an earlier process. A lease without a result is released.
+// adopted rebuilds a lease from the last journal entry of an earlier process. A lease without a result is released.
 func adopted(e journal.Entry) *lease {
 	l := &lease{phase: phaseEnded, silent: e.LogBytes == 0}
 	l.Offer = wire.Offer{Lease: e.Lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}

@@ -1,4 +1,5 @@
-// The table of an agent's leases, which starts each lease at most once. link.Leases documents its exported methods.
+// This file implements the table of an agent's leases, which starts each lease at most once. link.Leases documents its
+// exported methods.
 
 package agent
 
@@ -80,7 +81,7 @@ func (t *leaseTable) Answer(o wire.Offer) (wire.Message, error) {
 	case l != nil && l.phase == phaseEnded:
 		return l.report, nil
 	case l != nil && l.dropped:
-		return answer(o.Lease, wire.Busy), nil // until none of its processes runs
+		return answer(o.Lease, wire.Busy), nil // The lease is busy until all its processes have exited.
 	case l != nil:
 		return answer(o.Lease, wire.Accepted), nil
 	case t.journal.HasStarted(o.Lease):
@@ -140,7 +141,7 @@ func (t *leaseTable) Start(s wire.Start, ttl time.Duration) error {
 	return nil
 }
 
-// execute runs a lease's attempt once the journal's line is durable, and leaves its report.
+// execute runs a lease's attempt once its journal entry is durable, and queues its report.
 func (t *leaseTable) execute(ctx context.Context, l *lease, line uint64) {
 	if err := t.journal.AwaitDurable(line); err != nil {
 		t.fail(err)
@@ -174,7 +175,7 @@ func (t *leaseTable) Settle(c wire.Completed) error {
 	if l.Log != nil {
 		l.Log.Carried <- c.LogStored // never blocks: a lease is settled once
 	}
-	// An accepted completion makes an empty log final. In every other case a log stream has to.
+	// An accepted completion finalizes an empty log. Otherwise a log stream must do that.
 	if l.silent && (l.report.Complete == nil || !c.Accepted) {
 		t.logs.FinishEmpty(c.Lease)
 	}

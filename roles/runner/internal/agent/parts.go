@@ -1,4 +1,4 @@
-// The parts of a running agent, and how they are connected.
+// This file creates and connects the parts of an agent.
 
 package agent
 
@@ -32,12 +32,13 @@ type parts struct {
 	leases *leaseTable
 }
 
-// newParts starts nothing. Logs are shipped until serving ends, and fail is called if the journal cannot be written.
+// newParts creates the parts without starting them. Logs are shipped until serving is done, and fail is called if the
+// journal cannot be written.
 func newParts(serving context.Context, cfg AgentConfig, session string, j *journal.Journal, fail func(error)) *parts {
 	runtimes := &layers.Runtimes{}
 	reclaim := workspace.Reclaimer(runtimes.Reclaim)
 	if cfg.Containers != nil && !cfg.Containers.UsesRootDocker() {
-		reclaim = cfg.Containers.Reclaim // it has the operator's options
+		reclaim = cfg.Containers.Reclaim // It uses the runtime options that the operator configured.
 	}
 	toDaemon := link.New(link.Config{
 		Endpoints: cfg.Endpoints, Resolve: cfg.Resolve, Dialer: cfg.Dialer, Timing: cfg.Timing, Logger: cfg.Logger,
@@ -66,7 +67,7 @@ func newParts(serving context.Context, cfg AgentConfig, session string, j *journ
 	return &parts{link: toDaemon, logs: logs, store: caches, runner: runner, leases: leases}
 }
 
-// clearLeftovers ends what the previous process left running and removes its directories. Releasing the leases before
+// clearLeftovers kills what the previous process left running, and removes its directories. Releasing the leases before
 // that could let a job's next attempt overlap the previous one.
 func (p *parts) clearLeftovers(ctx context.Context) error {
 	workspaces := p.runner.Workspaces

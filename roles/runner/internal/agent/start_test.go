@@ -1,4 +1,4 @@
-// Starts that share a sync of the journal, and what an attempt without output costs.
+// These tests cover the group commit of starts, and attempts without output.
 
 package agent
 
@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// unlinkedAgent is an agent without a daemon, whose jobs succeed at once and whose syncs the test answers.
+// unlinkedAgent is an agent without a daemon. Its jobs succeed at once, and the test controls its journal's syncs.
 type unlinkedAgent struct {
 	*leaseTable
 	cfg     AgentConfig
@@ -75,7 +75,7 @@ func (u *unlinkedAgent) finish() {
 	u.attempts.Wait()
 }
 
-// TestStartsShareASync: a job runs only after a sync that began after its entry was written, and one
+// A job runs only after a sync that began after its entry was written, and one
 // sync serves all that wait.
 func TestStartsShareASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestFailedSyncStartsNothing(t *testing.T) {
 	})
 }
 
-// TestHungSyncHoldsNoLease: no heartbeat extends the lease, and the job does not start once it is over.
+// While the sync hangs, no heartbeat extends the lease, and the job does not start after the lease has expired.
 func TestHungSyncHoldsNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
@@ -120,7 +120,7 @@ func TestHungSyncHoldsNoLease(t *testing.T) {
 	})
 }
 
-// TestCompactionDuringASync: the sync of the replaced file fails, but the entries are durable in the new one.
+// The sync of the replaced file fails, but the entries are durable in the new one.
 func TestCompactionDuringASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
@@ -135,7 +135,7 @@ func TestCompactionDuringASync(t *testing.T) {
 	})
 }
 
-// TestLogIsShippedOnlyIfNeeded: an accepted completion is all that an empty log needs.
+// An accepted completion is all that an empty log needs.
 func TestLogIsShippedOnlyIfNeeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		output          string

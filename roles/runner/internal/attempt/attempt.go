@@ -29,7 +29,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Runner has what the attempts of one agent share.
+// Runner holds the dependencies that an agent's attempts share.
 type Runner struct {
 	Executor        executor.Executor
 	Containers      *executor.Containers // nil if the agent runs none
@@ -44,7 +44,7 @@ type Runner struct {
 	Logger          *slog.Logger
 }
 
-// Job is an offer that may start, and where its progress and output go.
+// Job is an offer that may start, with the destinations of its progress and output.
 type Job struct {
 	Offer wire.Offer
 	Life  *executor.Lifeline
@@ -100,8 +100,8 @@ func (r *Runner) newAttempt(job Job) *attempt {
 	return &attempt{Runner: r, Job: job, extras: extras, env: env, fleet: fleet, out: io.MultiWriter(job.Tail, job.Log)}
 }
 
-// work does all that decides the result. The job's timeout covers only the steps; transfers, including waits for a
-// daemon or the artifact store, have their own.
+// work runs every stage that affects the result. The job's timeout covers only the steps. Transfers have their own
+// timeouts, which include waits for a daemon or the artifact store.
 func (a *attempt) work(ctx context.Context) result {
 	if err := a.createWorkspace(ctx); err != nil {
 		return result{}.with(ctx, err)
@@ -118,7 +118,8 @@ func (a *attempt) work(ctx context.Context) result {
 		defer a.pushes.Close()
 	}
 	res := a.storeOutputs(ctx, steps)
-	// The caches come after the outputs, which may lie in one. A job that was killed may have left half a file in a cache.
+	// Save the caches after the outputs, which may be inside one. A job that was killed may have left partial files in
+	// a cache.
 	a.keepLayers = a.Caches.Keep(a.caches, a.dirs, steps.exitedByItself(), a.out)
 	return res
 }
@@ -140,7 +141,8 @@ func (a *attempt) createWorkspace(ctx context.Context) (err error) {
 	if onMachine {
 		a.Workspaces.AddRuntimeDir(a.dirs, a.env)
 	}
-	// The job can run after a failure: the daemon has renamed its caches, and bases are checked against their digests.
+	// The job is safe to run even if this fails, because the daemon has renamed its caches, and bases are checked
+	// against their digests.
 	if err := a.Caches.AdoptTrust(a.Offer.Trust, a.dirs); err != nil {
 		a.Logger.Warn("the caches from before this agent was trusted could not be removed", "err", err)
 	}
@@ -211,7 +213,7 @@ func (a *attempt) runSteps(ctx context.Context) result {
 		Dir: a.dirs.Path(workspace.Job), Root: a.dirs.Root, Home: a.dirs.Path(workspace.Home), Temp: a.dirs.Temp,
 		Guard: a.Workspaces.Guard(), Life: a.Life,
 	}
-	if a.Containers == nil && (task.Image != "" || len(services) > 0) { // the agent's labels claimed otherwise
+	if a.Containers == nil && (task.Image != "" || len(services) > 0) { // The agent's labels wrongly advertised containers.
 		return result{}.with(ctx, errors.New("this agent runs no containers: start it with --container-runtime"))
 	}
 	run := a.Executor
@@ -227,8 +229,8 @@ func (a *attempt) runSteps(ctx context.Context) result {
 	return res.with(ctx, nil)
 }
 
-// storeOutputs stores the outputs in order, and returns the attempt's result. After a failure of a step or an output, it
-// stores only the outputs that the job wants in any case.
+// storeOutputs stores the outputs in order, and returns the attempt's result. After a step or an output has failed, it
+// stores only the outputs with `when: always`.
 func (a *attempt) storeOutputs(ctx context.Context, steps result) result {
 	if steps.Limit != "" || steps.Late || ctx.Err() != nil && steps.cause != nil {
 		return steps

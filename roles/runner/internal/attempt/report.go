@@ -1,4 +1,4 @@
-// How the end of an attempt becomes its report.
+// This file converts an attempt's result to its report.
 
 package attempt
 
@@ -23,7 +23,7 @@ var (
 	errTimeout   = errors.New("time limit")
 )
 
-// result is how far an attempt came and how it ended there.
+// result records the stage that an attempt reached, and its outcome.
 type result struct {
 	executor.Exit
 	began    bool   // a step may have run
@@ -33,7 +33,7 @@ type result struct {
 	logBytes int64
 }
 
-// exitedByItself reports whether the steps came to their own end, good or bad.
+// exitedByItself reports whether the steps exited, with any status, instead of being killed.
 func (r result) exitedByItself() bool {
 	return r.Code != nil && r.cause == nil && r.Limit == "" && !r.Late
 }
@@ -58,17 +58,15 @@ func (r result) with(ctx context.Context, err error) result {
 
 // reportOf builds an attempt's report from its result and cancellation cause.
 //
-//	cause                 report
-//	none                  the exit itself: succeeded, failed, error
-//	none, but inputs or   Release, since nothing ran
-//	outputs did not come  Complete(error), since it did
-//	time limit            Complete(timeout)
-//	cancelled             Complete(cancelled)
-//	deadline, stopping,   Release: the attempt has no result, the job is queued again
-//	dropped
+//	cause                         report
+//	none                          Complete(succeeded, failed or error)
+//	inputs could not be fetched   Release, since nothing ran
+//	outputs could not be stored   Complete(error), since the job ran
+//	time limit                    Complete(timeout)
+//	cancelled                     Complete(cancelled)
+//	deadline, stopping, dropped   Release, so that the job is queued again
 //
-// The deadline is kept twice, by the agent and by the task's supervisor: the one
-// that is first makes the cause, the other finds the task dead.
+// Both the agent and the task's supervisor enforce the lease's deadline. Whichever acts first sets the cause.
 func reportOf(lease string, x result, took time.Duration) wire.Message {
 	cause := x.cause
 	release := func(reason string) wire.Message {

@@ -1,4 +1,4 @@
-// How an attempt's end becomes its report.
+// This test checks the report for each result of an attempt.
 
 package attempt
 
@@ -14,14 +14,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// TestReports is the table of how an attempt's end becomes its report.
 func TestReports(t *testing.T) {
 	zero, three := 0, 3
 	away := &transfer.TemporaryError{Err: errors.New("FY-CAS-001 away")}
 	for name, c := range map[string]struct {
 		end     result
 		cause   error
-		outcome model.Outcome // empty: the lease is given up
+		outcome model.Outcome // empty if the lease is released
 		reason  string
 	}{
 		"ends well":        {end: result{Exit: executor.Exit{Code: &zero}}, outcome: model.Succeeded},

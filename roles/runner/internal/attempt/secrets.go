@@ -1,4 +1,4 @@
-// Secrets: read for each attempt from the agent's disk, or fetched from its daemon.
+// This file reads an attempt's secrets from the agent's disk, and merges them with those from its daemon.
 
 package attempt
 

@@ -1,4 +1,4 @@
-// Single files in the store, which any number of jobs read at once: the bases of sources.
+// This file caches single files that many jobs can read at once, namely the bases of sources.
 
 package cache
 
@@ -16,7 +16,7 @@ const fileName = "file"
 // jobs that ask meanwhile wait for that. A job can have changed the file, so the caller checks what it reads.
 // stage is an empty directory on the store's file system, which the caller removes afterwards.
 func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill func(path string) error) (*os.File, error) {
-	release, err := s.turn(ctx, key)
+	release, err := s.lockKey(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill fu
 	var f *os.File
 	var bytes int64
 	if _, found := s.Take(key, 0, dir); found && !renew {
-		f, bytes, _ = openRegular(filepath.Join(dir, fileName)) // it is fetched anew
+		f, bytes, _ = openRegular(filepath.Join(dir, fileName)) // After an error the file is fetched again.
 	}
 	if f == nil {
 		dir = filepath.Join(stage, "new")
@@ -39,13 +39,13 @@ func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill fu
 			return nil, err
 		}
 	}
-	// It is cheaper to fetch again than a cache is to build, so it evicts none of a default branch.
-	_, _ = s.Put(Item{Key: key, Derived: true}, bytes, Memory{}, dir, stage) // the open file serves, kept or not
+	// Mark the file as derived, so that it evicts no cache of a default branch, which costs more to rebuild.
+	_, _ = s.Put(Item{Key: key, Derived: true}, bytes, Memory{}, dir, stage) // The open file is usable even if Put fails.
 	return f, nil
 }
 
-// turn waits until no other job opens the key's file.
-func (s *Store) turn(ctx context.Context, key string) (release func(), err error) {
+// lockKey waits until no other job opens the key's file.
+func (s *Store) lockKey(ctx context.Context, key string) (release func(), err error) {
 	own := make(chan struct{})
 	for {
 		other, busy := s.opening.LoadOrStore(key, own)
@@ -60,7 +60,7 @@ func (s *Store) turn(ctx context.Context, key string) (release func(), err error
 	}
 }
 
-// openRegular does not wait at a named pipe, and follows no link.
+// openRegular opens a regular file, without blocking on a named pipe or following a symlink.
 func openRegular(path string) (*os.File, int64, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Prepared trees in the store. They only save time, so they take just the room that nothing else wants.
+// This file caches prepared source trees. They are only an optimization, so they use only spare space.
 
 package cache
 
@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	treePrefix = "tree" // no other key has it, since they are hexadecimal
+	treePrefix = "tree" // It cannot collide with other keys, which are hexadecimal.
 	// treeShare is how many times the disk's free space must exceed all prepared trees together.
 	treeShare = 10
 )

@@ -1,4 +1,4 @@
-// Prepared trees displace no cache, and outlast neither their number nor their process.
+// This test checks that prepared trees evict no cache, are limited in number, and do not survive a restart.
 
 package cache
 

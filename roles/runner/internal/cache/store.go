@@ -1,9 +1,11 @@
-// Package cache stores an agent's caches that no job holds: found by key, handed over by rename, evicted beyond a size.
+// Package cache stores an agent's cache directories between jobs. It finds them by key, and evicts them when they
+// exceed a total size.
 //
-// A job takes a directory out of the store and puts it back at its end, so no two jobs share one and
-// a crash loses only what was out. Jobs that run at once each put theirs back: a key may have several.
-// All that is known of a directory is in its name, so one rename stores it. Its Memory is a file beside it under
-// the same name, so an agent that does not know of those cannot pass on an outdated one.
+// A job moves a directory out of the store and back when it finishes, so no two jobs share one, and a crash loses only
+// those in use. Concurrent jobs each return their own, so a key may have several directories.
+//
+// A directory's metadata is encoded in its name, so a single rename stores it. Its Memory is in a file with the same
+// name. An older agent that ignores such files renames only the directory, so an outdated Memory is never used.
 package cache
 
 import (
@@ -29,11 +31,11 @@ const (
 	memorySuffix = ".inputs"
 )
 
-// Item says whose a directory is.
+// Item identifies a cache directory.
 type Item struct {
 	Key     string
-	Slot    int  // tells the paths of jobs that run at once apart; a job prefers a directory that was at its path
-	Derived bool // it may have begun as a copy of a default branch's
+	Slot    int  // distinguishes the paths of concurrent jobs; a job prefers a directory from its own slot
+	Derived bool // the directory may have begun as a copy of a default branch's cache
 }
 
 // entry is one directory of the store.
@@ -42,7 +44,7 @@ type entry struct {
 	used    int64 // Unix nanoseconds
 	bytes   int64
 	readers int            // jobs that copy it now; it stays in place until they are done
-	seal    *prepared.Seal // of a prepared tree
+	seal    *prepared.Seal // set only for a prepared tree
 }
 
 func (e *entry) name() string {
@@ -74,14 +76,15 @@ type Store struct {
 	entries []*entry
 }
 
-// NewStore returns a store of at most space bytes in dir, which gives way to keep diskFree bytes of the disk free.
+// NewStore returns a store of at most space bytes in dir. It also evicts entries to keep diskFree bytes of the disk
+// free.
 func NewStore(dir string, space, diskFree int64) *Store {
 	return &Store{dir: dir, space: space, diskFree: diskFree}
 }
 
 func (s *Store) path(e *entry) string { return filepath.Join(s.dir, e.name()) }
 
-// Load reads what an earlier process kept, and moves what is beyond the bound into trash.
+// Load reads the entries of an earlier process, and moves those beyond the size limit into trash.
 func (s *Store) Load(trash string) error {
 	found, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -99,7 +102,7 @@ func (s *Store) Load(trash string) error {
 		e := &entry{}
 		if _, err := fmt.Sscanf(d.Name(), nameFormat, &e.Key, &e.Slot, &e.used, &e.bytes, &e.Derived); err == nil && d.IsDir() && e.name() == d.Name() {
 			s.entries = append(s.entries, e)
-			if e.isTree() { // its seal has gone with the process
+			if e.isTree() { // The tree cannot be verified, because its seal was only in memory.
 				if err := s.discard(e, trash); err != nil {
 					return err
 				}
@@ -107,14 +110,14 @@ func (s *Store) Load(trash string) error {
 		}
 		if dir, isMemory := strings.CutSuffix(filepath.Join(s.dir, d.Name()), memorySuffix); isMemory {
 			if _, err := os.Stat(dir); err != nil {
-				_ = os.Remove(dir + memorySuffix) // one that stays is never read
+				_ = os.Remove(dir + memorySuffix) // A leftover file is never read.
 			}
 		}
 	}
 	return s.evict(trash)
 }
 
-// best returns the entry of a key that was last used at the slot, or else last used at all; nil if there is none.
+// best returns the most recently used entry of a key, preferring those from slot, or nil if there is none.
 func (s *Store) best(key string, slot int, unread bool) (best *entry) {
 	for _, e := range s.entries {
 		switch {
@@ -141,7 +144,7 @@ func (s *Store) Take(key string, slot int, dest string) (_ Found, found bool) {
 	if e == nil {
 		return Found{}, false
 	}
-	memory := recall(s.path(e) + memorySuffix)
+	memory := readMemory(s.path(e) + memorySuffix)
 	s.forget(e)
 	return Found{e.bytes, memory, e.seal}, os.Rename(s.path(e), dest) == nil // an operator may have removed it
 }
@@ -156,7 +159,7 @@ func (s *Store) Read(key string, slot int, f func(dir string) error) (_ Found, f
 	}
 	e.readers++
 	s.mu.Unlock()
-	memory, err := recall(s.path(e)+memorySuffix), f(s.path(e))
+	memory, err := readMemory(s.path(e)+memorySuffix), f(s.path(e))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e.readers--
@@ -170,7 +173,7 @@ func (s *Store) Put(item Item, bytes int64, memory Memory, dir, trash string) (k
 }
 
 func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err error) {
-	if e.bytes > s.space { // it must not evict the others first
+	if e.bytes > s.space { // An entry that can never fit must not evict the others.
 		return false, nil
 	}
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
@@ -183,7 +186,7 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 		return false, err
 	}
 	if len(memory) > 0 {
-		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600) // without it, all files get the present
+		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600) // Without this file, all inputs get the current time.
 	}
 	s.entries = append(s.entries, e)
 	err = s.evict(trash)
@@ -202,7 +205,7 @@ func (s *Store) Clear(trash string) (err error) {
 	return err
 }
 
-// evict moves entries into trash, which is slow to remove, until the rest fits.
+// evict moves entries into trash until the rest fits. The caller deletes trash, because that is slow.
 func (s *Store) evict(trash string) error {
 	var total int64
 	for _, e := range s.entries {

@@ -1,4 +1,4 @@
-// A directory stays whole while it is copied, and its copy is faithful and separate.
+// These tests cover copying a cache directory.
 
 package cache
 

@@ -1,5 +1,6 @@
-// The times of a job's files. make, cargo and ninja judge by them, and a commit's time can be older than a cache.
-// So a cache remembers the files that it was last used with, and only those keep their times.
+// This file sets the modification times of a job's files. make, cargo and ninja use them to detect changes, but a
+// commit's time can be older than a cache. A cache therefore records the files that it was last used with, and only
+// those keep their times.
 
 package cache
 
@@ -19,16 +20,16 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// fileID covers a file's path, mode and content.
+// fileID is a hash of a file's path, mode and content.
 type fileID [sha256.Size]byte
 
-// Memory is what a cache knows of the job that last used it. The zero value knows no file.
+// Memory records the input files of the job that last used a cache. The zero value has no files.
 type Memory struct {
 	times map[fileID]int64 // Unix nanoseconds
 	ended time.Time        // by the file system's clock; nothing that the job wrote is newer
 }
 
-// A stored memory is a list of ids, each with its time. One that is cut short only knows fewer files.
+// recordSize is the size of one file ID and its time in a stored Memory. A truncated Memory merely lists fewer files.
 const recordSize = sha256.Size + 8
 
 func (m Memory) bytes() (stored []byte) {
@@ -38,8 +39,8 @@ func (m Memory) bytes() (stored []byte) {
 	return stored
 }
 
-// recall returns the zero Memory for a file that is missing or cannot be read.
-func recall(file string) Memory {
+// readMemory reads a stored Memory. It returns the zero Memory if the file is missing or unreadable.
+func readMemory(file string) Memory {
 	info, err := os.Stat(file)
 	if err != nil {
 		return Memory{}
@@ -64,12 +65,12 @@ type Inputs struct {
 type input struct {
 	path string
 	id   fileID
-	info fs.FileInfo // as the job got it
+	info fs.FileInfo // the file's state before the job ran
 }
 
 func (f input) isLink() bool { return f.info.Mode()&fs.ModeSymlink != 0 }
 
-// ReadInputs reads a working directory in which no cache is yet.
+// ReadInputs hashes the files of a working directory. Call it before any cache is restored there.
 func ReadInputs(ctx context.Context, dir string) (*Inputs, error) {
 	in, buffer := &Inputs{dir: dir}, make([]byte, 64<<10)
 	return in, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -106,17 +107,18 @@ func (f input) copyContent(to io.Writer, buffer []byte) error {
 		return err
 	}
 	defer file.Close()
-	_, err = io.CopyBuffer(to, struct{ io.Reader }{file}, buffer) // the file's own WriteTo would allocate another
+	_, err = io.CopyBuffer(to, struct{ io.Reader }{file}, buffer) // Hide WriteTo, which would allocate another buffer.
 	return err
 }
 
-// SetTimes gives a file that every restored cache remembers the time that it had then, and every other the present.
+// SetTimes restores the recorded time of each file that all restored caches list, and gives every other file the
+// current time.
 func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	now, err := in.present(ctx, restored)
 	if err != nil {
 		return err
 	}
-	// Tools look through a link, so one that has a new target makes an unchanged file stand for a changed one.
+	// Build tools follow symlinks, so a link with a new target could make a change look like an old, unchanged file.
 	if slices.ContainsFunc(in.files, func(f input) bool { _, known := remembered(f.id, restored); return f.isLink() && !known }) {
 		restored = nil
 	}
@@ -138,7 +140,7 @@ func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	return nil
 }
 
-// remembered returns the latest of the caches' times, which no cache can take for older than it was.
+// remembered returns the latest time that the caches recorded for a file, so that it looks older to none of them.
 func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 	var latest int64
 	for _, m := range restored {
@@ -154,7 +156,7 @@ func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 // clockTick is the coarsest step of a file system's clock.
 const clockTick = 2 * time.Second
 
-// present is a time of the file system's clock that is later than all that the caches hold.
+// present returns a time from the file system's clock that is later than every file in the caches.
 func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, error) {
 	var ended time.Time
 	for _, m := range restored {
@@ -177,12 +179,12 @@ func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, er
 		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick: // the clock was set back
 			return ended.Add(clockTick), nil
 		}
-		_ = backoff.Sleep(ctx, pause) // the next round sees the context's end
+		_ = backoff.Sleep(ctx, pause) // The next iteration checks ctx.
 	}
 }
 
-// Unchanged is what the job's caches are to remember. It leaves out the files that the job has written to or removed,
-// since a product may come from their other content.
+// Unchanged returns the Memory to store with the job's caches. It omits files that the job has modified or removed,
+// because a build result may depend on their modified content.
 func (in *Inputs) Unchanged() Memory {
 	m := Memory{times: map[fileID]int64{}}
 	for _, f := range in.files {

@@ -1,4 +1,4 @@
-// Which files keep their times, over a series of jobs with two caches.
+// This test checks which files keep their times over a series of jobs with two caches.
 
 package cache
 

@@ -1,4 +1,4 @@
-// Measuring and copying a cache's tree. Neither follows a link.
+// This file measures and copies directory trees, without following symlinks.
 
 package cache
 
@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// BlockSize is the least that an entry counts, so that the bound also holds for many empty files.
+	// BlockSize is the minimum size counted for a file, so that the limit also covers many empty files.
 	BlockSize = 4096
 	// maxEntrySize keeps sums from overflowing: a sparse file can have any size.
 	maxEntrySize = 1 << 42
@@ -21,7 +21,7 @@ const (
 
 type inode struct{ device, number uint64 }
 
-// sharedInode identifies a file that has several names.
+// sharedInode returns a file's inode, and reports whether it has several hard links.
 func sharedInode(info fs.FileInfo) (id inode, shared bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || st.Nlink < 2 || !info.Mode().IsRegular() {
@@ -30,7 +30,7 @@ func sharedInode(info fs.FileInfo) (id inode, shared bool) {
 	return inode{uint64(st.Dev), st.Ino}, true
 }
 
-// Size is the most that the tree or a copy of it takes of the disk.
+// Size returns an upper bound for the disk usage of a tree or of a copy of it.
 func Size(dir string) (bytes int64, err error) {
 	seen := map[inode]bool{}
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
@@ -65,7 +65,7 @@ func Copy(ctx context.Context, from, to string) error {
 	return copyEntry(ctx, from, to, map[inode]string{})
 }
 
-// copyEntry notes in copied where the files with several names went.
+// copyEntry copies one directory entry. copied records the destinations of files with several hard links.
 func copyEntry(ctx context.Context, from, to string, copied map[inode]string) error {
 	info, err := os.Lstat(from)
 	if err != nil {
@@ -97,7 +97,7 @@ func copyEntry(ctx context.Context, from, to string, copied map[inode]string) er
 	if err != nil {
 		return err
 	}
-	// After the content: Go's module cache, for one, has read-only directories.
+	// Set the mode last, because directories may be read-only, as in Go's module cache.
 	return errors.Join(os.Chmod(to, info.Mode().Perm()), os.Chtimes(to, info.ModTime(), info.ModTime()))
 }
 

@@ -1,4 +1,4 @@
-// A supervisor that runs before main.
+// These tests cover a supervisor that runs before main.
 
 package executor
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// TestSuperviseAtInit: this binary's main would refuse the argument, and does when no agent has started it.
+// This binary's main would refuse the argument, which it reaches only if no agent has started the process.
 func TestSuperviseAtInit(t *testing.T) {
 	var out bytes.Buffer
 	x := Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(t.Context(), Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{
@@ -28,7 +28,7 @@ func TestSuperviseAtInit(t *testing.T) {
 	require.Contains(t, string(text), "flag provided but not defined")
 }
 
-// The supervisor cannot import the model without being initialized after it.
+// The supervisor has its own copy of the constant, because importing package model would delay its initialization.
 func TestSupervisorUsesTheShellOfScripts(t *testing.T) {
 	require.Equal(t, model.Shell, supervisor.Shell)
 }

@@ -1,8 +1,7 @@
-// The container executor: all steps of a task in one container of Podman or Docker.
+// This file runs all steps of a task in one Podman or Docker container.
 //
-// The runtime's client runs below a supervisor, as a step would. Nothing that a job chooses, but its
-// image and variables whose names no shell accepts, reaches the client's arguments, and nothing
-// reaches its environment.
+// The runtime's client runs below a supervisor, as a step would. A job cannot influence the client's environment. Its
+// only values among the client's arguments are the image, and variables whose names no shell accepts.
 
 package executor
 
@@ -25,9 +24,10 @@ import (
 )
 
 const (
-	// ownerLabel holds the directory in which a container's Task.Root lies.
+	// ownerLabel is the container label whose value is the parent directory of Task.Root.
 	ownerLabel = "forgeyard.work"
-	// ownProcesses are those of a container that are not the job's: client, monitor and the script's two.
+	// ownProcesses counts the processes that are not the job's: the runtime's client, its monitor, and two for the
+	// script.
 	ownProcesses = 4
 	// threadsPerProcess turns Limits.Processes into the runtime's limit, which counts threads.
 	threadsPerProcess = 8
@@ -96,7 +96,7 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	step, began := stepOf(progress, len(t.Steps))
 	switch {
 	case x.Err != nil:
-		x.Code = nil // it is the client's
+		x.Code = nil // The exit status is that of the runtime's client, not of a step.
 	case began:
 		x.Step = t.Steps[step].Name
 	case x.Code != nil && *x.Code != 0:
@@ -107,16 +107,16 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 
 // prepareMounts creates the file to which the script writes the number of each step.
 func prepareMounts(t Task) (*os.File, error) {
-	// Programs that change their user, such as apt, expect this of /tmp. Root stays private.
+	// Programs that switch users, such as apt, expect a world-writable /tmp. Task.Root stays private.
 	if err := os.Chmod(t.Temp, 0o777|fs.ModeSticky); err != nil {
 		return nil, err
 	}
 	return os.OpenFile(filepath.Join(t.Root, "step"), os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o600)
 }
 
-// stepOf returns the index of the last step that began. The job can write to the file, too.
+// stepOf returns the index of the last step that began. The file is untrusted, because the job can write to it.
 func stepOf(progress io.Reader, steps int) (index int, began bool) {
-	text, _ := io.ReadAll(io.LimitReader(progress, 16)) // unreadable counts as not begun
+	text, _ := io.ReadAll(io.LimitReader(progress, 16)) // An unreadable file means that no step began.
 	index, err := strconv.Atoi(string(bytes.TrimSpace(text)))
 	return index, err == nil && index >= 0 && index < steps
 }
@@ -166,8 +166,8 @@ func (c *Containers) addLauncher(ctx context.Context, t Task, spec *container.Sp
 	return nil
 }
 
-// RemoveAll removes the containers and networks of all tasks whose Root lay in dir. It is for those whose supervisor
-// was killed together with its agent.
+// RemoveAll removes the containers and networks of all tasks whose Root was in dir. It cleans up after supervisors that
+// were killed together with their agent.
 func (c *Containers) RemoveAll(ctx context.Context, dir string) error {
 	names, err := c.runtime.Names(ctx, ownerLabel, dir)
 	for _, name := range names {

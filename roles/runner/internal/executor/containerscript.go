@@ -1,4 +1,4 @@
-// The shell script that is a container's first process: it runs the steps and passes on signals.
+// This file generates a container's first process, a shell script that runs the steps and passes on signals.
 //
 // One container for all steps costs one start, and background processes live on into later steps. The
 // script arrives as one line on standard input, so that no secret is in an argument, in a file or in the
@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Where a container sees the task's directories. They are the same for every job, as caches need.
+// These are the paths of the task's directories inside a container. They are the same for every job, because caches
+// contain absolute paths.
 const (
 	insideDir      = "/forgeyard/job"
 	insideHome     = "/forgeyard/home"
@@ -29,12 +30,12 @@ const bootstrap = "exec 2>&1; set -- '\n'; IFS= read -r fy_script && eval \"$fy_
 // stopLine, on standard input, sends SIGTERM to every process of the job.
 const stopLine = "stop\n"
 
-// prologue starts the reader of standard input. The end of input means that the client is gone, and kills
-// the job. `kill -1` spares the caller and the first process, which hears of it through SIGUSR1.
+// prologue starts the reader of standard input. EOF means that the client has exited, and kills the job. `kill -1`
+// spares its caller and PID 1, which is notified with SIGUSR1 instead.
 const prologue = `umask 022; ulimit -c 0; fy_stop=; trap fy_stop=1 USR1; exec 3<&0 </dev/null; ` +
 	`(trap '' HUP TERM; if read -r line <&3; then s=TERM; else s=KILL; fi; kill -USR1 1; kill -$s -1; kill -CONT -1) >/dev/null 2>&1 & ` +
 	`exec 3<&-; ` +
-	// After SIGTERM the other processes keep their grace period, which the exit of the first would end.
+	// After SIGTERM, wait for the other processes, because the exit of PID 1 would cut their grace period short.
 	`fy_end() { while [ "$fy_stop" ] && kill -0 -1; do sleep 0.1 || sleep 1; done 2>/dev/null; exit "$1"; }; `
 
 type script struct {
@@ -72,7 +73,7 @@ func scriptOf(t Task) (s script) {
 	return s
 }
 
-// quote makes one word of the script, without a line break in it.
+// quote quotes text as one shell word that contains no literal newline.
 func quote(text string) string {
 	return "'" + strings.NewReplacer("'", `'\''`, "\n", `'"$1"'`).Replace(text) + "'"
 }

@@ -1,4 +1,4 @@
-// What a job finds in its environment.
+// This test covers a job's environment variables.
 
 package executor
 
@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A name that stood twice would mean one thing to a shell and another to a Go
-// program; and no job may take the mark by which its processes are found.
-func TestEnvironmentNamesStandOnce(t *testing.T) {
+// A shell and a Go program would resolve a duplicate name differently. A job must also not override the variable by
+// which its processes are found.
+func TestEnvironmentHasNoDuplicateNames(t *testing.T) {
 	env := Environment(Task{
 		Lease: "the-lease", Dir: "/job", Home: "/job/home",
 		Env: map[string]string{"HOME": "/root", "PATH": "/bin", "FORGEYARD_LEASE": "another", "OWN": "a=b"},

@@ -1,4 +1,4 @@
-// Executor: how an agent runs one attempt, and the bounded tail of its output.
+// This file defines the interface through which an agent runs an attempt.
 
 package executor
 
@@ -19,13 +19,13 @@ type Task struct {
 	Attempt int
 	Steps   []model.Step // at least one
 	Env     map[string]string
-	Dir     string // fresh and its own; the steps start in it
+	Dir     string // a new working directory for the steps
 	// Root holds the whole attempt and is subject to the disk limit; Home and Temp are its home and
 	// temporary directories. Empty means Dir.
 	Root, Home, Temp string
-	Guard            string    // a file to hold a shared lock on while anything of the task runs; empty: none
+	Guard            string    // an optional file that has a shared lock while any process of the task runs
 	Life             *Lifeline // may be nil
-	Image            string    // what Containers runs the steps in
+	Image            string    // the image in which Containers runs the steps
 
 	network      string // the name of its containers' network; empty: the runtime's default
 	firstService string // the container whose network its other containers join
@@ -33,12 +33,12 @@ type Task struct {
 
 func (t Task) root() string { return cmp.Or(t.Root, t.Dir) }
 
-// Exit is how a task ended. All of it is zero when the task was killed on demand.
+// Exit describes how a task finished. All fields are zero if the task was cancelled.
 type Exit struct {
 	Code   *int   // exit status of the last step that ran; 126 or 127 if it could not start; nil if a signal ended it
 	Signal string // the signal that ended it, if one did
 	Step   string // the name of that step
-	Limit  string // why the task was killed although nobody asked for it: the limit it broke
+	Limit  string // the resource limit for which the task was killed, if any
 	Late   bool   // it was killed because its Lifeline's deadline had passed
 	Err    error  // it could not be started
 }

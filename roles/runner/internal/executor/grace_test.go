@@ -1,4 +1,4 @@
-// What a task that ignores SIGTERM may not reach into.
+// This test checks that the grace period does not outlast a task's lease.
 
 package executor
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// firstWrite closes up at the first output.
+// firstWrite is a writer that closes the channel up at its first write.
 type firstWrite struct {
 	once sync.Once
 	up   chan struct{}
@@ -26,8 +26,7 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestNoGraceWithoutALease: a task that ignores SIGTERM must not reach into the
-// time of the next attempt.
+// A task that ignores SIGTERM must not overlap with the job's next attempt.
 func TestNoGraceWithoutALease(t *testing.T) {
 	for _, why := range []error{ErrDeadline, ErrDropped} {
 		ctx, cancel := context.WithCancelCause(t.Context())

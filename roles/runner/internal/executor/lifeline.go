@@ -11,8 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Lifeline is safe for concurrent use. If no executor watches it, every heartbeat counts as progress
-// until the executor returns. A nil Lifeline has no deadline and counts nothing.
+// Lifeline shares an attempt's progress and deadline between the agent and the executor. It is safe for concurrent use.
+// If no executor watches it, every heartbeat counts as progress until the executor returns. A nil Lifeline has no
+// deadline and counts nothing.
 type Lifeline struct {
 	mu        sync.Mutex
 	work      uint64
@@ -20,13 +21,13 @@ type Lifeline struct {
 	deadline  time.Time
 	ask       func()
 	extend    func(time.Time)
-	followers *sync.Map // of *Lifeline; a pointer keeps the released type comparable
+	followers *sync.Map // a set of *Lifeline; the pointer keeps the released type comparable
 }
 
-// NewLifeline returns one whose attempt must have been killed at deadline; zero: never.
+// NewLifeline returns a Lifeline with the given deadline. The zero time means no deadline.
 func NewLifeline(deadline time.Time) *Lifeline { return &Lifeline{deadline: deadline} }
 
-// Show counts one sign of life.
+// Show increments the progress counter.
 func (l *Lifeline) Show() {
 	if l == nil {
 		return
@@ -36,7 +37,7 @@ func (l *Lifeline) Show() {
 	l.work++
 }
 
-// Deadline is when the attempt must have been killed; zero: never.
+// Deadline returns the time by which the attempt must be killed, or the zero time if there is none.
 func (l *Lifeline) Deadline() time.Time {
 	if l == nil {
 		return time.Time{}
@@ -108,8 +109,8 @@ func (l *Lifeline) SetDeadline(t time.Time) {
 	}
 }
 
-// monoOf is an instant of CLOCK_MONOTONIC in nanoseconds, which all processes
-// of the machine share; a zero time is one that never comes.
+// monoOf converts t to nanoseconds of CLOCK_MONOTONIC, which all processes of the machine share. The zero time becomes
+// a deadline that is never reached.
 func monoOf(t time.Time) int64 {
 	if t.IsZero() {
 		return 1<<63 - 1

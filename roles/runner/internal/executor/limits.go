@@ -1,15 +1,15 @@
-// The limits of one attempt and their defaults.
+// This file defines the resource limits of an attempt.
 
 package executor
 
-// Limits bound what one attempt may take of its machine. A zero field takes its
-// default. An attempt that breaks one is killed as a whole and fails with that reason.
+// Limits restricts the resources of one attempt. A zero field takes its default. An attempt that exceeds a limit is
+// killed with all its processes, and fails with that reason.
 type Limits struct {
-	Processes int   `json:"processes"` // at a time, threads not counted; 1024
-	Disk      int64 `json:"disk"`      // bytes below the attempt's directory; 10 GiB
-	// DiskFree is how many bytes stay free on that file system; 256 MiB. Below
-	// it an attempt is killed whose own directory holds a sixteenth of Disk or
-	// more: the neighbours of one that fills the disk are left alone.
+	Processes int   `json:"processes"` // concurrent processes, not counting threads; default 1024
+	Disk      int64 `json:"disk"`      // bytes below the attempt's directory; default 10 GiB
+	// DiskFree is the number of bytes that must stay free on that file system, by default 256 MiB. Below it, only
+	// attempts that use at least a sixteenth of Disk are killed, so that small jobs survive beside the one that fills
+	// the disk.
 	DiskFree int64 `json:"disk_free"`
 }
 

@@ -1,4 +1,4 @@
-// Lets the test binary act as a supervisor.
+// This file lets the test binary act as a supervisor.
 
 package executor
 

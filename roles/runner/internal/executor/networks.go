@@ -1,4 +1,4 @@
-// The networks that keep the containers of tasks apart under Docker, whose default bridge all containers share.
+// This file manages the networks that keep the containers of tasks apart under Docker, whose default bridge all containers share.
 //
 // A network serves one task at a time and is then used again, because creating one costs as much as a short job.
 

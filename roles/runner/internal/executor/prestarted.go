@@ -1,4 +1,4 @@
-// Keeps supervisors ready, so that an attempt neither waits nor pays for the start of a process.
+// This file keeps idle supervisors, so that an attempt need not wait for a process to start.
 
 package executor
 
@@ -18,7 +18,7 @@ const idleFor = 30 * time.Second
 // After the first task at least one is kept idle.
 type Prestarted struct {
 	process Process
-	fills   sync.WaitGroup // at most one
+	fills   sync.WaitGroup // tracks the single goroutine that starts a spare supervisor
 
 	mu      sync.Mutex
 	idle    []*supervised // the most recently used is last; any may have ended since
@@ -40,11 +40,11 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	work.Again = true
 	// The next supervisor starts after this task's first step, with which it would compete for the CPU.
 	x := s.wait(ctx, p.process, t, work, output, p.refill)
-	declined := s.spoiled // once the supervisor is kept, another task may take it
+	declined := s.declined // Read this first, because another task may take the supervisor once it is idle.
 	if s.ready && !p.keep(s) {
 		s.discard()
 	}
-	// A supervisor that ends before a first step has not asked for a replacement, and may have been the last one.
+	// A supervisor that exits before its first step has not triggered a refill, and may have been the last one.
 	p.refill()
 	if declined {
 		return p.process.Run(ctx, t, output)
@@ -52,14 +52,14 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return x
 }
 
-// take returns a supervisor of its own for a task.
+// take returns an idle supervisor, or starts a new one.
 func (p *Prestarted) take() (*supervised, error) {
 	for s := p.pop(); s != nil; s = p.pop() {
 		select {
 		case <-s.ended: // a job of the same user may have killed it
 			s.discard()
 		default:
-			_ = s.cmd.Process.Signal(syscall.SIGCONT) // or stopped it
+			_ = s.cmd.Process.Signal(syscall.SIGCONT) // A job may also have suspended it.
 			return s, nil
 		}
 	}
@@ -94,7 +94,7 @@ func (p *Prestarted) keepLocked(s *supervised) bool {
 	return true
 }
 
-// shrink ends idle supervisors until at most n are left.
+// shrink stops idle supervisors until at most n are left.
 func (p *Prestarted) shrink(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -104,7 +104,7 @@ func (p *Prestarted) shrink(n int) {
 	}
 }
 
-// refill has a supervisor started, unless one is idle or is being started.
+// refill starts a supervisor in the background, unless one is idle or already starting.
 func (p *Prestarted) refill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,7 +127,7 @@ func (p *Prestarted) fill() {
 	}
 }
 
-// Close ends the idle supervisors.
+// Close stops the idle supervisors.
 func (p *Prestarted) Close() {
 	p.mu.Lock()
 	p.closed = true

@@ -1,4 +1,4 @@
-// Supervisors that wait for a task.
+// These tests cover the reuse of idle supervisors.
 
 package executor
 
@@ -46,8 +46,7 @@ func runScript(t *testing.T, p *Prestarted, script string) (int, string) {
 	return n, rest
 }
 
-// TestPrestarted: tasks in a row share a supervisor; one that was killed or stopped
-// while it waited costs nothing but time; none is left behind.
+// Consecutive tasks share a supervisor. Killing or suspending an idle one fails no task, and none is leaked.
 func TestPrestarted(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	require.Empty(t, p.idle, "nothing is started before the first task")
@@ -75,8 +74,8 @@ func TestPrestarted(t *testing.T) {
 	require.False(t, p.filling, "and starts none ahead")
 }
 
-// TestTaskCannotChangeTheNext: a supervisor whose settings a task has changed serves no other.
-func TestTaskCannotChangeTheNext(t *testing.T) {
+// A supervisor whose settings a task has changed serves no other.
+func TestModifiedSupervisorIsNotReused(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
 	const inherited = "ulimit -a; nice; ionice; chrt -p $$ | cut -d: -f2; cat /proc/self/oom_score_adj; grep Cpus_allowed: /proc/self/status; ls /proc/self/fd"
@@ -99,7 +98,7 @@ func TestTaskCannotChangeTheNext(t *testing.T) {
 	// A job that runs beside an idle supervisor can reach that one too.
 	for _, change := range []string{"prlimit --fsize=1000 --pid", "ionice -c 3 -p"} {
 		pid, _ := runScript(t, p, "true")
-		for pid != p.waiting(t).cmd.Process.Pid { // one that is still starting has nothing to compare with yet
+		for pid != p.waiting(t).cmd.Process.Pid { // A supervisor that is still starting has not recorded its settings yet.
 			pid, _ = runScript(t, p, "true")
 		}
 		require.NoError(t, exec.Command("sh", "-c", change+" "+strconv.Itoa(pid)).Run())
@@ -110,7 +109,7 @@ func TestTaskCannotChangeTheNext(t *testing.T) {
 	require.Equal(t, "refused\nrefused\nrefused\n", got, "orders and reports cannot be forged")
 }
 
-// TestChangedSupervisorIsReplaced: the last idle supervisor declines a task, and the next task still finds one.
+// The last idle supervisor declines a task, and the next task still finds one.
 func TestChangedSupervisorIsReplaced(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
@@ -125,7 +124,7 @@ func TestChangedSupervisorIsReplaced(t *testing.T) {
 	require.NotEqual(t, changed, p.waiting(t).cmd.Process.Pid)
 }
 
-// TestNextSupervisorStartsWhileTheTaskRuns, so that a task which arrives during a long one finds it.
+// A task that arrives during a long one should find an idle supervisor.
 func TestNextSupervisorStartsWhileTheTaskRuns(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()

@@ -1,4 +1,4 @@
-// The process executor: the agent's side of an attempt's supervisor.
+// This file implements the process executor, which starts an attempt's supervisor and talks to it.
 
 package executor
 
@@ -33,9 +33,9 @@ type Process struct {
 // how long its leftovers are searched for. A supervisor waits only for the kernel.
 const KillTimeout = 10 * time.Second
 
-// Run executes the steps of t in order below one supervisor and waits until
-// nothing of them runs. When ctx ends the whole tree gets SIGTERM and,
-// after the grace, SIGKILL. What the steps leave behind is killed at their end.
+// Run executes the steps of t in order below one supervisor, and waits until all their processes have exited. When ctx
+// is done, the whole tree gets SIGTERM and, after the grace period, SIGKILL. Processes that outlive the last step are
+// killed.
 func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	s, err := p.start()
 	if err != nil {
@@ -46,17 +46,17 @@ func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 
 // supervised is a supervisor process and the agent's ends of its connections.
 type supervised struct {
-	cmd     *exec.Cmd
-	output  *os.File // of the current task
-	outputs *os.File // carries the output pipe of each further task
-	reports *os.File
-	decoder *json.Decoder // of reports
-	orders  *orders
-	writer  sync.WaitGroup // of orders
-	ready   bool           // its last task has ended, and it waits for another
-	spoiled bool           // it declined its task, of which nothing has run
-	ended   chan struct{}  // closed once err is set
-	err     error
+	cmd      *exec.Cmd
+	output   *os.File // the current task's output
+	outputs  *os.File // carries the output pipe of each further task
+	reports  *os.File
+	decoder  *json.Decoder // decodes the supervisor's reports
+	orders   *orders
+	writer   sync.WaitGroup // tracks the goroutine that writes orders
+	ready    bool           // its last task has ended, and it waits for another
+	declined bool           // it declined its task without running anything
+	ended    chan struct{}  // closed once err is set
+	err      error
 }
 
 // socketPair returns the agent's end and the supervisor's. Unlike a pipe, a socket cannot be opened
@@ -104,7 +104,7 @@ func (p Process) start() (_ *supervised, err error) {
 		ended: make(chan struct{}),
 	}
 	s.writer.Go(s.orders.write)
-	go func() { // ends with the process; discard waits for it
+	go func() { // The goroutine exits with the process, and discard waits for it.
 		defer close(s.ended)
 		s.err = cmd.Wait()
 	}()
@@ -117,7 +117,7 @@ func closeAll(files ...*os.File) {
 	}
 }
 
-// discard ends a supervisor that runs nothing.
+// discard stops an idle supervisor.
 func (s *supervised) discard() {
 	s.orders.close()
 	closeAll(s.outputs)
@@ -145,7 +145,7 @@ func (s *supervised) renewOutput() error {
 	return errors.Join(err, sent)
 }
 
-// plain is what a supervisor needs to run a task's steps as processes of this machine.
+// plain converts a task for a supervisor that runs its steps without a container.
 func plain(t Task) supervisor.Task {
 	steps := make([]supervisor.Step, len(t.Steps))
 	for i, step := range t.Steps {
@@ -164,7 +164,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	defer t.Life.watch(nil, nil)
 
 	var parts sync.WaitGroup
-	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // ends when nothing of the tree holds the pipe, or it is closed below
+	parts.Go(func() { _, _ = io.Copy(output, s.output) }) // It returns when the pipe has no writers, or is closed below.
 	var end *supervisor.End
 	stays, over := make(chan struct{}), make(chan struct{})
 	parts.Go(func() {
@@ -195,7 +195,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 	if s.ready = late.Stop() && s.ready && ctx.Err() == nil && s.renewOutput() == nil; !s.ready {
 		s.discard()
 	}
-	s.spoiled = end != nil && end.Declined
+	s.declined = end != nil && end.Declined
 	if end == nil {
 		return Exit{Err: fmt.Errorf("its supervisor ended early: %w", errors.Join(s.err, left, errors.New(s.cmd.ProcessState.String())))}
 	}
@@ -209,7 +209,7 @@ func (s *supervised) wait(ctx context.Context, p Process, t Task, work superviso
 // drainTimeout is how long the output of an ended task is still read.
 const drainTimeout = time.Second
 
-// listen reads what the supervisor reports, up to the task's end; nil if it ended before that.
+// listen reads the supervisor's reports until the task finishes. It returns nil if the supervisor exits first.
 func (s *supervised) listen(life *Lifeline, begun func()) *supervisor.End {
 	for {
 		var r supervisor.Report
@@ -228,7 +228,7 @@ func (s *supervised) listen(life *Lifeline, begun func()) *supervisor.End {
 	}
 }
 
-// stopOn makes the supervisor kill its tree once ctx ends, unless the task is over.
+// stopOn makes the supervisor kill its tree once ctx is done, unless the task is over.
 func (s *supervised) stopOn(ctx context.Context, over <-chan struct{}, grace time.Duration) {
 	select {
 	case <-over:
@@ -260,9 +260,9 @@ type orders struct {
 
 	mu       sync.Mutex
 	queue    []supervisor.Order // begin and stop
-	asked    uint64             // questions so far
-	asking   bool               // the last one is not sent yet
-	deadline int64              // not sent yet; 0: none
+	asked    uint64             // the number of progress requests so far
+	asking   bool               // the latest progress request is not sent yet
+	deadline int64              // the deadline to send, or 0
 	closed   bool
 }
 

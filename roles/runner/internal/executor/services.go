@@ -1,7 +1,8 @@
-// The services of a task: one container each, below a supervisor of its own, so they end with the lease as its steps do.
+// This file runs a task's services. Each is a container below its own supervisor, so it is killed when the lease
+// expires, like the steps.
 //
-// All share the network of the first. Steps in a container join it too, and steps outside get ports on loopback that
-// the runtime chooses. So two tasks never meet.
+// All services share the network of the first. Steps in a container join it too, and other steps get loopback ports
+// that the runtime chooses, so the ports of two tasks never collide.
 
 package executor
 
@@ -26,14 +27,14 @@ import (
 
 const (
 	listenTimeout = 5 * time.Minute // from a container's start; pulling its image counts only against the job's timeout
-	// loopbackPatience is how long a service may listen only on its own loopback before that counts as its real server.
+	// loopbackTimeout is how long a service may listen only on its own loopback before that counts as its real server.
 	// Database images listen there while they initialize, and then start again.
-	loopbackPatience = 2 * time.Minute
-	keptServiceLog   = 1 << 20 // bytes at the end of a service's output
-	loopback         = "127.0.0.1"
+	loopbackTimeout = 2 * time.Minute
+	keptServiceLog  = 1 << 20 // bytes at the end of a service's output
+	loopback        = "127.0.0.1"
 )
 
-// service is one that has been started.
+// service is a service container that has been started.
 type service struct {
 	model.Service
 	name, container string
@@ -55,7 +56,7 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 	defer release()
 	var started []*service
 	defer func() {
-		for _, s := range slices.Backward(started) { // the first has the network of the others
+		for _, s := range slices.Backward(started) { // Stop the first one last, because the others use its network.
 			c.endService(s, output)
 		}
 	}()
@@ -119,7 +120,7 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 		Container: &supervisor.Container{Remove: c.runtime.RemoveCommand(s.container), Processes: ownProcesses},
 	}
 	p := c.process
-	p.Grace = 0 // its data is thrown away
+	p.Grace = 0 // A service's data is discarded, so it needs no clean shutdown.
 	supervised, err := p.start()
 	if err != nil {
 		return err
@@ -179,7 +180,7 @@ func (s *service) awaitListener(ctx context.Context, sharesNetwork bool, output 
 			onLoopbackSince = time.Now()
 			_, _ = fmt.Fprintf(output, "== service %s listens only on its own loopback; waiting for it to listen on 0.0.0.0:%d\n", s.name, s.Port)
 		}
-		return sharesNetwork && time.Since(onLoopbackSince) > loopbackPatience
+		return sharesNetwork && time.Since(onLoopbackSince) > loopbackTimeout
 	})
 }
 
@@ -197,7 +198,7 @@ func (c *Containers) endService(s *service, output io.Writer) {
 	select {
 	case <-s.ended:
 		note = ", which has ended by itself (" + s.ending() + ")"
-		// It could not remove itself while others had its network.
+		// The container could not be removed automatically while others used its network.
 		if err := c.runtime.Remove(s.container); err != nil {
 			note += "; " + err.Error()
 		}

@@ -1,4 +1,4 @@
-// What a job has in common with a command in a shell: its variables and its exit statuses.
+// This file gives jobs the environment variables and exit statuses that a shell would.
 
 package executor
 
@@ -46,7 +46,7 @@ func (t Task) addVariables(all map[string]string) {
 	})
 }
 
-// userName falls back to the number, since a container's user may have no name.
+// userName returns the current user's name, or the numeric ID, since a container's user may have no name.
 var userName = sync.OnceValue(func() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
@@ -63,8 +63,8 @@ func loginShell() string {
 	return shell
 }
 
-// SignalStatus is a shell's exit status for a command that ended by Exit.Signal: 128 plus its number.
-// It is nil for a name that is no signal's.
+// SignalStatus returns the exit status that a shell reports for the named signal, which is 128 plus its number. It
+// returns nil for an unknown name.
 func SignalStatus(name string) *int {
 	for n := 1; n <= 64; n++ {
 		if syscall.Signal(n).String() == name {

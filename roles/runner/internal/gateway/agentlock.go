@@ -1,4 +1,4 @@
-// A lock for each agent.
+// This file implements a lock for each agent.
 
 package gateway
 
@@ -14,8 +14,8 @@ type agentLocks struct {
 }
 
 type agentLock struct {
-	free  chan struct{} // holds a token while nobody is inside
-	users int           // inside or waiting
+	free  chan struct{} // holds a token while the lock is free
+	users int           // the number of holders and waiters
 }
 
 // lock acquires the agent's lock, or fails when ctx is done. The caller must call leave.

@@ -1,4 +1,5 @@
-// Whole sources for agents that keep no bases. An offer names its source's digest, so it waits until that is known.
+// This file assembles complete sources for agents that cannot apply changes to a base. An offer contains its source's
+// digest, so it is delayed until the assembly has finished.
 
 package gateway
 
@@ -20,8 +21,8 @@ import (
 )
 
 const (
-	assemblySlots = 2
-	assemblyPause = time.Second // after a failure that may pass
+	assemblySlots   = 2
+	assemblyBackoff = time.Second // the backoff after a transient failure
 )
 
 // assemblies are the sources that this daemon assembles, by the digest of their changes.
@@ -32,8 +33,8 @@ type assemblies struct {
 	lost    map[string]artifact.Digest // the blob that is missing or damaged; kept until an offer has taken it
 }
 
-// assembled reports whether an offer of changes may go to an agent that keeps no bases, and else starts the assembly.
-// If a blob is lost, the offer names that one as its source: fetching it fails, and the job ends with the reason.
+// assembled reports whether the complete source for an offer is ready, and otherwise starts assembling it. If a blob is
+// lost, the offer gets that blob as its source, so that fetching it fails the job with the reason.
 func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	transfers, ok := s.cfg.Transfers.(*Transfers)
 	if !ok {
@@ -63,7 +64,7 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 		if err != nil && ctx.Err() == nil {
 			actors.EntryOf(ctx).Failed(err)
 			s.log.Warn("a source was not assembled for an agent of an earlier release", "source", source, "err", err)
-			_ = backoff.Sleep(ctx, assemblyPause)
+			_ = backoff.Sleep(ctx, assemblyBackoff)
 		}
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -128,7 +129,8 @@ func (t *Transfers) putWhole(ctx context.Context, digest artifact.Digest) (whole
 	return whole, changes.Base, err
 }
 
-// isLost reads a blob to its end, since a decoder fails at damage before the digest shows it.
+// isLost reports whether a blob is missing or damaged. It reads the whole blob, because a decoder fails before the
+// digest is checked.
 func (t *Transfers) isLost(ctx context.Context, digest artifact.Digest) bool {
 	r, _, err := t.cfg.Blobs.Get(ctx, digest)
 	if err == nil {

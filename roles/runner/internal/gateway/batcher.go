@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	batchWorkers = 2   // transactions under way at once: while one commits, the other gathers
+	batchWorkers = 2   // One worker gathers messages while the other commits.
 	maxBatch     = 512 // messages handled in one transaction
 )
 
@@ -50,7 +50,7 @@ func (d *batcher) put(ctx context.Context, s inbound) error {
 	}
 }
 
-// work handles messages in the order of arrival, as many together as have arrived.
+// work handles messages in order of arrival, taking all waiting ones as a batch.
 func (s *Sessions) work(ctx context.Context, in <-chan inbound) {
 	for {
 		var batch []inbound
@@ -143,7 +143,7 @@ type protocolError struct{ what string }
 
 func (e *protocolError) Error() string { return "protocol: " + e.what }
 
-// leasesOf lists the leases a message speaks of.
+// leasesOf returns the leases that a message refers to.
 func leasesOf(m wire.Message) []string {
 	switch {
 	case m.Answer != nil:
@@ -162,7 +162,7 @@ func leasesOf(m wire.Message) []string {
 	return nil
 }
 
-// malformed refuses what no correct agent sends, before the database sees it.
+// malformed returns an error for a message that violates the protocol, so that it never reaches the database.
 func malformed(m wire.Message) error {
 	switch {
 	case m.Beat != nil && len(m.Beat.Leases) > 2*wire.MaxSlots:

@@ -1,4 +1,4 @@
-// Validation of messages, and the per-agent lock.
+// These tests cover message validation, the per-agent lock and the detection of stalls.
 
 package gateway
 
@@ -16,7 +16,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// TestMalformedMessages: what no correct agent sends is refused before the database sees it.
 func TestMalformedMessages(t *testing.T) {
 	const lease = "00000000-0000-0000-0000-00000000000a"
 	for name, m := range map[string]wire.Message{

@@ -1,4 +1,4 @@
-// What the gateway and the HTTP API need of PostgreSQL.
+// This file defines the database interface of the gateway and the HTTP API.
 
 package gateway
 
@@ -15,7 +15,7 @@ type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
-// OrEmpty turns no slice into one without elements: the columns hold no NULL.
+// OrEmpty converts a nil slice to an empty one, for columns that must not be NULL.
 func OrEmpty[T any](s []T) []T {
 	if s == nil {
 		return []T{}

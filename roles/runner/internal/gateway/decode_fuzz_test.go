@@ -1,4 +1,4 @@
-// Fuzzing of the messages and transfer frames that a daemon reads from agents.
+// This file fuzzes the messages and transfer frames that a daemon reads from agents.
 
 package gateway
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// everyMessage is one of each kind.
+// everyMessage returns one message of each kind.
 func everyMessage() map[string]wire.Message {
 	code := 3
 	return map[string]wire.Message{
@@ -41,8 +41,8 @@ func everyMessage() map[string]wire.Message {
 	}
 }
 
-// rubbish is CBOR that asks for too much.
-func rubbish(f *testing.F) {
+// addOversizedSeeds seeds the corpus with CBOR that exceeds the decoder's limits.
+func addOversizedSeeds(f *testing.F) {
 	corpus.Add(f, "nothing", []byte{})
 	corpus.Add(f, "nested", bytes.Repeat([]byte{0xa1, 0x02}, 20))
 	corpus.Add(f, "an array of all memory", []byte{0xa1, 0x01, 0xa1, 0x04, 0x9b, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
@@ -57,7 +57,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		require.NoError(f, err)
 		corpus.Add(f, name, b)
 	}
-	rubbish(f)
+	addOversizedSeeds(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := wire.DecodeMessage(b)
 		if err != nil {
@@ -89,7 +89,7 @@ func FuzzDecodeFrame(f *testing.F) {
 		require.NoError(f, err)
 		corpus.Add(f, name, b)
 	}
-	rubbish(f)
+	addOversizedSeeds(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fr, err := wire.DecodeFrame(b)
 		if err != nil {

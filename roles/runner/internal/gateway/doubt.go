@@ -1,4 +1,4 @@
-// Answering an agent whose own daemon has fallen silent.
+// This file answers an agent that suspects its own daemon of having failed.
 
 package gateway
 
@@ -10,11 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// doubtPoll is how often a doubt is compared with what this daemon knows.
+// doubtPoll is how often serveDoubt checks whether the suspected daemon is lost.
 const doubtPoll = 10 * time.Millisecond
 
-// serveDoubt tells the agent when this daemon has lost the doubted one too. It gives up when the agent
-// disconnects, or after Timing.Request, by when the agent's connection has timed out.
+// serveDoubt notifies the agent once this daemon has also lost contact with the suspected one. It gives up when the
+// agent disconnects, or after Timing.Request, by which time the agent's connection has timed out.
 func (s *Sessions) serveDoubt(ctx context.Context, d wire.Doubt, link wire.Link) error {
 	if s.cfg.Lost == nil {
 		return nil

@@ -1,4 +1,4 @@
-// The daemon's end of pushing and pulling images: which blobs a lease may use, and keeping them alive.
+// This file decides which image blobs a lease may use, and protects them from garbage collection.
 //
 // A lease may use a blob once it has a reservation for it. It gets one by sending the blob's bytes, or by a claim. So a
 // digest alone gives no access, and garbage collection spares every blob that a job was told it need not send.
@@ -20,13 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// ownJobSQL is the job of the active lease $1 of the agent $2.
+// ownJobSQL selects the job of the active lease $1 of the agent $2.
 const ownJobSQL = `
 WITH own AS (
   SELECT j.run_id, j.needs, j.outputs, coalesce(j.env->>'=cache-scope', '') AS scope, coalesce(j.env->>'=cache-fallback', '') AS fallback
     FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active')`
 
-// claimableSQL adds the size of the blob $3, if it is part of a kept image whose caches the job could read, or that it needs.
+// claimableSQL also selects the size of the blob $3, if it belongs to a stored image that the job needs or whose cache
+// scope the job may read.
 const claimableSQL = ownJobSQL + `, claimable AS (
   SELECT b.size, own.scope FROM own, forge.image_blobs b
    WHERE b.digest = $3 AND b.image IS NOT NULL AND b.scope <> '' AND b.scope IN (own.scope, own.fallback) AND forge.image_blob_needed(b)
@@ -49,8 +50,9 @@ const (
 
 const confirmClaimSQL = claimableSQL + ` SELECT EXISTS (SELECT FROM claimable WHERE size = $4)`
 
-// keepImageSQL makes the reserved blobs $7 the image $5, in the same statement as its output. It does nothing unless all are reserved.
-// An index that is known must have the same blobs, or a copy of its bytes would give access to those of the original.
+// keepImageSQL stores an output, and records the blobs $7 as its image $5. It does nothing unless all the blobs are
+// reserved. A known index must have the same blobs, or else uploading a copy of it would give access to the original's
+// blobs.
 const keepImageSQL = `
 WITH reserved AS (
   SELECT digest, size, scope FROM forge.image_blobs WHERE lease_id = $1::text::uuid AND output = '' AND digest = ANY ($7)), l AS (
@@ -62,7 +64,7 @@ WITH reserved AS (
   INSERT INTO forge.image_blobs (lease_id, output, digest, size, scope, image) SELECT made.lease_id, $3, r.digest, r.size, r.scope, $5 FROM made, reserved r)
 SELECT EXISTS (SELECT FROM made) OR EXISTS (SELECT FROM forge.artifacts x, l WHERE x.lease_id = l.id AND x.name = $3 AND x.digest = $5)`
 
-// imageBlob checks what every transfer of an image's blob names.
+// imageBlob validates the lease and the digest in a request for an image's blob.
 func (t *Transfers) imageBlob(lease, digest string) (artifact.Digest, error) {
 	d, err := artifact.ParseDigest(digest)
 	if err != nil || !validLease(lease) || t.cfg.Images == nil {
@@ -82,14 +84,14 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	if err == nil {
 		b, err = t.verified.stat(ctx, t.cfg.Images, d)
 	}
-	// If the earlier image is still there after the reservation's commit, no collection can have seen the blob without
-	// either of the two. The stored copy must also have the size that the image recorded.
+	// If the earlier image still exists after the reservation has committed, the blob was referenced throughout, so it
+	// cannot have been collected. The stored copy must also have the size that the image recorded.
 	if err == nil {
 		err = t.allowed(ctx, confirmClaimSQL, f.Lease, agent, d.String(), b.Size)
 	}
 	switch {
 	case errors.Is(err, ErrTransferDenied), errors.Is(err, artifact.ErrMissing), errors.Is(err, artifact.ErrCorrupt), errors.Is(err, syscall.EIO):
-		return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}}) // so the job sends the blob
+		return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Absent: true}}) // The job will upload the blob.
 	case err != nil:
 		return err
 	}
@@ -120,7 +122,7 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
 	}
-	o.Name = "" // or it could continue the upload of an output, which goes to another area
+	o.Name = "" // With a name, this could resume an output's upload, which goes to another area.
 	b, err := t.receive(ctx, t.cfg.Images, d, o, s)
 	if err == nil {
 		t.verified.add(b)

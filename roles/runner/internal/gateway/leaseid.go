@@ -1,4 +1,5 @@
-// Lease ids: text on the wire, binary in SQL parameters, because PostgreSQL parses UUID text slowly.
+// This file converts lease IDs. They are text on the wire, but binary in SQL parameters, because PostgreSQL parses UUID
+// text slowly.
 
 package gateway
 
@@ -6,7 +7,7 @@ import "encoding/hex"
 
 type leaseID = [16]byte
 
-// validLease accepts the text form of a UUID, which is what the database makes.
+// validLease reports whether id is a UUID in text form, as the database generates.
 func validLease(id string) bool {
 	if len(id) != 36 {
 		return false
@@ -24,6 +25,6 @@ func validLease(id string) bool {
 
 // parseLease converts an id that validLease has accepted.
 func parseLease(text string) (id leaseID) {
-	_, _ = hex.Decode(id[:], []byte(text[:8]+text[9:13]+text[14:18]+text[19:23]+text[24:])) // it is valid
+	_, _ = hex.Decode(id[:], []byte(text[:8]+text[9:13]+text[14:18]+text[19:23]+text[24:])) // validLease has checked the digits.
 	return id
 }

@@ -1,4 +1,4 @@
-// The daemon's end of a log stream, with limits on size and rate that hold however the agent behaves.
+// This file receives log streams, and enforces limits on their size and rate.
 
 package gateway
 
@@ -20,10 +20,10 @@ import (
 const (
 	logsAfterEnd = 10 * time.Minute // how long after its lease ended an agent may still send a log
 
-	smallChunk  = wire.MaxData / 16              // bytes; a chunk below it is small
-	smallBurst  = 64                             // small chunks in a row that are taken at once,
-	smallEvery  = wire.LogFlushInterval / 2      // and then one in this time: twice as often as agents send them
-	smallCredit = smallBurst * int64(smallEvery) // what may be saved up
+	smallChunk  = wire.MaxData / 16              // Chunks below this many bytes are rate-limited.
+	smallBurst  = 64                             // This many small chunks are accepted without delay.
+	smallEvery  = wire.LogFlushInterval / 2      // The sustained rate is twice that of a correct agent.
+	smallCredit = smallBurst * int64(smallEvery) // This is the maximum credit that a stream can accumulate.
 )
 
 // ErrLogFull (FY-LOG-004): an agent sends more of a log than MaxLog.
@@ -84,7 +84,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.Tr
 	}
 }
 
-// carried counts the logs that completions have brought, and wakes their readers.
+// carried counts the logs that arrived inside completions, and wakes their readers.
 func (t *Transfers) carried(lengths map[claim]int64) {
 	for _, n := range lengths {
 		t.metrics.logBytes.Add(float64(n))
@@ -115,7 +115,7 @@ type pacer struct {
 
 func newPacer() *pacer { return &pacer{saved: smallCredit, at: time.Now()} }
 
-// wait returns when a chunk of n bytes may be taken; an error only with ctx.
+// wait blocks until a chunk of n bytes is allowed. It fails only if ctx is done.
 func (p *pacer) wait(ctx context.Context, n int) error {
 	if n >= smallChunk {
 		return nil

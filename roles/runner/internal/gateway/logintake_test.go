@@ -1,4 +1,4 @@
-// The pace of a log stream, in virtual time.
+// This test covers the rate limit of a log stream, in virtual time.
 
 package gateway
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// TestPacer: what an honest agent sends is never held up, a flood of small chunks comes down to its pace.
+// A correct agent is never delayed, but a flood of small chunks is throttled.
 func TestPacer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := newPacer(), time.Now()

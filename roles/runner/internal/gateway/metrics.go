@@ -1,4 +1,4 @@
-// Prometheus metrics of agent sessions and transfers.
+// This file defines the Prometheus metrics of agent sessions and transfers.
 
 package gateway
 

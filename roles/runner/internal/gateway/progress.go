@@ -1,4 +1,4 @@
-// Detects leases whose agent sends heartbeats although their work has stalled.
+// This file detects leases whose agent sends heartbeats although their work has stalled.
 
 package gateway
 
@@ -15,7 +15,7 @@ type progressCounters map[string]progressCounter
 type progressCounter struct {
 	work  uint64
 	since time.Time
-	beats int // in a row with this work
+	beats int // consecutive heartbeats with the same counter
 }
 
 // observe records a heartbeat and returns the leases whose counter has not changed for StillBeats

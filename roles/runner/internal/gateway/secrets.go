@@ -1,4 +1,4 @@
-// Sending a job's stored secrets to its agent.
+// This file sends a job's stored secrets to its agent.
 
 package gateway
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// LeaseSecrets returns the stored secrets of an agent's lease. Its error is an *access.Fault if asking again is of no use.
+// LeaseSecrets returns the stored secrets of an agent's lease. A permanent failure is an *access.Fault.
 type LeaseSecrets = func(ctx context.Context, agent, lease string) (map[string]string, error)
 
 func (t *Transfers) secrets(ctx context.Context, agent string, asked wire.Secrets, s wire.TransferStream) error {

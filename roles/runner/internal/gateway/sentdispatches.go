@@ -1,4 +1,4 @@
-// Tracks the unanswered dispatches of a link, so that each is sent once.
+// This file tracks the unanswered dispatches of a link, so that each is sent once.
 
 package gateway
 

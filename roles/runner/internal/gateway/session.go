@@ -1,4 +1,4 @@
-// One agent's session on a daemon: a reader that feeds the batcher, and a writer that drains the outbox.
+// This file runs one agent's session, with a reader that feeds the batcher and a writer that drains the outbox.
 
 package gateway
 
@@ -24,8 +24,8 @@ type session struct {
 
 	asked    bool // its registration was sent: the database may know the link
 	sent     sentDispatches
-	progress progressCounters // of its desk worker
-	drained  bool             // what the agent was last told; of Sessions.Run once the session is live
+	progress progressCounters // used only by the agent's batch worker
+	drained  bool             // the drain state last sent to the agent; owned by Sessions.Run once the session is live
 }
 
 func newSession(of *Sessions, agent, id string, link wire.Link) *session {
@@ -43,7 +43,8 @@ func (l *session) post(m wire.Message) {
 	}
 }
 
-// serve returns why the link ended, after its goroutines have. A panic ends only this link, and the agent links again.
+// serve runs the session, waits for its goroutines, and returns the reason why the link closed. A panic closes only
+// this link, and the agent reconnects.
 func (l *session) serve(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { l.disconnect(fmt.Errorf("the connection or the daemon ended: %w", context.Cause(ctx))) })
 	defer stop()
@@ -51,7 +52,7 @@ func (l *session) serve(ctx context.Context) error {
 	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.read)) })
 	parts.Go(func() { l.disconnect(actors.EntryOf(ctx).Protect(l.write)) })
 	<-l.ctx.Done()
-	_ = l.link.Close() // lets the reader and the writer go
+	_ = l.link.Close() // This unblocks the reader and the writer.
 	parts.Wait()
 	return context.Cause(l.ctx)
 }

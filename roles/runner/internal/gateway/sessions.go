@@ -1,4 +1,4 @@
-// Sessions: a daemon's side of the agent family. It holds the links of the agents that chose this daemon.
+// This file manages the links of the agents that are connected to this daemon.
 
 package gateway
 
@@ -27,8 +27,8 @@ import (
 type SessionsConfig struct {
 	Store Database
 	Node  string // this daemon's node id
-	Wake  func() // called after agents became free: there may be something to lease; may be nil
-	// Transfers serve the agents' transfer streams; nil refuses them for now.
+	Wake  func() // Wake, if set, notifies the scheduler that agents have free slots.
+	// Transfers serves the agents' transfer streams. If it is nil, they get a retryable refusal.
 	Transfers wire.TransferServer
 	Timing    wire.Timing
 	Logger    *slog.Logger
@@ -38,14 +38,14 @@ type SessionsConfig struct {
 	Patience time.Duration
 }
 
-// Sessions serve the agents that linked to this daemon. Leases are read from and
-// written to the database only, so that any other daemon can go on with them.
+// Sessions serves the agents that are connected to this daemon. It keeps leases only in the database, so that any other
+// daemon can take them over.
 type Sessions struct {
 	cfg     SessionsConfig
 	log     *slog.Logger
 	wake    chan struct{}
 	batcher *batcher
-	entry   atomic.Pointer[actors.Entry] // of Run; the links are its workers
+	entry   atomic.Pointer[actors.Entry] // Run's entry in the actor tree; the links are its workers
 	metrics *sessionMetrics
 	locks   agentLocks // one hello of an agent at a time, so that live and the database agree on its newest link
 
@@ -53,10 +53,10 @@ type Sessions struct {
 
 	mu    sync.Mutex
 	live  map[string]*session // by agent id
-	ended map[string][]string // by agent id: links whose end the database does not know yet, at most maxEnded
+	ended map[string][]string // by agent ID, up to maxEnded disconnects that are not in the database yet
 }
 
-// NewSessions makes the daemon's side. Run it, and Serve every link.
+// NewSessions returns a Sessions. The caller must call Run once, and Serve for each link.
 func NewSessions(cfg SessionsConfig) *Sessions {
 	cfg.Timing = cfg.Timing.WithDefaults()
 	if cfg.Wake == nil {
@@ -90,12 +90,10 @@ func (s *Sessions) Agents() []string {
 	return ids
 }
 
-// Run reads dispatches from the database and sends them until ctx is done. If the database is
-// unreachable for Timing.Blind it disconnects its agents: their heartbeats extend nothing here, and
-// another daemon may be able to serve them.
+// Run reads dispatches from the database and sends them until ctx is done. If the database is unreachable for
+// Timing.Blind, it disconnects its agents, because it cannot extend their leases and another daemon may be able to.
 //
-// Wake makes it look at once; underneath it looks every Timing.Poll while an
-// agent is linked, and never while none is.
+// It reads after each Wake, and also every Timing.Poll while any agent is connected.
 func (s *Sessions) Run(ctx context.Context) error {
 	s.entry.Store(new(actors.EntryOf(ctx)))
 	defer s.assemblies.workers.Wait()
@@ -112,11 +110,11 @@ func (s *Sessions) Run(ctx context.Context) error {
 	return actors.Together(ctx, parts...)
 }
 
-// dispatch delivers orders until ctx is done.
+// dispatch delivers dispatches until ctx is done.
 func (s *Sessions) dispatch(ctx context.Context) error {
 	tick := time.NewTicker(s.cfg.Timing.Poll)
 	defer tick.Stop()
-	var blind time.Time // since when orders cannot be read; zero: they can, or nobody waits for one
+	var failingSince time.Time // when reads began to fail; zero if they work or no agent is connected
 	for {
 		idle, err := s.deliver(ctx)
 		actors.Report(ctx, err)
@@ -126,13 +124,13 @@ func (s *Sessions) dispatch(ctx context.Context) error {
 		}
 		switch {
 		case ctx.Err() != nil:
-		case err != nil && blind.IsZero(): // said once, not at every poll
-			blind = time.Now()
+		case err != nil && failingSince.IsZero(): // Log only the first failure.
+			failingSince = time.Now()
 			s.log.Warn("orders cannot be read", "err", err)
-		case err != nil && time.Since(blind) > s.cfg.Timing.Blind:
+		case err != nil && time.Since(failingSince) > s.cfg.Timing.Blind:
 			s.disconnectAll(fmt.Errorf("this daemon cannot reach the database: %w", err))
 		case err == nil:
-			blind = time.Time{}
+			failingSince = time.Time{}
 		}
 		select {
 		case <-ctx.Done():
@@ -191,7 +189,7 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 		return false, fmt.Errorf("claim orders: %w", err)
 	}
 	s.recorded(ended)
-	for id, l := range byAgent { // before any order
+	for id, l := range byAgent { // Send the drain state before any offer.
 		if l.drained != draining[id] {
 			l.drained = draining[id]
 			l.post(wire.Message{Drain: &wire.Drain{On: l.drained}})
@@ -202,7 +200,7 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 			if m.needsWhole && !s.assembled(ctx, o) {
 				continue
 			}
-			byAgent[m.agent].sent.add(o, time.Now()) // before it can be answered
+			byAgent[m.agent].sent.add(o, time.Now()) // Record the offer before its answer can arrive.
 		}
 		byAgent[m.agent].post(m.message)
 	}
@@ -217,8 +215,8 @@ type outbound struct {
 	needsWhole bool // the offer's source is changes to a base, which the agent cannot unpack
 }
 
-// Serve handles one agent's link until it breaks or ctx ends, and closes it.
-// agent is the id in the peer's certificate: what it says never names another.
+// Serve handles one agent's link until it breaks or ctx is done, and then closes it. agent is the ID in the peer's
+// certificate, and all messages are attributed to it.
 func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) error {
 	defer link.Close()
 	helloCtx, done := context.WithTimeout(ctx, s.cfg.Timing.Request)
@@ -243,7 +241,7 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 	if err != nil {
 		return fmt.Errorf("agent %s: register: %w", agent, err)
 	}
-	l.post(wire.Message{Welcome: &welcome}) // first in the outbox, before any order
+	l.post(wire.Message{Welcome: &welcome}) // Welcome must precede any offer.
 	s.log.Info("agent linked", "agent", agent, "link", l.id, "session", m.Hello.Session, "leases", len(welcome.Keep))
 	s.Wake()
 	s.cfg.Wake()

@@ -1,4 +1,4 @@
-// The SQL of sessions: registering an agent, and reading what must be sent to it.
+// This file has the SQL that registers an agent and reads the messages for it.
 
 package gateway
 
@@ -52,7 +52,7 @@ func (s *Sessions) record(ctx context.Context, l *session, h wire.Hello) (wire.W
 		b.Queue(awaitAcceptedSQL, l.agent)
 		b.Queue(reopenSQL, l.agent, h.Session, known)
 		b.Queue(keepSQL, l.agent, known).Query(collect(&w.Keep))
-		b.Queue(registerSQL, l.agent, h.Session, l.id, s.cfg.Node, h.Slots, labels, h.Build). // agents are locked after orders
+		b.Queue(registerSQL, l.agent, h.Session, l.id, s.cfg.Node, h.Slots, labels, h.Build). // The lock order puts agents after dispatches.
 													QueryRow(func(row pgx.Row) error { return row.Scan(&w.Drain) })
 	})
 	return w, err
@@ -90,13 +90,13 @@ SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.at
      WHERE c.digest = r.source AND (SELECT '` + model.FeatureBases + `' <> ALL (a.labels) FROM forge.agents a WHERE a.id = d.agent_id) OFFSET 0) changes ON true
  WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
 
-// failedJobsSQL tells job j, which runs after a failure or always, which jobs of its run have failed so far.
+// failedJobsSQL lists the failed jobs of a run, for a job j whose condition is "failure" or "always".
 const failedJobsSQL = `
  (SELECT jsonb_build_object('FORGEYARD_FAILED_JOBS', left(coalesce(string_agg(f.name, E'\n' ORDER BY f.seq), ''), 16000))
     FROM forge.jobs f WHERE f.run_id = j.run_id AND f.state IS NOT DISTINCT FROM 'failed' AND NOT f.allow_failure)`
 
-// KeptSQL selects the artifacts x of job j and lease l that count: those of the attempt that succeeded, and those that the
-// last attempt of a failed job was told to keep always.
+// KeptSQL is true if the artifact x of job j and lease l is available. It must come from the successful attempt, or
+// have `when: always` and come from a failed job's last attempt.
 const KeptSQL = `(l.outcome = 'succeeded' OR j.state = 'failed' AND l.attempt = j.attempt
    AND j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'when', 'always')))`
 
@@ -128,8 +128,8 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 	})
 }
 
-// It begins at the jobs whose end was asked for, which are few, and not at the agents' leases. So a lease
-// is cancelled even if the daemon that took the request died before marking it.
+// cancelsSQL finds the leases to cancel. It starts from the few jobs with a cancellation request, so it finds a lease
+// even if the daemon that received the request died before marking that lease.
 const cancelsSQL = `
 SELECT l.agent_id, l.id::text FROM forge.jobs j CROSS JOIN LATERAL (
   SELECT l.id, l.agent_id FROM forge.leases l
@@ -149,7 +149,7 @@ func queueCancels(b *pgx.Batch, agents []string, out *[]outbound) {
 	})
 }
 
-// queueDrains reads which of the agents shall take nothing new.
+// queueDrains queues a query for the agents that are draining.
 func queueDrains(b *pgx.Batch, agents []string, draining map[string]bool) {
 	b.Queue(`SELECT id FROM forge.agents WHERE id = ANY ($1) AND drain_requested_at IS NOT NULL`, agents).Query(collectSet(draining))
 }

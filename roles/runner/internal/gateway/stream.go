@@ -1,4 +1,4 @@
-// Streams of the agent family: what a daemon does with one, and the agent's dialer over a QUIC endpoint.
+// This file routes each stream from an agent to its handler.
 
 package gateway
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Attach serves the agents that link to the endpoint, each under the id in its
-// certificate. The endpoint's own Close ends them.
+// Attach serves the agents that connect to the endpoint, each under the ID in its certificate. Closing the endpoint
+// disconnects them.
 func Attach(e *transport.Endpoint, s *Sessions) {
 	e.HandleStream(transport.FamilyAgent, func(ctx context.Context, from transport.Peer, stream *transport.Stream) {
 		if err := s.ServeStream(ctx, from.Subject.ID, stream); err != nil {
@@ -22,8 +22,8 @@ func Attach(e *transport.Endpoint, s *Sessions) {
 	})
 }
 
-// ServeStream handles one stream of an agent until it ends, and closes it. Its
-// first message says what it is: a link, a transfer or a doubt.
+// ServeStream handles one stream of an agent, and then closes it. The first message determines whether it is a link, a
+// transfer or a wire.Doubt.
 func (s *Sessions) ServeStream(ctx context.Context, agent string, f wire.Frames) error {
 	defer f.Close()
 	return cmp.Or(s.entry.Load(), &actors.Entry{}).Handle(ctx, func(ctx context.Context) error { return s.dispatchStream(ctx, agent, f) })

@@ -1,4 +1,4 @@
-// One transaction for a batch of agent messages, and the reply to each.
+// This file applies a batch of agent messages in one transaction, and replies to each.
 
 package gateway
 
@@ -23,21 +23,21 @@ type inbound struct {
 // name any lease, and a non-owner's message must not replace or hide the owner's.
 type claim struct{ by, lease string }
 
-// transaction is one transaction. However many messages it takes, from however many
-// agents, it is a handful of statements: each takes arrays.
+// transaction applies a batch of messages. Its statements take arrays, so their number does not depend on the number of
+// messages or agents.
 type transaction struct {
 	ttl     time.Duration
 	batch   []inbound
-	stale   map[*session]map[string]bool // leases whose work stands still: they are not extended
+	stale   map[*session]map[string]bool // stalled leases, which are not extended
 	alive   map[claim]bool               // leases that a heartbeat of the agent has extended
-	granted map[claim]bool               // leases that may start, by link: of an agent's processes one alone gets them
-	settled map[claim]bool               // completions and releases by agent: accepted or not
+	granted map[claim]bool               // leases that may start, keyed by link so that only one process of an agent gets each
+	settled map[claim]bool               // whether each completion or release was accepted
 	linked  map[string]bool              // agents whose heartbeat came over their current link
 	freed   bool                         // a slot became free
-	ended   map[model.Outcome]int        // attempts that ended now
+	ended   map[model.Outcome]int        // the number of attempts that this transaction completed
 
 	smallLogs bool            // a completion's tail may be kept as the log
-	logged    map[claim]int64 // the lengths of the logs that were
+	logged    map[claim]int64 // the lengths of the logs that were stored from such tails
 }
 
 func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still time.Duration) *transaction {
@@ -73,7 +73,7 @@ func (w *transaction) queue(b *pgx.Batch) {
 	w.queueBeats(b)
 	w.queueCompletions(b)
 	w.queueReleases(b)
-	if len(accepted.ids) > 0 { // they become the agent process's own for a full time before they may start
+	if len(accepted.ids) > 0 { // Bind them to the agent's process, and extend them by a full TTL, before they start.
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)
@@ -82,7 +82,7 @@ func (w *transaction) queue(b *pgx.Batch) {
 	}
 }
 
-// leaseArrays name leases, each with the agent that speaks of it and its link.
+// leaseArrays holds SQL array parameters for leases, with the agent and the link that sent each.
 type leaseArrays struct {
 	ids           []leaseID
 	agents, links []string
@@ -96,7 +96,7 @@ func (w *transaction) queueBeats(b *pgx.Batch) {
 	var of leaseArrays
 	var bytes []int64
 	var notes []string
-	latest := map[claim]int{} // of two heartbeats of an agent in one batch the later one counts
+	latest := map[claim]int{} // An agent's last heartbeat in the batch wins.
 	for _, s := range w.batch {
 		if s.message.Beat == nil {
 			continue

@@ -1,4 +1,5 @@
-// The SQL of agent messages. It writes only runner-owned columns, under the row lock and the agent's certificate id.
+// This file has the SQL for agent messages. It writes only runner-owned columns, and only of locked rows that belong to
+// the sending agent.
 
 package gateway
 
@@ -88,7 +89,7 @@ WITH m AS MATERIALIZED (
     FROM m WHERE l.id = m.id AND l.state IS NOT DISTINCT FROM 'active')
 SELECT agent, id::text, was <> 'done' FROM m`
 
-// Returns those agents of the batch whose heartbeat came over their current link.
+// lastSeenSQL records when agents were last seen, and returns those whose heartbeat came over their current link.
 const lastSeenSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::text[], $2::text[], $3::boolean[], $4::boolean[], $5::boolean[]) AS m(id, link, beat, accepted, closing)), held AS (
@@ -99,7 +100,8 @@ UPDATE forge.agents a SET last_seen = coordination.clock(), unaccepted = CASE WH
   FROM held WHERE a.id = held.id AND a.link = held.link
 RETURNING a.link`
 
-// An agent refuses an order when it has seen a later scheduler. The row lets status say so, should it go on.
+// refusedSQL records that an agent refused an offer because it has seen a later epoch, so that status can report
+// persistent refusals.
 const refusedSQL = `
 INSERT INTO coordination.refused_orders AS r (agent_id, generation, epoch)
 SELECT DISTINCT ON (d.agent_id) d.agent_id, d.generation, d.epoch

@@ -1,4 +1,4 @@
-// The daemon's end of transfer streams: authorisation, downloads and uploads.
+// This file authorizes and serves the agents' downloads and uploads.
 
 package gateway
 
@@ -24,19 +24,19 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Bounds of what one agent may have under way at one daemon.
+// These constants limit one agent's transfers at one daemon.
 const (
-	MaxTransfers        = 64      // streams of one agent; logs of its running leases among them
+	MaxTransfers        = 64      // concurrent streams, including those for logs
 	MaxStored           = 4 << 30 // bytes of one artifact, as stored
 	transferIdleTimeout = time.Minute
 	transferDBTimeout   = 5 * time.Second
 )
 
-// The refusals of transfers and artifacts.
+// These errors refuse a transfer.
 var (
 	// ErrTransferDenied (FY-RUN-005): the lease is not active, not this agent's, or the blob is none of its inputs.
 	ErrTransferDenied = &access.Fault{Status: 403, Code: "FY-RUN-005", Message: "the lease gives no right to these bytes"}
-	// ErrTransferBusy (FY-RUN-006): the agent has too many transfers under way.
+	// ErrTransferBusy (FY-RUN-006): the agent has too many transfers in progress.
 	ErrTransferBusy = &access.Fault{Status: 429, Code: "FY-RUN-006", Message: "too many transfers of this agent are under way"}
 )
 
@@ -47,7 +47,7 @@ type LogStore interface {
 	Read(ctx context.Context, lease string, from int64, fn func(start int64, raw []byte) error) (artifact.Tail, error)
 }
 
-// Blobs is what transfers and downloads need of the artifact store.
+// Blobs is the part of the artifact store that transfers and downloads use.
 type Blobs interface {
 	Put(ctx context.Context, r io.Reader, want artifact.Want) (artifact.Blob, error)
 	Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error)
@@ -59,13 +59,13 @@ type Blobs interface {
 type TransfersConfig struct {
 	Store  Database
 	Blobs  Blobs
-	Images artifact.Kept // has the blobs of images; nil refuses them
+	Images artifact.Kept // Images stores the blobs of images. If it is nil, they are refused.
 	Logs   LogStore
 	Logged func() // called after bytes of a log were stored; must not block; may be nil
 	Logger *slog.Logger
-	// SmallLogs reports whether a small log may be kept in its lease's row alone, which older daemons cannot read; nil: never.
+	// SmallLogs reports whether a small log may be kept in its lease's row alone, which older daemons cannot read; nil means never.
 	SmallLogs func() bool
-	Secrets   LeaseSecrets // nil refuses them
+	Secrets   LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
 }
 
 // Transfers serves the agents' transfer streams. An agent can repeat any transfer on
@@ -80,7 +80,7 @@ type Transfers struct {
 	active   map[string]int // streams by agent
 }
 
-// NewTransfers makes a daemon's end of transfer streams.
+// NewTransfers returns a Transfers.
 func NewTransfers(cfg TransfersConfig) *Transfers {
 	if cfg.Logged == nil {
 		cfg.Logged = func() {}
@@ -105,7 +105,7 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.T
 	switch refusal := refusalOf(err); {
 	case err == nil:
 	case refusal == nil:
-		result = "broken" // the agent or its connection ended it
+		result = "broken" // The agent closed the stream or lost its connection.
 	default:
 		result = "refused"
 		// Send the reason. The stream is closed even if that fails.
@@ -204,18 +204,18 @@ func refusalOf(err error) *wire.Refused {
 	case errors.As(err, &pe):
 		return &wire.Refused{Reason: store.Text(pe.Error(), wire.MaxReason)}
 	case errors.Is(err, ErrTransferBusy), errors.Is(err, artifact.ErrGap):
-		_ = errors.As(err, &fault) // both are faults
+		_ = errors.As(err, &fault) // Both errors are of type *access.Fault.
 		return &wire.Refused{Code: fault.Code, Reason: store.Text(fault.Message, wire.MaxReason), Retry: true}
 	case errors.As(err, &fault):
 		return &wire.Refused{Code: fault.Code, Reason: store.Text(fault.Message, wire.MaxReason)}
 	case errors.As(err, &known):
 		return &wire.Refused{Code: known.Code, Reason: store.Text(known.Message, wire.MaxReason), Retry: artifact.Retryable(err)}
 	}
-	// A deadline or an error of the database that the next try may not see.
+	// A timeout or a database error may be transient.
 	return &wire.Refused{Reason: "the daemon could not serve the transfer", Retry: true}
 }
 
-// fetch sends a blob that the lease gives a right to.
+// fetch sends a blob that the lease is allowed to read.
 func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
 	d, err := artifact.ParseDigest(f.Digest)
 	if err != nil || !validLease(f.Lease) {
@@ -253,7 +253,7 @@ func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Dig
 			t.metrics.bytes.WithLabelValues("fetch").Add(float64(n))
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return sendWithTimeout(ctx, s, wire.Frame{End: &wire.End{Size: size, Digest: d.String()}}) // only now the hash was verified
+			return sendWithTimeout(ctx, s, wire.Frame{End: &wire.End{Size: size, Digest: d.String()}}) // The hash is verified only at the end.
 		}
 		if err != nil {
 			return err
@@ -271,7 +271,7 @@ func sendWithTimeout(ctx context.Context, s wire.TransferStream, f wire.Frame) e
 	return nil
 }
 
-// The run's source with its base, and what the jobs that this one needs have left.
+// fetchSQL checks that a blob is the run's source, its base, or an output of a job that this job needs.
 const fetchSQL = `
 SELECT EXISTS (SELECT FROM forge.leases own JOIN forge.jobs taker ON taker.id = own.job_id JOIN forge.runs r ON r.id = taker.run_id
   WHERE own.id = $1::text::uuid AND own.agent_id = $2 AND own.state = 'active'
@@ -280,7 +280,7 @@ SELECT EXISTS (SELECT FROM forge.leases own JOIN forge.jobs taker ON taker.id = 
          OR EXISTS (SELECT FROM forge.artifacts x JOIN forge.leases l ON l.id = x.lease_id JOIN forge.jobs j ON j.id = x.job_id
                      WHERE x.run_id = taker.run_id AND x.digest = $3 AND j.name = ANY (taker.needs) AND ` + KeptSQL + `)))`
 
-// allowed refuses unless the query says true.
+// allowed returns an error unless the query yields true.
 func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error {
 	ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 	defer done()
@@ -315,7 +315,7 @@ WITH l AS (
   ON CONFLICT (lease_id, name) DO NOTHING RETURNING digest)
 SELECT EXISTS (SELECT FROM made) OR EXISTS (SELECT FROM forge.artifacts x, l WHERE x.lease_id = l.id AND x.name = $3 AND x.digest = $5)`
 
-// store keeps a declared output: the blob first, then the row that says whose it is.
+// store stores a declared output. It writes the blob before the row that refers to it.
 func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wire.TransferStream) error {
 	want, err := artifact.ParseDigest(o.Digest)
 	if err != nil || !validLease(o.Lease) || strings.ContainsRune(o.Name+o.Path, 0) {

@@ -1,4 +1,4 @@
-// Uploads that outlast their stream, so that an agent whose connection was replaced continues where it stopped.
+// This file implements resumable uploads, so that an agent that has reconnected continues where it stopped.
 
 package gateway
 
@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// uploadPatience is how long an interrupted upload waits for its agent.
-	uploadPatience = 30 * time.Second
-	// maxResumable limits the resumable uploads of one daemon. Further ones end with their streams.
+	// resumeTimeout is how long an interrupted upload waits for its agent.
+	resumeTimeout = 30 * time.Second
+	// maxResumable limits the resumable uploads of one daemon. Further uploads fail when their stream breaks.
 	maxResumable = 64
 )
 
@@ -37,7 +37,7 @@ type uploads struct {
 	open map[uploadKey]*upload
 }
 
-// upload is one call of a putFunc, which one stream after another feeds.
+// upload is one call of a putFunc, whose bytes may come from several successive streams.
 type upload struct {
 	pipe  *io.PipeWriter
 	abort func()
@@ -46,7 +46,7 @@ type upload struct {
 	blob artifact.Blob
 	err  error
 
-	interrupt func() // ends the newest stream's turn; guarded by uploads.mu
+	interrupt func() // cancels the newest stream; guarded by uploads.mu
 
 	turn     chan struct{} // held by the stream that feeds the upload; guards the following fields
 	received int64
@@ -80,7 +80,7 @@ func (us *uploads) start(key uploadKey, put putFunc) *upload {
 		w.CloseWithError(&streamError{errUploadAbandoned})
 		cancel()
 	}
-	u.expiry = time.AfterFunc(uploadPatience, u.abort)
+	u.expiry = time.AfterFunc(resumeTimeout, u.abort)
 	if us.open == nil {
 		us.open = map[uploadKey]*upload{}
 	}
@@ -100,7 +100,7 @@ func (us *uploads) start(key uploadKey, put putFunc) *upload {
 	return u
 }
 
-// abortAll ends the uploads, and waits for the store to give them up.
+// abortAll aborts the uploads, and waits for their calls to the store to return.
 func (us *uploads) abortAll() {
 	us.mu.Lock()
 	all := slices.Collect(maps.Values(us.open))
@@ -121,7 +121,7 @@ func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob
 	}
 	u.expiry.Stop()
 	if err := u.copyFrom(ctx, s); err != nil {
-		u.expiry.Reset(uploadPatience)
+		u.expiry.Reset(resumeTimeout)
 		return artifact.Blob{}, err
 	}
 	_ = u.pipe.Close() // it always returns nil

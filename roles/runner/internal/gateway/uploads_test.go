@@ -1,4 +1,4 @@
-// Transfers between an agent's client and a daemon over connections that break, in virtual time.
+// This test runs transfers over connections that keep breaking, in virtual time.
 
 package gateway
 
@@ -108,7 +108,7 @@ func TestTransfersContinueOnNewConnections(t *testing.T) {
 
 				client.Timeout = time.Millisecond
 				require.ErrorIs(t, client.Put(t.Context(), digest.FromBytes(content), size, file), errBroken)
-				<-time.After(transferIdleTimeout + uploadPatience + time.Second)
+				<-time.After(transferIdleTimeout + resumeTimeout + time.Second)
 				require.Greater(t, store.taken.Load(), size, "an abandoned upload ends")
 				require.Len(t, store.content, len(content), "and is not taken for a whole one")
 			})

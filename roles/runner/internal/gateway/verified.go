@@ -1,4 +1,4 @@
-// Verifying a stored layer before a job is told that it need not send the layer.
+// This file verifies a stored layer before a job is allowed to skip uploading it.
 
 package gateway
 

@@ -1,4 +1,4 @@
-// When a stored layer is read before a job may skip it.
+// This test checks when a stored layer is verified.
 
 package gateway
 
@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// oneLayer is a kept area with one blob. Each read takes a second and returns end, so with a nil end the blob is endless.
+// oneLayer is a store with one blob. Each read takes a second and returns the error end, so the blob is endless if that
+// is nil.
 type oneLayer struct {
 	artifact.Kept
 	blob artifact.Blob
@@ -40,7 +41,7 @@ func TestStoredLayerIsReadUntilItsCopyIsVerified(t *testing.T) {
 	for name, c := range map[string]struct {
 		known     artifact.Blob
 		end, want error
-		gets      int // in two calls
+		gets      int // the expected number of reads after two calls
 	}{
 		"unknown":                    {end: io.EOF, gets: 1},
 		"known":                      {known: stored},

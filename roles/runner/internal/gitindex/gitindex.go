@@ -63,7 +63,7 @@ func Refresh(dir string) error {
 	return nil
 }
 
-// fill leaves the entry of a file that is missing or differs, so that git reports it.
+// fill completes one index entry. It skips a file that is missing or modified, so that git reports it.
 func fill(root *os.Root, name string, entry []byte) {
 	info, err := root.Lstat(name)
 	if err != nil || info.IsDir() {

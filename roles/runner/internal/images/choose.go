@@ -1,4 +1,4 @@
-// The names of a job's images, and which of its pushes becomes which output.
+// This file names a job's images, and matches its pushes to its outputs.
 
 package images
 
@@ -36,7 +36,7 @@ type declared struct{ name, tag string }
 // koSuffix is the hash of the import path that ko appends to a program's name by default.
 var koSuffix = regexp.MustCompile(`-[0-9a-f]{32}$`)
 
-// push is a push of an image.
+// push describes an image that the job has pushed.
 type push struct {
 	registry.Push
 	program string // set in the repositories that ko makes, one for each program
@@ -46,8 +46,8 @@ func byKo(p registry.Push) bool {
 	return strings.HasPrefix(p.UserAgent, "ko/") || strings.HasPrefix(p.UserAgent, "ko ")
 }
 
-// classify names the programs, and leaves out SBOMs and signatures. The repositories of other clients mean nothing,
-// because a job may push a base or a cache anywhere before its image.
+// classify derives the program names of ko's pushes, and drops SBOMs and signatures. It ignores the repository names of
+// other clients, because a job may push a base image or a cache to any repository.
 func classify(all []registry.Push) (pushes []push) {
 	programs := map[string]string{}
 	for _, p := range all {
@@ -106,7 +106,7 @@ func choose(output string, candidates []push) (image v1.Descriptor, replaced boo
 	return last.Image, replaced, nil
 }
 
-// unkept returns the programs whose images no output has.
+// unkept returns the programs whose images match no output.
 func unkept(pushes []push, all []declared) []string {
 	kept := map[digest.Digest]bool{}
 	for i := range all {

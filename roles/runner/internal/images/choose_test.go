@@ -1,4 +1,4 @@
-// Which push becomes which output.
+// This test checks how pushes are matched to outputs.
 
 package images
 
@@ -16,7 +16,7 @@ import (
 func TestPushesBecomeOutputs(t *testing.T) {
 	const hash = "-0123456789abcdef0123456789abcdef"
 	for name, c := range map[string]struct {
-		outputs string // each has its name as its tag
+		outputs string // the outputs' names, which are also their tags
 		pushes  string // REPOSITORY:TAG:IMAGE, where ~ is the job's repository
 		want    string // for each output its image, followed by ! for a warning; or missing, or ambiguous
 		unkept  []string
@@ -49,7 +49,7 @@ func TestPushesBecomeOutputs(t *testing.T) {
 				all = append(all, declared{name, name})
 			}
 			var pushed []registry.Push
-			client := strings.Fields(name)[0] + "/1" // the cases of ko begin with its name
+			client := strings.Fields(name)[0] + "/1" // The names of ko's cases begin with "ko".
 			for push := range strings.FieldsSeq(strings.ReplaceAll(c.pushes, "~", repository)) {
 				parts := strings.Split(push, ":")
 				pushed = append(pushed, registry.Push{Repository: parts[0], Tag: parts[1], UserAgent: client, Image: v1.Descriptor{Digest: digest.Digest(parts[2])}})

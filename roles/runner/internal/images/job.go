@@ -1,4 +1,4 @@
-// The images of one attempt.
+// This file manages the images of one attempt.
 
 package images
 
@@ -32,7 +32,7 @@ func UsedBy(o wire.Offer) bool {
 		slices.ContainsFunc(o.Inputs, func(in wire.Input) bool { return in.Image })
 }
 
-// Fleet is the transfers of one lease.
+// Fleet transfers the blobs of one lease to and from the daemons.
 type Fleet interface {
 	registry.Store
 	Fetch(ctx context.Context, name string, d artifact.Digest, file string) error
@@ -121,8 +121,8 @@ const unreachableHint = `== hint: %s is the agent's loopback, which a container 
 == or build with --load, and then run: docker push "$FORGEYARD_IMAGE". Start any other container with --network host.
 `
 
-// EndSteps revokes the job's credential, and explains in its log what the job's clients could not know. output is the
-// end of what the steps have written.
+// EndSteps revokes the job's credential, and writes explanations of registry failures to its log. output is the tail of
+// the steps' output.
 func (j *Job) EndSteps(output []byte, log io.Writer) {
 	j.session.Revoke()
 	// The registry never sees such a client, so its error message is the only evidence.
@@ -168,7 +168,7 @@ func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Wr
 		blobs = append(blobs, d.String())
 	}
 	index := v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex, Manifests: []v1.Descriptor{image}}
-	text, _ := json.Marshal(index) // only strings and numbers
+	text, _ := json.Marshal(index) // Strings and numbers cannot fail to encode.
 	output := wire.Store{Name: out.Name, Path: out.Path, Size: int64(len(text)), Digest: artifact.DigestOf(text).String(), Blobs: &blobs}
 	return output, os.WriteFile(file, text, 0o600)
 }

@@ -1,7 +1,5 @@
-// Package images lets jobs push and pull images: it names them, opens a session with the agent's registry, and turns
-// pushes into outputs.
-//
-// This file: the agent's registry, and the removal of old images from the machine's stores.
+// Package images lets jobs push and pull images. It names them, opens a session with the agent's registry, turns pushes
+// into outputs, and removes old images from the machine's stores.
 package images
 
 import (
@@ -16,7 +14,7 @@ import (
 
 // Config holds a Manager's settings.
 type Config struct {
-	Dir      string // the agent's
+	Dir      string // the agent's directory
 	Space    int64  // bytes that the images of jobs may take in a runtime's store
 	Runtimes *layers.Runtimes
 	Running  func(lease string) bool
@@ -30,7 +28,7 @@ type Manager struct {
 	used   chan struct{} // wakes TidySharedStores
 }
 
-// New returns a Manager, which listens from its first job on.
+// New returns a Manager. Its registry starts listening when the first job needs it.
 func New(cfg Config) *Manager {
 	return &Manager{cfg: cfg, server: registry.NewServer(cfg.Dir, cfg.Logger), used: make(chan struct{}, 1)}
 }
@@ -47,7 +45,7 @@ func (m *Manager) Retention() layers.Retention {
 	return keep
 }
 
-// TidySharedStores removes old images from the machine's stores after jobs have used images, until ctx ends.
+// TidySharedStores removes old images from the machine's stores after jobs have used images, until ctx is done.
 func (m *Manager) TidySharedStores(ctx context.Context) {
 	for {
 		select {

@@ -1,4 +1,5 @@
-// Unpacking an archive. A source may be the changes to a base, which the agent keeps and verifies at each use.
+// This file unpacks an archive. A source may consist of changes to a base, which the agent caches and verifies at each
+// use.
 
 package inputs
 
@@ -19,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 )
 
-// Fetch writes a verified blob to a file. name describes the blob to people.
+// Fetch writes a verified blob to a file. name describes the blob in messages.
 type Fetch func(ctx context.Context, name string, d artifact.Digest, file string) error
 
 // The places of an archive in a workspace, before its files join the working directory.
@@ -93,7 +94,7 @@ func (u unpacking) unpackOnPrepared(ctx context.Context, changes *sourcebase.Cha
 	if seal == nil {
 		return had, errNotPrepared
 	}
-	// Unpack gives the present to a file without a time or of the future, and both parts must get the same.
+	// Unpack replaces a missing or future time with the current time. The base and the changes must get the same value.
 	if now := time.Now(); changes.Time.Unix() <= 0 || changes.Time.After(now) {
 		changes.Time = now.Add(-time.Second).Truncate(time.Second)
 	}
@@ -131,7 +132,8 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	return had, err
 }
 
-// unpackOnBase reports whether it has tried to fetch the base. After an error freshTree does not exist.
+// unpackOnBase unpacks the base together with the changes, and reports whether it tried to fetch the base. After an
+// error, freshTree does not exist.
 func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes, renew bool) (had artifact.Contents, fetched bool, err error) {
 	stage := filepath.Join(u.w.Path(workspace.Stage), "base")
 	if err := os.Mkdir(stage, 0o700); err != nil {
@@ -150,7 +152,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 	}
 	defer base.Close()
 	err = sourcebase.Pipe(func(whole io.Writer) error {
-		hash := sha256.New() // of the very bytes that are unpacked, since a running job may write to the file
+		hash := sha256.New() // Hash the same bytes that are unpacked, because a running job may modify the file.
 		if err := changes.Assemble(io.TeeReader(base, hash), whole); err != nil {
 			return err
 		}

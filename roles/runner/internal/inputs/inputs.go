@@ -1,6 +1,4 @@
 // Package inputs fills an attempt's working directory with its run's source and the outputs of the jobs that it needs.
-//
-// This file: the archives of an offer, in order.
 package inputs
 
 import (
@@ -17,7 +15,7 @@ import (
 
 // inputArchive is one archive that an attempt receives.
 type inputArchive struct {
-	name   string // for people
+	name   string // used in messages
 	digest string
 	source bool
 }
@@ -28,7 +26,7 @@ func inputsOf(o wire.Offer) []inputArchive {
 		all = append(all, inputArchive{"its source", o.Source, true})
 	}
 	for _, in := range o.Inputs {
-		if !in.Image { // the job pulls it
+		if !in.Image { // The job pulls images itself.
 			all = append(all, inputArchive{fmt.Sprintf("the output %s of %s", in.Name, in.Job), in.Digest, false})
 		}
 	}

@@ -1,4 +1,4 @@
-// How a source and an input are combined.
+// This test checks how a source and an input are merged.
 
 package inputs
 
@@ -18,11 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 )
 
-func TestInputJoinsTheSource(t *testing.T) {
+func TestInputIsMergedWithTheSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		source, input string // the path of each one's file, which has the text "source" or "input"
 		disk          int64
-		atSource      string // what the source's path then has
+		atSource      string // the expected content at the source's path
 		failure       string
 	}{
 		"one directory":          {source: "d/a", input: "d/b", atSource: "source"},

@@ -20,14 +20,15 @@ import (
 // spareDir is where a tree is prepared, below the agent's directory.
 const spareDir = "spare"
 
-// prepareAfter is how long the agent must have been idle. The next job of a run comes sooner.
+// prepareAfter is how long the agent must be idle before it prepares a tree. It is longer than the gap between the jobs
+// of a run.
 const prepareAfter = time.Second
 
 func baseKey(base artifact.Digest) string { return base.Hex()[:32] }
 
 // Config holds the settings of an Unpacker.
 type Config struct {
-	Dir    string       // the agent's
+	Dir    string       // the agent's directory
 	Store  *cache.Store // has the bases and the prepared trees
 	Disk   int64        // the most bytes to which the inputs of one attempt may unpack
 	Slots  int
@@ -49,10 +50,11 @@ func New(cfg Config) *Unpacker {
 // RemoveLeftovers removes the tree that an earlier agent was preparing.
 func (u *Unpacker) RemoveLeftovers() error { return u.cfg.Remove(filepath.Join(u.cfg.Dir, spareDir)) }
 
-// Pause ends a preparation, and lets none begin until resume is called. A job could change a tree before it is sealed.
+// Pause cancels any preparation, and prevents new ones until resume is called, because a job could modify a tree before
+// it is sealed.
 func (u *Unpacker) Pause() (resume func()) { return u.preparations.pause() }
 
-// PrepareTrees uses the idle times of the agent until ctx ends.
+// PrepareTrees prepares trees whenever the agent is idle, until ctx is done.
 func (u *Unpacker) PrepareTrees(ctx context.Context) {
 	for {
 		select {

@@ -1,4 +1,4 @@
-// Which trees are worth preparing, and whether the agent is idle.
+// This file tracks which trees are worth preparing, and whether the agent is idle.
 
 package inputs
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// wantedTree is a base that a job has used, with about the room that it took.
+// wantedTree is a base that a job has used, with its approximate unpacked size.
 type wantedTree struct {
 	base  artifact.Digest
 	bytes int64
@@ -22,7 +22,7 @@ type preparations struct {
 	mu        sync.Mutex
 	wanted    []wantedTree // the newest is last
 	jobs      int
-	interrupt context.CancelFunc // of the latest preparation
+	interrupt context.CancelFunc // cancels the latest preparation
 }
 
 func (p *preparations) pause() (resume func()) {
@@ -45,7 +45,7 @@ func (p *preparations) pause() (resume func()) {
 	}
 }
 
-// want remembers at most as many trees as there are slots.
+// want requests a tree. At most one request for each slot is kept.
 func (p *preparations) want(tree wantedTree, slots int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,4 @@
-// Putting a job's caches back into the store, after its outputs.
+// This file returns a job's caches to the store, after its outputs are stored.
 
 package jobcache
 
@@ -16,8 +16,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep puts the caches back into the store, if the job left them whole. A store of layers takes too long to keep before
-// the result, so the caller must call keepLayers, unless it is nil, before it removes the workspace.
+// Keep returns the caches to the store, if whole says that they are consistent. Saving a layer store is too slow to
+// delay the result for it. The caller must therefore call keepLayers, unless it is nil, before it removes the
+// workspace.
 func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writer) (keepLayers func()) {
 	var memory cache.Memory
 	if whole && all.held != nil && all.inputs != nil {
@@ -50,7 +51,7 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range c.inputs { // or a file that a later commit deletes would come back
+	for _, name := range c.inputs { // Do not cache inputs, or a file that a later commit deletes would reappear.
 		if err := workspace.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return err
 		}
@@ -68,7 +69,7 @@ func (m *Manager) keepCache(c heldCache, w *workspace.Workspace) error {
 
 // keepLayers tidies the store of rootless Podman in a job's HOME, and keeps it as a cache.
 func (m *Manager) keepLayers(c heldCache, w *workspace.Workspace) error {
-	if store, err := realDir(w.Path(workspace.Home), layers.Store, false); err == nil { // else Podman has not run
+	if store, err := realDir(w.Path(workspace.Home), layers.Store, false); err == nil { // The directory exists only if Podman has run.
 		if err := m.cfg.Runtimes.TidyOwn(store, m.cfg.Retention()); err != nil {
 			m.cfg.Logger.Warn("old images could not be removed from a job's store", "err", err)
 		}
@@ -82,7 +83,7 @@ func (m *Manager) keepLayers(c heldCache, w *workspace.Workspace) error {
 func (m *Manager) cacheSize(dir string) (int64, error) {
 	bytes, err := cache.Size(dir)
 	if errors.Is(err, fs.ErrPermission) {
-		if bytes, failed := m.cfg.Runtimes.Size(dir); failed == nil { // else the first error names the file
+		if bytes, failed := m.cfg.Runtimes.Size(dir); failed == nil { // If this fails too, keep the first error, which names the file.
 			return bytes, nil
 		}
 	}

@@ -1,9 +1,7 @@
-// Package jobcache decides which caches a job may read, puts them into its directories, and keeps them after the job.
+// Package jobcache decides which caches a job may read, restores them before the job, and saves them afterwards.
 //
-// No process of the job runs at either time, so a path that was checked for links stays as it is.
-// A cache never fails a job: what goes wrong is a line in its log.
-//
-// This file: who may read a cache.
+// No process of the job runs at either time, so a path cannot change after it was checked for symlinks. A cache never
+// fails a job. Problems are reported in the job's log.
 package jobcache
 
 import (
@@ -25,11 +23,11 @@ import (
 
 // Config holds a Manager's settings.
 type Config struct {
-	Dir       string // the agent's
+	Dir       string // the agent's directory
 	Store     *cache.Store
 	Space     int64 // the limit of Store in bytes; negative if no cache is kept
 	Runtimes  *layers.Runtimes
-	Retention func() layers.Retention // of the images in a job's store of layers
+	Retention func() layers.Retention // says which images stay in a job's layer store
 	Remove    func(dir string) error
 	Logger    *slog.Logger
 }
@@ -39,7 +37,7 @@ type Manager struct {
 	cfg Config
 
 	mu    sync.Mutex
-	token string // of the trust under which the store is known to have been emptied
+	token string // the trust token for which the store was last emptied
 }
 
 // New returns a Manager.
@@ -53,7 +51,7 @@ func Family(j model.Extras) string {
 	return cmp.Or(j.CacheFallback, j.CacheScope)
 }
 
-// cacheKey includes the image, since what was compiled for one seldom runs in another.
+// cacheKey returns a cache's key. It includes the image, because code compiled for one image seldom runs in another.
 func cacheKey(j model.Extras, scope, name string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", scope, j.Image, name))
 	return fmt.Sprintf("%x", sum[:16])
@@ -61,8 +59,8 @@ func cacheKey(j model.Extras, scope, name string) string {
 
 func holdsLayers(j model.Extras, name string) bool { return j.Image == "" && layers.InCache(name) }
 
-// trustFile holds the token of the trust under which the cache store was last emptied. An earlier job could write the
-// file, but could not know the token.
+// trustFile holds the trust token for which the cache store was last emptied. An earlier job could write the file, but
+// could not know the token.
 const trustFile = "trust"
 
 // AdoptTrust discards all caches, bases and prepared trees if an offer's token of trust is new. Other attempts wait meanwhile.

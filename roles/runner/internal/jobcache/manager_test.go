@@ -1,4 +1,4 @@
-// Who gets the cache that a job of the default branch has left.
+// This test checks which jobs get the cache of a job on the default branch.
 
 package jobcache
 
@@ -21,8 +21,8 @@ func TestWhoMayReadACache(t *testing.T) {
 	main := model.Extras{CacheScope: "main"}
 	for name, c := range map[string]struct {
 		next   model.Extras
-		killed bool   // the first job
-		trust  string // of the next job
+		killed bool   // whether the first job is killed
+		trust  string // the next job's trust token
 		log    string
 	}{
 		"the same branch":          {next: main, log: "restored"},

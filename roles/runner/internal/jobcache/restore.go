@@ -1,4 +1,4 @@
-// Putting a job's caches in place, after its inputs.
+// This file restores a job's caches, after its inputs are unpacked.
 
 package jobcache
 
@@ -22,12 +22,12 @@ import (
 
 // heldCache is a cache in a job's directories.
 type heldCache struct {
-	name      string // as the job wrote it
+	name      string // as in the job's specification
 	base, rel string // HOME or the working directory, and the path below it
 	item      cache.Item
 	inputs    []string     // names in it that came with the source or a need
 	layers    bool         // it has the store of rootless Podman
-	memory    cache.Memory // is kept with it
+	memory    cache.Memory // stored together with the cache
 }
 
 // Held is the caches that are to be kept, and the files that they are used with.
@@ -36,8 +36,8 @@ type Held struct {
 	inputs *cache.Inputs
 }
 
-// Restore gives the job a directory for each cache, and its files such times that no changed one looks built.
-// After an error the job must not run.
+// Restore gives the job a directory for each cache, and sets the times of its files so that build tools notice every
+// change. After an error the job must not run.
 func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Workspace, log io.Writer) (all Held, err error) {
 	if len(j.Caches) == 0 {
 		return all, nil
@@ -86,12 +86,13 @@ func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Work
 	return all, nil
 }
 
-// stageCache makes the directory staged from the best that the store has, and says what that was. An empty one has no memory.
+// stageCache fills the directory staged from the best match in the store, and describes that match for the log. The
+// Memory is nil for an empty cache.
 func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name, staged string) (state string, _ *cache.Memory, err error) {
 	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
 		return "restored, " + units.Bytes(taken.Bytes), &taken.Memory, nil
 	}
-	// The job's own is still in the store if a pull request is copying it.
+	// The job's own cache cannot be moved while a pull request's job is copying it, so try to copy that too.
 	for _, from := range []struct{ scope, state string }{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
 		if from.scope == "" {
 			continue
@@ -125,7 +126,7 @@ func (m *Manager) copyCache(ctx context.Context, from, to string, hasLayers bool
 	return m.cfg.Runtimes.Copy(ctx, from, to)
 }
 
-// underlay replaces the directory dest with staged. What dest held stays, over the cache's entries of the same names.
+// underlay replaces the directory dest with staged. Existing entries of dest are kept, and override those of the cache.
 func underlay(staged, dest string) (inputs []string, err error) {
 	there, err := os.ReadDir(dest)
 	if err != nil {
@@ -139,7 +140,7 @@ func underlay(staged, dest string) (inputs []string, err error) {
 	}
 	for i, name := range inputs {
 		if err := os.Rename(filepath.Join(dest, name), filepath.Join(staged, name)); err != nil {
-			for _, moved := range inputs[:i] { // the job needs its inputs more than its cache
+			for _, moved := range inputs[:i] { // Move the inputs back, because the job can run without its cache but not without them.
 				err = errors.Join(err, os.Rename(filepath.Join(staged, moved), filepath.Join(dest, moved)))
 			}
 			return nil, err
@@ -151,7 +152,8 @@ func underlay(staged, dest string) (inputs []string, err error) {
 	return inputs, os.Rename(staged, dest)
 }
 
-// realDir returns base/rel if every part of it is a directory and no link, and makes each writable, as a rename needs.
+// realDir returns base/rel if each of its components is a directory and not a symlink. It makes each writable, as a
+// rename requires.
 func realDir(base, rel string, create bool) (string, error) {
 	if !filepath.IsLocal(rel) || filepath.Clean(rel) == "." {
 		return "", errors.New("its path is not below the job's directories")

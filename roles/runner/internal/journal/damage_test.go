@@ -1,4 +1,5 @@
-// Files of the agent's directory that changed at rest: refused with a code and left alone, or they say what they said before.
+// These tests damage the journal's files. Each file must be refused with an error code and left unchanged, or still
+// yield its original contents.
 
 package journal
 
@@ -22,22 +23,22 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// memory is what a journal knows.
-type memory struct {
+// journalState is a snapshot of a journal's state.
+type journalState struct {
 	high    map[fsm.Role]Watermark
 	started map[string]bool
 	open    map[string]Entry
 }
 
-// remember opens a journal, and closes it.
-func remember(t *testing.T, dir string) (memory, error) {
+// readState opens a journal, and returns its state.
+func readState(t *testing.T, dir string) (journalState, error) {
 	t.Helper()
 	j, err := Open(dir, 0)
 	if err != nil {
-		return memory{}, err
+		return journalState{}, err
 	}
 	require.NoError(t, j.Close())
-	return memory{j.high, j.started, j.open}, nil
+	return journalState{j.high, j.started, j.open}, nil
 }
 
 // journalFiles writes the two files of an agent that has run a few leases, and returns them.
@@ -80,21 +81,21 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 	return dir
 }
 
-// TestDamagedFiles: of the journal the end may be missing, as after a crash, and what is
-// left is what an agent had written by then; the leases behind it run out, for no other process is told to start them.
+// A truncated journal, as after a crash, yields the state at the time of its last complete line. Later leases expire,
+// because no daemon lets another process start them.
 func TestDamagedFiles(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)
-	known := []memory{{map[fsm.Role]Watermark{}, map[string]bool{}, map[string]Entry{}}} // after each line
+	known := []journalState{{map[fsm.Role]Watermark{}, map[string]bool{}, map[string]Entry{}}} // the state after each line
 	for i, b := range whole[StartsFile] {
 		if b == '\n' {
-			m, err := remember(t, lay(t, map[string][]byte{StartsFile: whole[StartsFile][:i+1]}))
+			m, err := readState(t, lay(t, map[string][]byte{StartsFile: whole[StartsFile][:i+1]}))
 			require.NoError(t, err)
 			known = append(known, m)
 		}
 	}
 	require.Len(t, known, 1+5*4-2)
-	high, err := remember(t, lay(t, map[string][]byte{highWaterFile: whole[highWaterFile]}))
+	high, err := readState(t, lay(t, map[string][]byte{highWaterFile: whole[highWaterFile]}))
 	require.NoError(t, err)
 	require.Len(t, high.high, 2)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -109,7 +110,7 @@ func TestDamagedFiles(t *testing.T) {
 			bad, how := damage(whole[name])
 			files[name] = bad
 			dir := lay(t, files)
-			got, err := remember(t, dir)
+			got, err := readState(t, dir)
 			if err != nil {
 				require.ErrorIs(t, err, ErrDirDamaged, "%s: %s", name, how)
 				require.NotEmpty(t, err.(*cluster.Error).Hint)
@@ -122,7 +123,7 @@ func TestDamagedFiles(t *testing.T) {
 				continue
 			}
 			require.Equal(t, high.high, got.high, "%s: %s", name, how)
-			i := slices.IndexFunc(known, func(m memory) bool {
+			i := slices.IndexFunc(known, func(m journalState) bool {
 				return reflect.DeepEqual(m.started, got.started) && reflect.DeepEqual(m.open, got.open)
 			})
 			require.GreaterOrEqual(t, i, 0, "%s: %s: it knows what no agent has written", name, how)
@@ -140,16 +141,16 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// TestFilesOfAnEarlierBuild: without checksums they are read once, and written again with them.
+// Files without checksums are read once, and rewritten with them.
 func TestFilesOfAnEarlierBuild(t *testing.T) {
 	whole := journalFiles(t)
-	want, err := remember(t, lay(t, whole))
+	want, err := readState(t, lay(t, whole))
 	require.NoError(t, err)
 	var plain []byte
 	for line := range bytes.Lines(whole[StartsFile]) {
-		e, sealed, err := decodeLine(bytes.TrimSuffix(line, []byte{'\n'}))
+		e, checksummed, err := decodeLine(bytes.TrimSuffix(line, []byte{'\n'}))
 		require.NoError(t, err)
-		require.True(t, sealed)
+		require.True(t, checksummed)
 		b, err := json.Marshal(e)
 		require.NoError(t, err)
 		plain = append(append(plain, b...), '\n')
@@ -157,29 +158,29 @@ func TestFilesOfAnEarlierBuild(t *testing.T) {
 	marks, err := json.Marshal(want.high)
 	require.NoError(t, err)
 	dir := lay(t, map[string][]byte{StartsFile: append(plain, `{"what":"st`...), highWaterFile: marks})
-	got, err := remember(t, dir)
+	got, err := readState(t, dir)
 	require.NoError(t, err)
 	require.Equal(t, want.open, got.open)
 	require.Equal(t, want.high, got.high)
 	for lease := range got.open {
 		require.True(t, got.started[lease])
 	}
-	again, err := remember(t, dir)
+	again, err := readState(t, dir)
 	require.NoError(t, err)
 	require.Equal(t, got, again)
 	b, err := os.ReadFile(filepath.Join(dir, StartsFile))
 	require.NoError(t, err)
 	for line := range bytes.Lines(b) {
-		_, sealed, err := decodeLine(bytes.TrimSuffix(line, []byte{'\n'}))
+		_, checksummed, err := decodeLine(bytes.TrimSuffix(line, []byte{'\n'}))
 		require.NoError(t, err)
-		require.True(t, sealed)
+		require.True(t, checksummed)
 	}
 	b, err = os.ReadFile(filepath.Join(dir, highWaterFile))
 	require.NoError(t, err)
 	require.Equal(t, whole[highWaterFile], b)
 
-	// Behind a line with a checksum there is none without.
+	// Once a line has a checksum, all later lines must have one.
 	mixed := append(slices.Clone(whole[StartsFile]), plain...)
-	_, err = remember(t, lay(t, map[string][]byte{StartsFile: mixed}))
+	_, err = readState(t, lay(t, map[string][]byte{StartsFile: mixed}))
 	require.ErrorIs(t, err, errNoChecksum)
 }

@@ -1,4 +1,4 @@
-// Fuzzing of the agent's own files: a crash leaves any beginning of the journal, a bad disk anything.
+// This file fuzzes the journal's files, which a crash can truncate and a bad disk can corrupt.
 
 package journal
 
@@ -37,12 +37,12 @@ func FuzzJournal(f *testing.F) {
 	corpus.Add(f, "an empty line", start+"\n"+finish, high(7))
 	corpus.Add(f, "null", "null\n", "null")
 	corpus.Add(f, "cut beside null", start+finish[:len(finish)/2], "null")
-	sealed, err := EncodeLine(Entry{What: EntryStart, Lease: aLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1})
+	checksummed, err := EncodeLine(Entry{What: EntryStart, Lease: aLease, Job: "j", Attempt: 1, Epoch: 7, Generation: 1})
 	require.NoError(f, err)
-	corpus.Add(f, "sealed", string(sealed), string(seal.Add([]byte(high(7)))))
-	corpus.Add(f, "the first line of an earlier build", finish+string(sealed), high(7))
-	corpus.Add(f, "a line of an earlier build behind a sealed one", string(sealed)+finish, high(7))
-	corpus.Add(f, "a wrong checksum", strings.Replace(string(sealed), "start", "close", 1), high(7)+"\n00000000\n")
+	corpus.Add(f, "sealed", string(checksummed), string(seal.Add([]byte(high(7)))))
+	corpus.Add(f, "the first line of an earlier build", finish+string(checksummed), high(7))
+	corpus.Add(f, "a line of an earlier build behind a sealed one", string(checksummed)+finish, high(7))
+	corpus.Add(f, "a wrong checksum", strings.Replace(string(checksummed), "start", "close", 1), high(7)+"\n00000000\n")
 	corpus.Add(f, "a list", "[]\n", "[]")
 	corpus.Add(f, "nothing", "", "")
 	corpus.Add(f, "no high-water mark", start, "{}")

@@ -22,8 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// StartsFile is the agent's own log of what it did, in its directory: JSON
-// lines of Entry, each with a checksum. Checkers read it; so does the agent when it starts again.
+// StartsFile is the name of the journal in the agent's directory. Each line is an Entry in JSON with a checksum. A
+// restarted agent reads it, and so do the tests' checkers.
 const StartsFile = "starts.jsonl"
 
 // OldStartsFile is the previous StartsFile, kept at the last compaction. Only people and checkers read
@@ -34,7 +34,7 @@ const OldStartsFile = "starts.old.jsonl"
 // real entry comes near it.
 const maxEntry = 1 << 20
 
-// defaultJournalLimit is some 15 MB of entries.
+// defaultJournalLimit is a number of entries that takes about 15 MB.
 const defaultJournalLimit = 50_000
 
 const (
@@ -60,11 +60,11 @@ type Entry struct {
 	Lease      string         `json:"lease"`
 	Job        string         `json:"job,omitempty"`
 	Attempt    int            `json:"attempt,omitempty"`
-	Epoch      fsm.Epoch      `json:"epoch,omitempty"` // of the order, not of the lease
+	Epoch      fsm.Epoch      `json:"epoch,omitempty"` // the offer's epoch, which may differ from the lease's
 	Generation fsm.Generation `json:"generation,omitempty"`
 	Mono       int64          `json:"mono_ns"` // CLOCK_MONOTONIC based: comparable between processes of one machine
 	Wall       time.Time      `json:"wall"`
-	Outcome    model.Outcome  `json:"outcome,omitempty"` // Finish only; empty when it was given up
+	Outcome    model.Outcome  `json:"outcome,omitempty"` // set only for Finish; empty if the lease was released
 	ExitCode   *int           `json:"exit_code,omitempty"`
 	Duration   time.Duration  `json:"duration_ns,omitempty"`
 	Reason     string         `json:"reason,omitempty"`
@@ -96,16 +96,16 @@ type Journal struct {
 	high    map[fsm.Role]Watermark
 	started map[string]bool // every lease that was started and can still be offered
 	open    map[string]Entry
-	unsent  map[string]closedLease // those whose log is still here
-	limit   int                    // of entries
-	entries int                    // in the file
-	next    int                    // the number of entries at which it is cut
+	unsent  map[string]closedLease // closed leases whose log is still on disk
+	limit   int                    // the configured maximum number of entries
+	entries int                    // the number of entries in the file
+	next    int                    // the number of entries that triggers the next compaction
 	broken  error                  // the first failed write: a half-written line must stay the last one
 
 	written uint64    // entries that this process has appended
 	durable uint64    // how many of them are synced
-	syncing bool      // a sync is under way, without mu
-	synced  sync.Cond // a sync has ended
+	syncing bool      // a sync is in progress, without mu
+	synced  sync.Cond // signalled when a sync finishes
 }
 
 // Open locks the directory and reads what the previous process left. For every started lease
@@ -135,8 +135,8 @@ func Open(dir string, limit int) (*Journal, error) {
 		_ = j.lock.Close()
 		return nil, fmt.Errorf("agent directory %s is in use by another agent process: %w", dir, err)
 	}
-	sealed, err := j.readHigh()
-	if err == nil { // it cuts a torn line off, which a directory that is refused keeps
+	hasChecksum, err := j.readHigh()
+	if err == nil { // This truncates a torn line, so it must not run on a directory that is refused.
 		err = j.readStarts()
 	}
 	if err != nil {
@@ -148,7 +148,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, err
 	}
 	err = j.compact()
-	if err == nil && !sealed { // an earlier build's marks: a changed digit would be another mark
+	if err == nil && !hasChecksum { // Add a checksum to an earlier build's watermarks, so that damage is detected.
 		err = j.writeHigh()
 	}
 	if err != nil {
@@ -207,7 +207,7 @@ func (j *Journal) Failed() error {
 	return j.broken
 }
 
-// Close gives up the directory.
+// Close closes the journal, and unlocks the directory.
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -215,7 +215,7 @@ func (j *Journal) Close() error {
 }
 
 // readHigh reads the watermarks and reports whether they have a checksum.
-func (j *Journal) readHigh() (sealed bool, err error) {
+func (j *Journal) readHigh() (hasChecksum bool, err error) {
 	path := filepath.Join(j.dir, highWaterFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -224,17 +224,17 @@ func (j *Journal) readHigh() (sealed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("agent high-water mark: %w", err)
 	}
-	line, sealed, err := seal.Open(b)
+	line, hasChecksum, err := seal.Open(b)
 	if err == nil {
 		err = json.Unmarshal(line, &j.high)
 	}
-	if err == nil && j.high == nil { // "null"
+	if err == nil && j.high == nil { // The file contained JSON's null.
 		err = errors.New("it holds no marks")
 	}
 	if err != nil {
-		return sealed, ErrDirDamaged.Wrap(err, "the agent's high-water mark %s is damaged", path)
+		return hasChecksum, ErrDirDamaged.Wrap(err, "the agent's high-water mark %s is damaged", path)
 	}
-	return sealed, nil
+	return hasChecksum, nil
 }
 
 func (j *Journal) readStarts() error {
@@ -251,12 +251,12 @@ func (j *Journal) readStarts() error {
 	for r := bufio.NewReaderSize(f, maxEntry); ; {
 		line, err := r.ReadSlice('\n')
 		if errors.Is(err, io.EOF) {
-			// A line without its end was cut by a crash before its sync, so nothing relied on it.
+			// A line without a newline was torn by a crash before its sync, so nothing relied on it.
 			if err := f.Truncate(whole); err != nil {
 				return fmt.Errorf("agent journal: %w", err)
 			}
 			if anyPlain {
-				j.next = 0 // written again, with checksums
+				j.next = 0 // Force a compaction, which adds the checksums.
 			}
 			return nil
 		}
@@ -267,14 +267,14 @@ func (j *Journal) readStarts() error {
 		if err != nil {
 			return fmt.Errorf("agent journal: %w", err)
 		}
-		e, sealed, err := decodeLine(line[:len(line)-1])
-		if err == nil && anySealed && !sealed {
+		e, hasChecksum, err := decodeLine(line[:len(line)-1])
+		if err == nil && anySealed && !hasChecksum {
 			err = errNoChecksum
 		}
 		if err != nil {
 			return ErrDirDamaged.Wrap(err, "the agent's journal %s is damaged at byte %d", f.Name(), whole)
 		}
-		anySealed, anyPlain = anySealed || sealed, anyPlain || !sealed
+		anySealed, anyPlain = anySealed || hasChecksum, anyPlain || !hasChecksum
 		whole += int64(len(line))
 		j.note(e)
 	}
@@ -303,7 +303,7 @@ func (j *Journal) Unclosed() map[string]Entry {
 	return maps.Clone(j.open)
 }
 
-// LogBytes is the final length of a log that is still on disk; 0 if it had not ended.
+// LogBytes is the final length of a log that is still on disk, or 0 if it had not ended.
 func (j *Journal) LogBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -324,8 +324,8 @@ func (j *Journal) HasStarted(lease string) bool {
 	return j.started[lease]
 }
 
-// Admit reports whether a dispatch may be obeyed. One above the role's watermark raises it durably
-// first; newGeneration reports that the generation rose.
+// Admit reports whether a dispatch is at or above the role's watermark. A higher one first raises the watermark
+// durably, and newGeneration reports whether the generation rose.
 func (j *Journal) Admit(role fsm.Role, m Watermark) (ok, newGeneration bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

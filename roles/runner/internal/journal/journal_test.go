@@ -1,4 +1,4 @@
-// The agent's own log stays small, whatever it has run.
+// These tests check that the journal's size is limited.
 
 package journal
 
@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// TestJournalIsBounded: closed leases are put aside, those that can still be
-// offered and the high-water mark are kept, also across a restart.
+// Compaction archives closed leases. It keeps the watermark and the leases that can still be offered, even across a
+// restart.
 func TestJournalIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(dir, 30)
@@ -44,7 +44,7 @@ func TestJournalIsBounded(t *testing.T) {
 	}
 	check()
 	require.NoError(t, j.Close())
-	j, err = Open(dir, 1) // shortened when it is opened
+	j, err = Open(dir, 1) // Open compacts the journal.
 	require.NoError(t, err)
 	require.Equal(t, 2, lines(t, filepath.Join(dir, StartsFile)))
 	check()
@@ -53,8 +53,7 @@ func TestJournalIsBounded(t *testing.T) {
 	require.NoError(t, j.Close())
 }
 
-// TestJournalKeepsALengthAsLongAsItsLog, and no longer.
-func TestJournalKeepsALengthAsLongAsItsLog(t *testing.T) {
+func TestJournalKeepsALogsLengthUntilTheLogIsRemoved(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(dir, 1)
 	require.NoError(t, err)
@@ -83,8 +82,8 @@ func lines(t *testing.T, path string) int {
 	return n
 }
 
-// TestJournalWithoutEnd: what has no end is no entry, and is refused before it is memory.
-func TestJournalWithoutEnd(t *testing.T) {
+// An endless line is refused before it is read into memory.
+func TestJournalRefusesAnOverlongLine(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink("/dev/zero", filepath.Join(dir, StartsFile)))
 	_, err := Open(dir, 0)

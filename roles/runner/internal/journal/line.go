@@ -1,4 +1,5 @@
-// The journal's line format: a JSON object whose last field is the checksum of the object without that field.
+// This file encodes the journal's lines. Each is a JSON object whose last field is the checksum of the object without
+// that field.
 
 package journal
 
@@ -13,11 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/seal"
 )
 
-// ErrDirDamaged (FY-AGENT-001): a file of the agent's own directory is not what an agent wrote.
+// ErrDirDamaged (FY-AGENT-001) means that a file in the agent's directory is corrupt.
 var ErrDirDamaged = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-AGENT-001", Message: "the agent's directory is damaged",
 	Hint: "keep a copy and restore the file, or start with an empty --dir: what the agent ran then runs out and is repeated; check the disk"}
 
-// errNoChecksum: a line without a checksum behind one that has it. Only earlier builds wrote such lines.
+// errNoChecksum means that a line without a checksum follows a line with one. Only earlier builds wrote lines without
+// checksums.
 var errNoChecksum = errors.New("the line has no checksum")
 
 const (
@@ -42,13 +44,13 @@ func addChecksum(object []byte) []byte {
 
 // decodeLine decodes a line without its newline. sealed is false for a line of an earlier build, which
 // has no checksum.
-func decodeLine(line []byte) (e Entry, sealed bool, err error) {
+func decodeLine(line []byte) (e Entry, hasChecksum bool, err error) {
 	if at := len(line) - lineSumLen; at > 0 && bytes.HasPrefix(line[at:], []byte(lineSumKey)) {
-		sealed = true
+		hasChecksum = true
 		if !bytes.Equal(line, addChecksum(append(slices.Clone(line[:at]), '}'))) {
-			return e, sealed, seal.ErrBroken
+			return e, hasChecksum, seal.ErrBroken
 		}
 	}
 	err = json.Unmarshal(line, &e)
-	return e, sealed, err
+	return e, hasChecksum, err
 }

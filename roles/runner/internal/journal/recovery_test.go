@@ -1,4 +1,4 @@
-// The journal after a crash or a failed write.
+// These tests cover the journal after a crash or a failed write.
 
 package journal
 
@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestJournalSurvivesACut: a line that a crash cut short is dropped, every whole one counts, and the next line is whole.
-func TestJournalSurvivesACut(t *testing.T) {
+// A torn last line is dropped. All complete lines are kept, and the next write starts a new line.
+func TestJournalDropsATornLastLine(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(dir, 0)
 	require.NoError(t, err)
@@ -41,8 +41,8 @@ func TestJournalSurvivesACut(t *testing.T) {
 	require.ErrorContains(t, err, "at byte 0", "a damaged journal is no empty one")
 }
 
-// TestJournalBreaksOnce: after a failed write nothing more is written, for the line could be half there.
-func TestJournalBreaksOnce(t *testing.T) {
+// The failed write may have left a partial line, which must stay the last one.
+func TestJournalRefusesWritesAfterAFailedWrite(t *testing.T) {
 	j, err := Open(t.TempDir(), 0)
 	require.NoError(t, err)
 	require.NoError(t, j.starts.Close())

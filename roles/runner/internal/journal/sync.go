@@ -1,4 +1,4 @@
-// Appending to the journal, and group commit: entries that wait at the same time share one sync.
+// This file appends to the journal with group commit, so that entries that wait at the same time share one sync.
 
 package journal
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-// Write appends one entry and, when the agent's next act relies on it, waits until it is durable.
+// Write appends one entry. If sync is set, it waits until the entry is durable.
 func (j *Journal) Write(e Entry, sync bool) error {
 	n, err := j.Append(e)
 	if err != nil || !sync {
@@ -44,7 +44,7 @@ func (j *Journal) Append(e Entry) (n uint64, err error) {
 }
 
 // AwaitDurable returns nil once a sync that began after entry n was written has succeeded. The first
-// caller that finds no sync under way runs the next one, for every entry written until then.
+// caller that finds no sync in progress runs the next one, for every entry written until then.
 func (j *Journal) AwaitDurable(n uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -61,7 +61,7 @@ func (j *Journal) AwaitDurable(n uint64) error {
 	return nil
 }
 
-// syncWritten makes the entries written so far durable. It releases j.mu meanwhile, so that appends go on.
+// syncWritten makes the entries written so far durable. It releases j.mu meanwhile, so that appends continue.
 func (j *Journal) syncWritten() {
 	f, upTo := j.starts, j.written
 	j.syncing = true

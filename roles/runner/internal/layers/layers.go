@@ -27,7 +27,7 @@ const (
 )
 
 const (
-	// timeout bounds the runtime's work on one store.
+	// timeout limits the runtime's work on one store.
 	timeout = 10 * time.Minute
 	// untaggedLife is how long a job's own store keeps the stages of builds that no image names.
 	untaggedLife = 7 * 24 * time.Hour
@@ -38,7 +38,7 @@ func InCache(name string) bool {
 	return os.Getuid() != 0 && (strings.HasPrefix(name+"/", Cache+"/") || strings.HasPrefix(Cache, name+"/"))
 }
 
-// WithCache adds Cache to a job's caches, unless one of them has it, or the machine has no use for it.
+// WithCache adds Cache to a job's caches, unless one of them already covers it or the machine does not need it.
 func WithCache(caches []string) []string {
 	if _, err := exec.LookPath("podman"); err != nil || !InCache(Cache) || slices.ContainsFunc(caches, InCache) {
 		return caches
@@ -48,7 +48,7 @@ func WithCache(caches []string) []string {
 
 // Runtimes are the container runtimes of the machine, which jobs may use whether or not their agent does. The zero value is ready.
 type Runtimes struct {
-	opened sync.Map // of *container.Runtime, by program
+	opened sync.Map // maps a program's name to its *container.Runtime
 }
 
 // use calls work with podman or docker.
@@ -71,12 +71,12 @@ func (rs *Runtimes) Reclaim(dir string) error {
 	return rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) error { return r.Reclaim(ctx, dir) })
 }
 
-// Copy copies a tree with its owners, and with the marks by which a layer deletes files.
+// Copy copies a tree with its owners and its overlay whiteouts.
 func (rs *Runtimes) Copy(ctx context.Context, from, to string) error {
 	return rs.use(ctx, "podman", func(ctx context.Context, r *container.Runtime) error { return r.CopyTree(ctx, from, to) })
 }
 
-// Size measures a tree, also where only subordinate users may look.
+// Size measures a tree, including directories that only subordinate users can read.
 func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
 	err = rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) (err error) {
 		bytes, err = r.TreeSize(ctx, dir)

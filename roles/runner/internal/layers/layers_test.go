@@ -1,4 +1,4 @@
-// Which built images stay on an agent.
+// This test checks which built images an agent keeps.
 
 package layers
 

@@ -1,4 +1,4 @@
-// The XDG_RUNTIME_DIR of a job that may run Podman without root.
+// This file manages the XDG_RUNTIME_DIR of a job that may run Podman without root.
 //
 // Without that variable and without /run/user/ID, Podman keeps its network namespaces below the job's TMPDIR. AppArmor
 // lets pasta open a namespace only below /run/user or /tmp, and it resolves links.
@@ -15,7 +15,7 @@ import (
 	"syscall"
 )
 
-// RuntimeDirs is how the paths of one agent's folders begin. They must lie below /tmp.
+// RuntimeDirs is the path prefix of one agent's runtime directories. It must be below /tmp.
 type RuntimeDirs string
 
 // Add creates a private folder and names it in a job's variables, if the job's Podman would need one. Otherwise it returns "".

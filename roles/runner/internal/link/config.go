@@ -1,4 +1,4 @@
-// What a link needs from the rest of the agent.
+// This file defines a link's settings and dependencies.
 
 package link
 

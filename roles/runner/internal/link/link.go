@@ -1,7 +1,5 @@
 // Package link keeps an agent connected to one of the daemons. It sends the heartbeats and reports of a [Leases], and
-// passes the daemon's orders on to it.
-//
-// This file: dialling, the greeting, and which connection is up.
+// passes the daemon's messages on to it.
 package link
 
 import (
@@ -30,7 +28,7 @@ func New(cfg Config) *Link {
 	return &Link{cfg: cfg, changed: make(chan struct{})}
 }
 
-// Run connects to one daemon after another until ctx ends.
+// Run connects to one daemon after another until ctx is done.
 func (l *Link) Run(ctx context.Context, leases Leases) {
 	daemons := redial.Config{Endpoints: l.cfg.Endpoints, Resolve: l.cfg.Resolve, Logger: l.cfg.Logger}
 	if quic, ok := l.cfg.Dialer.(wire.QUIC); ok {
@@ -128,7 +126,7 @@ func (l *Link) ReportNow() {
 	}
 }
 
-// BeatNow sends a heartbeat ahead of its time.
+// BeatNow sends a heartbeat immediately.
 func (l *Link) BeatNow() {
 	if s, _ := l.state(); s != nil {
 		wake(s.beatWake)

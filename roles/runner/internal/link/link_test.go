@@ -1,4 +1,4 @@
-// What the daemon's answers to a greeting and to a heartbeat mean.
+// These tests cover the handling of the daemon's replies to Hello and to heartbeats.
 
 package link
 

@@ -1,4 +1,4 @@
-// One connection to a daemon: heartbeats, reports and orders, until it breaks.
+// This file exchanges heartbeats, reports and offers over one connection to a daemon.
 
 package link
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// maxUnansweredBeats bounds what a silent daemon can make an agent remember.
+// maxUnansweredBeats limits the heartbeats that are tracked while a daemon does not reply.
 const maxUnansweredBeats = 64
 
 // beat is a heartbeat that was sent and not yet answered.
@@ -30,7 +30,7 @@ type session struct {
 	leases     Leases
 	reportWake chan struct{}
 	beatWake   chan struct{}
-	answers    *wire.Outbox // to offers; serve sends them, so that the reader never waits for a write
+	answers    *wire.Outbox // answers to offers; serve sends them, so that the reader never waits for a write
 
 	mu    sync.Mutex
 	seq   uint64
@@ -44,7 +44,7 @@ func newSession(cfg Config, endpoint string, uplink wire.Uplink, welcome wire.We
 	}
 }
 
-// serve returns when the connection breaks or ctx ends.
+// serve returns when the connection breaks or ctx is done.
 func (s *session) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var reader sync.WaitGroup
@@ -131,7 +131,7 @@ func (s *session) read(ctx context.Context) error {
 	}
 }
 
-// handle ignores the messages that only a newer agent knows.
+// handle processes one message. It ignores message types from newer releases.
 func (s *session) handle(m wire.Message) error {
 	switch {
 	case m.Offer != nil:

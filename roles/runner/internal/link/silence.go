@@ -1,4 +1,4 @@
-// Leaving a daemon that has died silently, before the connection times out.
+// This file disconnects from a daemon that has died silently, before the connection times out.
 //
 // Silence alone is weak evidence: the agent or the daemon may only be busy. So the agent asks other
 // daemons, and moves as soon as one of them has lost that daemon as its leader.
@@ -18,8 +18,8 @@ import (
 const (
 	// keepAlive is how long QUIC lets an agent's connection be silent before it probes the daemon.
 	keepAlive = 500 * time.Millisecond
-	// silentLooks is how many looks at the connection fit into the time between two probes.
-	silentLooks = 5
+	// checksPerProbe is the number of times that the connection is checked between two probes.
+	checksPerProbe = 5
 	// maxWitnesses is how many daemons are asked at once.
 	maxWitnesses = 2
 )
@@ -34,9 +34,9 @@ type silenceWatch struct {
 
 // run returns a *redial.Moved once the daemon is gone, or the cause of ctx.
 func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
-	// A fleet whose daemons give up on a leader sooner than QUIC probes needs probes of the agent's own.
+	// The agent sends its own probes if the daemons' leader timeout is shorter than QUIC's keep-alive interval.
 	period := min(w.welcome.Patience, keepAlive)
-	look := time.NewTicker(period / silentLooks)
+	look := time.NewTicker(period / checksPerProbe)
 	defer look.Stop()
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -59,9 +59,9 @@ func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 			seen, silent, doubted = packets, 0, false
 		}
 		switch {
-		case silent == silentLooks-2 && period < keepAlive:
+		case silent == checksPerProbe-2 && period < keepAlive:
 			w.outbox.Post(wire.Message{Probe: true})
-		case !doubted && time.Duration(silent)*period/silentLooks > period+2*roundTrip:
+		case !doubted && time.Duration(silent)*period/checksPerProbe > period+2*roundTrip:
 			doubt, cancel := context.WithCancel(ctx)
 			stopAsking, doubted = cancel, true
 			asking.Go(func() { w.askWitnesses(doubt, gone) })
@@ -90,7 +90,7 @@ func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 						select {
 						case gone <- witness:
 							chosen = true
-						default: // an earlier doubt was answered
+						default: // Another answer is already waiting.
 						}
 					})
 				}

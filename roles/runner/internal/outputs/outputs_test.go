@@ -1,4 +1,4 @@
-// Which files an output's path names.
+// This test checks which files an output's path selects.
 
 package outputs
 
@@ -20,7 +20,7 @@ func TestPathOrPatternIsLocated(t *testing.T) {
 	require.NoError(t, os.Symlink("..", filepath.Join(dir, "up")))
 	for path, want := range map[string][]string{
 		"./out/":                   {"out"},
-		"[a].xml":                  {"[a].xml"}, // a name wins over a pattern
+		"[a].xml":                  {"[a].xml"}, // An exact name takes precedence over a pattern.
 		"out/*.xml":                {"out/b.xml"},
 		"out/**/*.xml":             {"out/b.xml", "out/deep/c.xml"},
 		"missing/*":                nil,

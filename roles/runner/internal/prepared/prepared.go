@@ -1,7 +1,8 @@
-// Package prepared unpacks a base before a job asks for it, and later turns that tree into the base's part of the job's.
-// Reading a tree takes a fraction of the time of writing it.
+// Package prepared unpacks a source's base in advance, and later verifies and adapts that tree for a job. Reading a
+// tree takes a fraction of the time of writing it.
 //
-// Jobs can reach the tree while it waits. So its Seal stays in the agent's memory, and Claim reads every byte.
+// Other jobs could modify the tree while it waits. Its Seal therefore stays in the agent's memory, and Claim checks
+// every byte.
 package prepared
 
 import (
@@ -18,11 +19,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 )
 
-// Seal is what a tree was when it had just been unpacked.
+// Seal records the checksum of a tree just after it was unpacked.
 type Seal struct {
 	base    artifact.Digest
 	tree    artifact.Digest
-	folders map[string]bool // those that the base lists; the others exist only for what is in them
+	folders map[string]bool // the folders that the base lists explicitly; the others are implied by their contents
 }
 
 // Unpack writes a base into dir, and seals it. No job may run meanwhile.
@@ -72,8 +73,8 @@ const clockTick = 10 * time.Millisecond
 // ErrChanged says that a tree is not the one that was sealed.
 var ErrChanged = errors.New("the prepared tree has been changed")
 
-// Claim checks the tree in dir, deletes what the header removes, and gives the other files a time.
-// It returns what is left. After an error the tree is of no use.
+// Claim verifies the tree in dir, deletes the files that h removes, and sets the times of the others. It describes the
+// remaining contents. After an error the tree must be discarded.
 func (s *Seal) Claim(ctx context.Context, dir string, h sourcebase.Header) (artifact.Contents, error) {
 	w := &walk{folders: s.folders, removed: make(map[string]bool, len(h.Removed)), present: time.Now().Add(-clockTick), modified: h.Time}
 	for _, name := range h.Removed {

@@ -1,4 +1,4 @@
-// What a claim leaves of a tree, and which changes to a waiting tree it notices.
+// These tests cover the result of Claim, and its detection of tampering.
 
 package prepared
 
@@ -60,7 +60,7 @@ func TestClaimLeavesWhatTheCommitKeeps(t *testing.T) {
 	} {
 		seal, dir, h := sealed(t)
 		h.Removed = strings.Fields(removed)
-		require.NoError(t, os.Chtimes(filepath.Join(dir, "a"), h.Time, h.Time)) // it has waited for long
+		require.NoError(t, os.Chtimes(filepath.Join(dir, "a"), h.Time, h.Time)) // Simulate an old tree.
 		left, err := seal.Claim(t.Context(), dir, h)
 		require.NoError(t, err)
 		var names []string
@@ -102,7 +102,7 @@ func TestClaimNoticesEveryChange(t *testing.T) {
 	}
 }
 
-func TestAnotherBaseIsNotSealed(t *testing.T) {
+func TestUnpackRefusesABaseWithTheWrongDigest(t *testing.T) {
 	_, err := Unpack(t.Context(), bytes.NewReader(base(t)), artifact.Digest{1}, filepath.Join(t.TempDir(), "tree"), artifact.Limits{})
 	require.ErrorContains(t, err, "promised digest")
 }

@@ -1,4 +1,4 @@
-// One pass over a tree, which hashes all of it and may edit it on the way. It follows no link.
+// This file hashes a tree, and optionally edits it in the same pass. It follows no symlinks.
 
 package prepared
 
@@ -25,7 +25,7 @@ const chunk = 128 << 10
 // walk uses system calls relative to an open folder, since package os would make twice as many.
 type walk struct {
 	folders, removed  map[string]bool
-	present, modified time.Time // for what stays; zero leaves the times alone
+	present, modified time.Time // the times for the remaining entries; zero leaves them unchanged
 
 	hash   hash.Hash
 	buffer []byte
@@ -38,7 +38,7 @@ func (w *walk) run(ctx context.Context, dir string) (artifact.Digest, error) {
 	return artifact.Digest(w.hash.Sum(nil)), err
 }
 
-// open hashes what a file or folder is besides its content. It does not wait at a named pipe.
+// open opens a file or folder, and hashes its metadata. It does not block on a named pipe.
 func (w *walk) open(parent int, name, at string, flags int) (fd int, size int64, err error) {
 	if err = uninterrupted(func() (err error) {
 		fd, err = unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC|flags, 0)
@@ -51,13 +51,13 @@ func (w *walk) open(parent int, name, at string, flags int) (fd int, size int64,
 		return 0, 0, errors.Join(err, unix.Close(fd))
 	}
 	fmt.Fprintf(w.hash, "%s\x00%o %d %d\n", at, st.Mode, st.Uid, st.Gid)
-	if flags&unix.O_DIRECTORY == 0 { // a second name would let an earlier job's cache share the file
+	if flags&unix.O_DIRECTORY == 0 { // A hard link would let an earlier job's cache share the file.
 		fmt.Fprintf(w.hash, "%d %d\n", st.Nlink, st.Size)
 	}
 	return fd, st.Size, nil
 }
 
-// folder reports whether anything stays in it.
+// folder walks a folder, and reports whether any entry remains in it.
 func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled bool, err error) {
 	fd, _, err := w.open(parent, name, at, unix.O_DIRECTORY)
 	if err != nil {
@@ -84,7 +84,8 @@ func (w *walk) folder(ctx context.Context, parent int, name, at string) (filled 
 }
 
 func (w *walk) entry(ctx context.Context, parent int, e fs.DirEntry, at string) (stays bool, err error) {
-	// Tools notice a deleted file by the time of its folder, so folders and links get the present, as when they are unpacked.
+	// Tools detect a deleted file by its folder's time, so folders and links get the current time, as when they are
+	// unpacked.
 	stays, removal, modified := !w.removed[at], 0, w.present
 	switch e.Type() {
 	case fs.ModeDir:

@@ -1,4 +1,4 @@
-// The blobs that one job may use. A pushed blob is usable at once, and is stored in the background.
+// This file tracks the blobs that one job may use. A pushed blob is usable at once, and is stored in the background.
 
 package registry
 
@@ -23,7 +23,7 @@ const (
 	maxBacklog = 1 << 30
 )
 
-// Store is the fleet's blobs as one job may use them.
+// Store gives one job access to the fleet's blobs.
 type Store interface {
 	// Claim reports whether the job may use a blob that it has not sent. The blob then stays while the job runs.
 	Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error)
@@ -44,7 +44,7 @@ type blob struct {
 type blobSet struct {
 	store        Store
 	dir          string
-	life         context.Context // of the background work
+	life         context.Context // the context of the background uploads
 	cancel       context.CancelFunc
 	storing      sync.WaitGroup
 	turns        chan struct{}
@@ -94,7 +94,7 @@ func (s *blobSet) find(ctx context.Context, d digest.Digest) (size int64, presen
 	return size, true, nil
 }
 
-// limitWait ends a wait for the fleet before a pushing client gives up.
+// limitWait returns a context that expires before a pushing client would time out.
 func (s *blobSet) limitWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	if s.waitForStore.Load() {
 		return context.WithCancel(ctx)
@@ -111,12 +111,13 @@ func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present
 	return size, present
 }
 
-// add takes over a verified file, and stores it in the background. It can fail only if it has waited.
+// add takes ownership of a verified file, and stores it in the background. It can fail only when it has to wait for the
+// store.
 func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) error {
 	s.mu.Lock()
 	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
 		s.mu.Unlock()
-		_ = os.Remove(file) // what stays is removed with the job's directories
+		_ = os.Remove(file) // A leftover file is removed with the job's directories.
 		return nil
 	}
 	b := &blob{size: size, file: file, done: make(chan struct{})}
@@ -146,7 +147,8 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 	return nil
 }
 
-// send asks for the blob first, because a client that compresses a layer while it pushes could not ask.
+// send stores a blob unless the fleet already has it. A client that compresses a layer while pushing cannot check that
+// itself.
 func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	s.turns <- struct{}{}
 	defer func() { <-s.turns }()
@@ -156,8 +158,8 @@ func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	return s.store.Put(s.life, d, size, file)
 }
 
-// awaitStored returns nil when the fleet has a blob that find has found. If ctx ends first, all storing is abandoned, so
-// that the store's own error says what it was waiting for.
+// awaitStored waits until the fleet has stored a blob that find has returned. If ctx is done first, it cancels all
+// uploads, so that the store's own error explains the delay.
 func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	if b, _ := s.lookup(d); b.done != nil {
 		defer context.AfterFunc(ctx, s.cancel)()

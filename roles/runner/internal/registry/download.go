@@ -1,4 +1,4 @@
-// Passing a blob on to a client while it arrives.
+// This file streams a blob to a client while it arrives.
 //
 // The bytes go through a file. Otherwise a client that stops reading would fill the receive window of the agent's
 // connection, which also carries the answers to its heartbeats.
@@ -31,7 +31,7 @@ func startDownload(ctx context.Context, dir string, size int64, fetch func(conte
 	if err != nil {
 		return nil, err
 	}
-	_ = os.Remove(file.Name()) // what stays is removed with the job's directories
+	_ = os.Remove(file.Name()) // A leftover file is removed with the job's directories.
 	ctx, cancel := context.WithCancel(ctx)
 	d := &download{file: file, size: size, cancel: cancel, done: make(chan struct{}), grew: make(chan struct{}, 1)}
 	go func() {
@@ -51,7 +51,8 @@ func (d *download) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAt waits for its bytes. The last byte waits for the verification, so no client receives a damaged blob whole.
+// ReadAt blocks until the requested bytes have arrived. It withholds the last byte until the digest is verified, so no
+// client accepts a damaged blob.
 func (d *download) ReadAt(p []byte, offset int64) (int, error) {
 	for offset+int64(len(p)) > min(d.written.Load(), d.size-1) {
 		select {

@@ -1,4 +1,4 @@
-// Telling a job's clients about its session.
+// This file configures a job's container tools to use its registry session.
 
 package registry
 
@@ -19,7 +19,7 @@ const (
 	plainHTTPFile = ".config/containers/registries.conf.d/forgeyard.conf"
 )
 
-// Configure writes the session's credential into a job's HOME, and that its registry has no TLS.
+// Configure writes the session's credential into a job's HOME, and marks the registry as plain HTTP.
 func (s *Session) Configure(home string) error {
 	root, err := os.OpenRoot(home) // a cache may have put links there
 	if err != nil {
@@ -38,7 +38,8 @@ func (s *Session) Configure(home string) error {
 		root.WriteFile(plainHTTPFile, fmt.Appendf(nil, "[[registry]]\nlocation = %q\ninsecure = true\n", s.Address), 0o600))
 }
 
-// withCredential keeps the settings and logins of a file that a cache has brought. One that cannot be read is replaced.
+// withCredential adds the session's credential to a Docker configuration, which may come from a cache. It keeps the
+// other settings and logins, unless they cannot be parsed.
 func (s *Session) withCredential(earlier []byte) []byte {
 	var settings, logins map[string]json.RawMessage
 	if json.Unmarshal(earlier, &settings) != nil || settings == nil {
@@ -48,7 +49,7 @@ func (s *Session) withCredential(earlier []byte) []byte {
 		logins = map[string]json.RawMessage{}
 	}
 	logins[s.Address] = fmt.Appendf(nil, `{"auth": %q}`, base64.StdEncoding.EncodeToString([]byte(User+":"+s.Password)))
-	settings["auths"], _ = json.Marshal(logins) // all of it has been JSON, as below
+	settings["auths"], _ = json.Marshal(logins) // Values that were decoded from JSON cannot fail to encode.
 	text, _ := json.Marshal(settings)
 	return text
 }

@@ -1,4 +1,4 @@
-// Manifests and indexes. One is accepted only if the job may use everything that it names.
+// This file serves manifests and indexes. One is accepted only if the job may use every blob that it references.
 
 package registry
 
@@ -31,7 +31,7 @@ const (
 	maxTags     = 1000
 )
 
-// manifest is that of one image, or an index of several. Docker's formats have the same fields.
+// manifest is an OCI image manifest or index. Docker's formats have the same fields.
 type manifest struct {
 	mediaType string
 	blobs     []v1.Descriptor // the configuration and the layers

@@ -1,4 +1,4 @@
-// Requests, answers and errors of the distribution API.
+// This file defines the requests, responses and errors of the OCI distribution API.
 
 package registry
 
@@ -20,7 +20,7 @@ const answerWithin = 20 * time.Second
 type request struct {
 	*http.Request
 	w          http.ResponseWriter
-	repository string // the path up to its name
+	repository string // the URL's path up to and including the repository's name
 	reference  string // a digest, a tag or an upload's id
 }
 
@@ -34,7 +34,8 @@ type refusal struct {
 
 func (r *refusal) Error() string { return r.message }
 
-// refuse gives a failure of the disk or the store a status below 500, since clients show the message only then.
+// refuse writes an error response. Even a failure of the disk or the store gets a status below 500, because clients
+// show the message only then.
 func refuse(w http.ResponseWriter, err error) {
 	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this: " + err.Error()}
 	errors.As(err, &r)

@@ -1,4 +1,5 @@
-// Pushes that go wrong, and what a job may see. The real clients are in testkit/suites/services.
+// These tests cover failed pushes and a job's access to blobs. The tests with real clients are in
+// testkit/suites/services.
 
 package registry
 

@@ -1,10 +1,8 @@
 // Package registry lets the jobs of an agent push and pull images with the OCI distribution API, on loopback.
 //
-// It stores nothing itself. Each job has a Session with a password of its own, and sees only what its Store gives it.
-// The registry of go-containerregistry holds each upload in memory, and that of distribution needs a storage driver
-// with paths, so neither fits.
-//
-// This file: the listener, credentials and routes.
+// It stores nothing itself. Each job has a Session with its own password, and sees only the blobs of its Store. The
+// registry of go-containerregistry holds each upload in memory, and that of distribution needs a storage driver with
+// paths, so neither fits.
 package registry
 
 import (
@@ -23,7 +21,7 @@ import (
 	"time"
 )
 
-// The ports lie below those that Linux hands out by itself, so an agent finds its own free again after a restart.
+// The ports are below Linux's ephemeral range, so an agent's port is still free after a restart.
 const firstPort, ports, portTries = 21000, 9000, 100
 
 // Server is an agent's registry. It listens from its first session on.
@@ -81,7 +79,8 @@ func (s *Server) Close() (err error) {
 	return err
 }
 
-// Open begins a job's session, which keeps its files in the existing folder dir. Its credential ends with ctx or at Revoke.
+// Open begins a job's session, which keeps its files in the existing folder dir. Its credential is valid until ctx is
+// done or Revoke is called.
 func (s *Server) Open(ctx context.Context, store Store, dir string) (*Session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +127,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer session.requests.Done()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	// Docker's engine is no process of the job, so it may still be sending or receiving when the job has ended.
+	// Docker's engine is not one of the job's processes, so it may still be transferring after the job has exited.
 	defer context.AfterFunc(session.life, func() {
 		cancel()
 		control := http.NewResponseController(w)

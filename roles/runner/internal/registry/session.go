@@ -1,4 +1,4 @@
-// One job's use of the registry.
+// This file implements a job's session with the registry.
 
 package registry
 
@@ -14,13 +14,13 @@ import (
 // User is the user name of every credential.
 const User = "forgeyard"
 
-// Session is one job's use of the registry.
+// Session holds one job's credential, blobs and manifests.
 type Session struct {
 	Address, Password string
 	*manifestSet
 
 	uploads  *uploadSet
-	life     context.Context // of the credential
+	life     context.Context // done when the credential is revoked
 	end      context.CancelFunc
 	forget   func()
 	requests sync.WaitGroup
@@ -70,7 +70,7 @@ func (s *Session) Tee(open func() io.WriteCloser) {
 	s.uploads.tee = open
 }
 
-// Revoke ends the credential, and returns when no request is being served. Pushed blobs are still being stored.
+// Revoke invalidates the credential, and waits for requests in progress. Pushed blobs continue to be stored.
 func (s *Session) Revoke() {
 	s.forget()
 	s.end()
@@ -91,7 +91,7 @@ func (s *Session) Blobs(ctx context.Context, image v1.Descriptor) ([]digest.Dige
 	return parts, nil
 }
 
-// BrokenDownload returns why the last failed download ended, or nil. Its client has seen only a body that was too short.
+// BrokenDownload returns the error of the last failed download, or nil. The client saw only a truncated body.
 func (s *Session) BrokenDownload() error {
 	s.blobs.mu.Lock()
 	defer s.blobs.mu.Unlock()

@@ -1,4 +1,4 @@
-// A client that waits 30 s for each answer, as Docker does, and a fleet that is slower. The time is virtual.
+// These tests pair a slow fleet with a client that times out after 30 s, as Docker does, in virtual time.
 
 package registry
 
@@ -26,7 +26,7 @@ import (
 // slowFleet is a daemon whose artifact store takes time.
 type slowFleet struct {
 	claim, put time.Duration
-	refusal    *wire.Refused // of the blob "layer"
+	refusal    *wire.Refused // the error for the blob "layer"
 	blobs      sync.Map
 }
 
@@ -71,7 +71,7 @@ func newImpatientJob(t *testing.T, store Store) job {
 	server := &Server{sessions: map[string]*Session{session.Password: session}}
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
-		_ = http.Serve(&oneConn{far}, server) // returns at once, and goes on serving the connection
+		_ = http.Serve(&oneConn{far}, server) // returns at once, and continues serving the connection
 		return near, nil
 	}
 	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, ResponseHeaderTimeout: 30 * time.Second}
@@ -81,7 +81,7 @@ func newImpatientJob(t *testing.T, store Store) job {
 func TestPushDoesNotWaitForTheStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		fleet   *slowFleet
-		failure string // at the job's end
+		failure string // the error expected when the job finishes
 	}{
 		"a minute for each layer":    {fleet: &slowFleet{put: time.Minute}},
 		"a minute for each question": {fleet: &slowFleet{claim: time.Minute, put: time.Minute}},

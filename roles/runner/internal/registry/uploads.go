@@ -1,5 +1,5 @@
-// Receiving a blob. It waits on the agent's disk until its digest is known and verified, so that the agent can send it
-// again after the loss of a daemon.
+// This file receives blobs. A blob stays on the agent's disk until its digest is verified, so that the agent can send
+// it again if a daemon fails.
 
 package registry
 
@@ -17,7 +17,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// maxUploads bounds the unfinished uploads of a session. A client that repeats one abandons the last.
+// maxUploads limits the unfinished uploads of a session. Each retry by a client leaves one behind.
 const maxUploads = 1000
 
 type upload struct {
@@ -41,7 +41,7 @@ type uploadSet struct {
 }
 
 func (s *uploadSet) beginUpload(r request) error {
-	// A mount gives no more than HEAD does, whichever repository it names.
+	// A mount grants no more access than HEAD, whichever repository it names.
 	if d, err := parseDigest(r.URL.Query().Get("mount")); err == nil {
 		if _, present := s.blobs.has(r.Context(), d); present {
 			return created(r, "blobs", d)
@@ -105,7 +105,7 @@ func (s *uploadSet) continueUpload(r request) error {
 			return err
 		}
 	}
-	verified := u.file + ".verified" // drop removes the upload's own name
+	verified := u.file + ".verified" // Use another name, because drop removes u.file.
 	if err := os.Rename(u.file, verified); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (s *uploadSet) drop(id string, u *upload) {
 	delete(s.uploads, id)
 	s.mu.Unlock()
 	u.digester = nil
-	_ = os.Remove(u.file) // what stays is removed with the job's directories
+	_ = os.Remove(u.file) // A leftover file is removed with the job's directories.
 }
 
 func (u *upload) append(body io.Reader) error {

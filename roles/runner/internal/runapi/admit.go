@@ -1,4 +1,4 @@
-// Submitting through the API: admission, the queue's quota, and the answer to a repeated submission.
+// This file submits runs through admission and the queue limit, and recognizes repeated submissions.
 
 package runapi
 
@@ -12,16 +12,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Admit judges a run before it is stored. It either returns a refusal, or calls store with the run as it
-// is to be stored and the revision of the modules that admitted it. It may call store again after an error.
+// Admit checks a run before it is stored. It either returns a refusal, or calls store with the possibly modified run
+// and the revision of the modules that admitted it. It may call store again after an error.
 type Admit func(ctx context.Context, spec model.RunSpec, store func(admitted model.RunSpec, revision string) error) error
 
 func admitAll(_ context.Context, spec model.RunSpec, store func(model.RunSpec, string) error) error {
 	return store(spec, "")
 }
 
-// Submit does what POST /v1/runs does, in the name of the context's caller. A repeated submission is
-// recognised by the specification as submitted, whatever admission makes of it.
+// Submit does what POST /v1/runs does, on behalf of the context's caller. It recognizes a repeated submission by its
+// specification before admission.
 func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id string, created bool, err error) {
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
@@ -40,7 +40,7 @@ func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string
 	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
 }
 
-// SubmitProtected is SubmitConfined for a build, whose protected jobs keep to trusted agents as p says.
+// SubmitProtected is SubmitConfined for a build, whose protected jobs are restricted to trusted agents according to p.
 func (a *API) SubmitProtected(
 	ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {
@@ -94,7 +94,8 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow refuses what an older daemon would schedule wrongly, and cancelling others' runs without the permission.
+// allowFlow refuses fields that an older daemon would schedule wrongly, and a run that cancels other runs if its caller
+// lacks that permission.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {
 		return errDenied.Because("concurrency.cancel cancels other runs, which needs the permission %s", access.RunCancel)

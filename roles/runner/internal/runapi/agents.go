@@ -1,4 +1,4 @@
-// HTTP handlers that list, drain and quarantine agents.
+// This file has the HTTP handlers that list, drain and quarantine agents.
 
 package runapi
 
@@ -47,7 +47,7 @@ func queueAgent(b *pgx.Batch, id string, into *[]model.AgentInfo) {
 	})
 }
 
-// Agents lists every agent there ever was, without leases.
+// Agents lists all registered agents, without their leases.
 func Agents(ctx context.Context, db gateway.Database) ([]model.AgentInfo, error) {
 	var all []model.AgentInfo
 	if err := db.Batch(ctx, func(b *pgx.Batch) { queueAgent(b, "", &all) }); err != nil {
@@ -82,7 +82,7 @@ func (a *API) agentInfo(ctx context.Context, id string) (model.AgentInfo, error)
 	return found[0], nil
 }
 
-// validAgent refuses what cannot be an agent's id, and the "" that means all of them.
+// validAgent reports whether id can be an agent's ID. It refuses the empty string, which would select all agents.
 func validAgent(id string) bool {
 	return id != "" && len(id) <= 64 && model.ValidateName("agent", id) == nil
 }
@@ -108,8 +108,8 @@ func (a *API) agent(w http.ResponseWriter, r *http.Request) error {
 // agentAction is an operator's action on an agent. Each is idempotent and writes only client-owned
 // columns.
 type agentAction struct {
-	action string // in the audit
-	sql    string // of the agent $1; $2 is the reason
+	action string // the name in the audit log
+	sql    string // updates the agent $1, with the reason $2
 }
 
 var (
@@ -149,7 +149,7 @@ func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) e
 		if err != nil {
 			return err
 		}
-		a.cfg.Notify(events.Orders) // the daemon that holds its link
+		a.cfg.Notify(events.Orders) // Wake the daemon to which the agent is connected.
 		a.cfg.Notify(events.Work)
 		info, err := a.agentInfo(r.Context(), id)
 		if err != nil {
@@ -163,7 +163,7 @@ func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) e
 // auditTimeout is how long a response waits for its audit record.
 const auditTimeout = time.Second
 
-// audit records what was done or refused, also when the client has left.
+// audit records an action and its result, even if the client has disconnected.
 func (a *API) audit(ctx context.Context, action, target, detail string, result error) {
 	if a.cfg.Audit == nil {
 		return

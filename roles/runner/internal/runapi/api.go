@@ -1,4 +1,4 @@
-// The dependencies and the route table of the API of runs, artifacts and agents.
+// This file has the dependencies and the route table of the API.
 
 package runapi
 
@@ -41,15 +41,15 @@ type SourceStore interface {
 type APIConfig struct {
 	Store   gateway.Database
 	Blobs   gateway.Blobs    // nil: sources and outputs are refused with ErrNoArtifactStore
-	Sources SourceStore      // as Blobs
-	Logs    gateway.LogStore // as Blobs
+	Sources SourceStore      // may be nil, like Blobs
+	Logs    gateway.LogStore // may be nil, like Blobs
 	Images  artifact.Kept    // has the blobs of images; nil refuses jobs that push one
 
 	Notify    func(topic string)              // called after a commit; must not block
-	Subscribe func(topic string, wake func()) // as events.Bus has it
+	Subscribe func(topic string, wake func()) // has the contract of events.Bus.Subscribe
 
-	Audit cluster.Audit                             // of what is done to agents
-	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // what audit records name
+	Audit cluster.Audit                             // records actions on agents
+	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
 	RequireFeature3 func(what string) error // refuses what a daemon of an older build would ignore; nil allows all
 	RequireFeature5 func(what string) error // the same, for a later version
@@ -66,7 +66,7 @@ type API struct {
 	grown *broadcast // some log has grown
 }
 
-// NewAPI makes the routes' state.
+// NewAPI returns an API.
 func NewAPI(cfg APIConfig) *API {
 	if cfg.Notify == nil {
 		cfg.Notify = func(string) {}
@@ -90,7 +90,7 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
-// The parameters of the routes, for their descriptions.
+// These parameters appear in the API's description.
 var (
 	keyParameter           = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
 	stateParameter         = access.Query[model.RunState]("state", "Only runs in this state.")

@@ -1,4 +1,4 @@
-// HTTP handlers that upload sources, and list and download artifacts.
+// This file has the HTTP handlers that upload sources, and list and download artifacts.
 
 package runapi
 
@@ -21,10 +21,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// MaxSource bounds an uploaded source, in bytes of its stored form.
+// MaxSource limits an uploaded source, in bytes of its stored form.
 const MaxSource = 1 << 30
 
-// archiveType is what sources and outputs are: a tar in one zstd frame.
+// archiveType is the media type of sources and outputs, which are tar archives in one zstd frame.
 const archiveType = "application/x-tar+zstd"
 
 // upload stores a source tree and checks its Content-Digest, if given. Sources are content-addressed,
@@ -47,8 +47,8 @@ func (a *API) upload(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// contentDigest reads the SHA-256 of a Content-Digest field (RFC 9530); other
-// algorithms are ignored, and no SHA-256 is the zero digest.
+// contentDigest returns the SHA-256 in a Content-Digest field (RFC 9530), or the zero digest if it has none. It ignores
+// other algorithms.
 func contentDigest(field string) (artifact.Digest, error) {
 	for part := range strings.SplitSeq(field, ",") {
 		b64, ok := strings.CutPrefix(strings.TrimSpace(part), "sha-256=:")
@@ -103,8 +103,8 @@ SELECT x.digest, ` + gateway.IsImageSQL + ` FROM forge.jobs j JOIN forge.leases 
   JOIN forge.artifacts x ON x.lease_id = l.id AND x.name = $3
  WHERE j.run_id = $1 AND j.name = $2 AND ` + gateway.KeptSQL
 
-// readAhead is how many bytes of an artifact are read before the answer begins: a smaller one that is damaged is refused
-// with its code.
+// readAhead is the number of bytes that are read before the response begins, so that a small damaged artifact gets a
+// proper error.
 const readAhead = 64 << 10
 
 // download streams an artifact. If it proves damaged or unreadable, the connection is aborted so that
@@ -160,7 +160,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// noArtifact is the answer to a request for an artifact that a job of a run has not left.
+// noArtifact returns the error for an artifact that a job has not produced.
 func noArtifact(run, job, what string) error {
 	return access.ErrNotFound.Hinted("list what it has left: forgeyard run artifacts %s", run).
 		Because("job %.140q of run %s has left no artifact %.140q", job, run, what)

@@ -1,4 +1,4 @@
-// Cancelling a run or one of its jobs: the client's request, which the scheduler and the agents then carry out.
+// This file records requests to cancel a run or a job, which the scheduler and the agents then carry out.
 
 package runapi
 

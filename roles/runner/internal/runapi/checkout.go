@@ -1,4 +1,4 @@
-// A submission that is repeated from another checkout of the same files.
+// This file recognizes a submission that is repeated from another checkout of the same files.
 
 package runapi
 

@@ -1,4 +1,4 @@
-// Outputs that are images: whether a run may have them, and downloading one as the archive of an OCI layout.
+// This file checks whether a run may have image outputs, and serves an image as an archived OCI layout.
 
 package runapi
 

@@ -1,4 +1,4 @@
-// The jobs of a run as the arrays of one INSERT.
+// This file converts a run's jobs to the array parameters of one INSERT.
 
 package runapi
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// The jobs follow the run only if this transaction inserted it. They are inserted in the order of the
-// specification, which so becomes the order of the queue. Arrays cost the server less than one JSON document.
+// insertJobsSQL inserts the jobs only if this transaction has inserted their run. Their order in the specification
+// becomes their order in the queue. Arrays cost the server less than one JSON document.
 const insertJobsSQL = `
 INSERT INTO forge.jobs (id, run_id, queue, name, steps, env, outputs, labels, needs, unmet, state, needed,
   priority, timeout_ms, attempt_limit, retries, queued_at,
@@ -45,12 +45,12 @@ func (f flow) empty() bool {
 	return f.Condition == "" && !f.AllowFailure && len(f.After) == 0 && f.Reuses == "" && !f.Held
 }
 
-// unmet is the job's first count of unmet needs, when it waits for so many jobs.
+// unmet returns the initial count of unmet needs for a job with the given number of dependencies.
 func (f flow) unmet(waits int) int32 {
 	switch {
-	case f.Reuses != "": // only the scheduler's reuse ends it
+	case f.Reuses != "": // The job never runs. The scheduler gives it the earlier result.
 		return 1
-	case f.Condition == model.OnFailure && waits == 0: // nothing can fail before it
+	case f.Condition == model.OnFailure && waits == 0: // Without dependencies, the condition can never hold.
 		return -1
 	case f.Held:
 		waits++
@@ -61,7 +61,7 @@ func (f flow) unmet(waits int) int32 {
 // jobColumns has one element for each job in every slice.
 type jobColumns struct {
 	ids, names                                            []string
-	steps, env, outputs, labels, needs, flows             [][]byte // JSON; nil: empty
+	steps, env, outputs, labels, needs, flows             [][]byte // JSON; nil means empty
 	needed                                                []bool
 	priorities, timeoutsMS, attemptLimits, retries, unmet []int32
 }

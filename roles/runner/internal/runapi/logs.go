@@ -1,4 +1,4 @@
-// HTTP handler of logs: an attempt's output from an offset, and as it grows.
+// This file serves an attempt's log from an offset, and optionally follows it.
 
 package runapi
 
@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	logPoll  = time.Second            // a followed log is looked at so often without being woken,
-	logPace  = 100 * time.Millisecond // and no more often than this when it is
-	logBurst = 3                      // except for so many looks, so that the end of a short job is seen at once
+	logPoll  = time.Second            // the polling interval for a followed log
+	logPace  = 100 * time.Millisecond // the minimum interval between reads after notifications
+	logBurst = 3                      // reads exempt from logPace, so that a short job's end is seen at once
 	logGrace = 30 * time.Second       // how long after its lease ended the rest of a log is waited for
 )
 
@@ -34,7 +34,7 @@ type logTarget struct {
 	ended   *time.Duration // since the attempt's end
 }
 
-// With attempt 0 the newest one is meant.
+// logTargetSQL finds an attempt of a job. Attempt 0 selects the newest.
 const logTargetSQL = `
 SELECT j.state, coalesce(l.id::text, ''), coalesce(l.attempt, 0), coordination.clock() - l.ended_at
   FROM forge.jobs j LEFT JOIN LATERAL (
@@ -54,7 +54,7 @@ func (a *API) logTarget(ctx context.Context, run, job string, attempt int) (p lo
 	return p, nil
 }
 
-// finished reports whether nothing more can come.
+// finished reports whether no more output can arrive.
 func (p logTarget) finished() bool {
 	if p.lease == "" {
 		return p.job.Ended()
@@ -94,7 +94,7 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	pace := newLogPace()
 	for p.lease == "" && follow && !p.finished() { // the attempt is still to begin
 		if err := a.await(r.Context(), pace, grown); err != nil {
-			return access.Abort(err) // the client is gone, or the daemon stops: no answer, so that it asks another
+			return access.Abort(err) // The client has left or the daemon is stopping. An abort makes a client try another daemon.
 		}
 		grown = a.grown.wait()
 		if p, err = a.logTarget(r.Context(), run, job, int(attempt)); err != nil {
@@ -132,7 +132,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 			if _, err := w.Write(raw); err != nil {
 				return err
 			}
-			return flush(out) // The next chunk may be a round trip to a bucket away.
+			return flush(out) // Flush now, because the next chunk may need a round trip to a bucket.
 		})
 		next = max(next, tail.End)
 		switch {
@@ -141,7 +141,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		case err != nil:
 			return access.Abort(err)
 		case !begun:
-			begin() // an empty log is an answer too
+			begin() // An empty log still needs its headers.
 		}
 		if err := flush(out); err != nil {
 			return access.Abort(err)
@@ -170,7 +170,7 @@ func flush(out *http.ResponseController) error {
 
 func newLogPace() *rate.Limiter { return rate.NewLimiter(rate.Every(logPace), logBurst) }
 
-// await waits for the pace, and then until some log has grown, or for logPoll.
+// await waits for the rate limiter, and then until any log has grown or logPoll has passed.
 func (a *API) await(ctx context.Context, pace *rate.Limiter, grown <-chan struct{}) error {
 	if err := pace.Wait(ctx); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// The route that puts an agent into a pool.
+// This file has the route that assigns an agent to a pool.
 
 package runapi
 
@@ -23,7 +23,8 @@ func (a *API) poolRoute() access.Route {
 	}
 }
 
-// setPool also takes an agent that has never connected, so that it need not be outside its pool for a moment.
+// setPool assigns an agent to a pool. It accepts an agent that has never connected, so that a new agent is never
+// outside its pool.
 func (a *API) setPool(w http.ResponseWriter, r *http.Request) (int, model.PoolDocument, error) {
 	var in model.PoolRequest
 	doc := model.PoolDocument{APIVersion: apiVersion, Kind: "AgentPool", Agent: r.PathValue("id")}

@@ -1,4 +1,4 @@
-// Reading runs: newest first in pages, and one with everything.
+// This file lists runs in pages, and reads a single run with all its details.
 
 package runapi
 
@@ -21,14 +21,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Bounds of List, in runs.
+// These constants limit the number of runs that List returns.
 const (
 	DefaultList = 20
 	MaxList     = 200
 )
 
-// MaxTails bounds the output tails of one run that Get returns, in bytes: every
-// attempt of thousands of jobs may have one, and a daemon answers many.
+// MaxTails limits the total bytes of output tails that Get returns. A run can have thousands of attempts, and a daemon
+// fresh many requests at once.
 const MaxTails = 2 << 20
 
 const countsSQL = `
@@ -58,7 +58,7 @@ SELECT id, name, steps, labels, needs, outputs, priority, timeout_ms, state, rea
        (SELECT jsonb_object_agg(key, value) FROM jsonb_each(env) WHERE key = '` + model.SecretsVariable + `' OR starts_with(key, '='))
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
-// Tails are given up to $2 bytes, those of attempts that did not succeed first, then the newest.
+// leasesSQL reads a run's leases with up to $2 bytes of tails, preferring unsuccessful attempts and then the newest.
 const leasesSQL = `
 SELECT l.job_id, l.id::text, l.attempt, l.agent_id, l.epoch, l.generation, l.state, l.leased_at, l.accepted_at, l.heartbeat_at, l.expires_at,
        l.ended_at, coalesce(l.outcome, ''), l.exit_code, l.duration_ms, l.reason, l.note, l.log_bytes, l.log_final, l.cancel_requested_at,
@@ -119,10 +119,10 @@ func List(ctx context.Context, db gateway.Database, f Filter) (runs []model.Run,
 	return runs, "", nil
 }
 
-// Get returns one run with its jobs and their leases, and of their output tails
-// at most MaxTails; access.ErrNotFound when there is none.
+// Get returns a run with its jobs, their leases, and up to MaxTails bytes of output tails. It returns
+// access.ErrNotFound for an unknown run.
 func Get(ctx context.Context, db gateway.Database, id string) (model.Run, error) {
-	// PostgreSQL would refuse a NUL or a byte that is not UTF-8, and the client would read of an internal error.
+	// PostgreSQL would refuse a NUL or invalid UTF-8, which the client would see as an internal error.
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return model.Run{}, access.ErrNoRun.Because("no run %.64q", id)
 	}
@@ -211,7 +211,7 @@ func scanLease(row pgx.Row) (job string, l model.Lease, err error) {
 		d := milliseconds(*took)
 		l.Duration = &d
 	}
-	l.OutputTail = store.Text(string(tail), 4*wire.MaxTail) // a replaced byte takes three
+	l.OutputTail = store.Text(string(tail), 4*wire.MaxTail) // The replacement for an invalid byte takes three bytes.
 	return job, l, err
 }
 

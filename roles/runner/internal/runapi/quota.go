@@ -1,4 +1,4 @@
-// The queue limit: how many jobs may wait, so that no client fills the database.
+// This file limits the number of waiting jobs, so that no client can fill the database.
 
 package runapi
 
@@ -15,10 +15,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 )
 
-// QueueLimits bound the jobs that wait for an agent, for others or for their next attempt.
+// QueueLimits limits the jobs that wait for an agent, for other jobs or for a retry.
 type QueueLimits struct {
-	Queue int // of one queue; 0 = 1,000,000
-	Total int // of all queues; 0 = 2,000,000
+	Queue int // for each queue; default 1,000,000
+	Total int // for all queues together; default 2,000,000
 }
 
 // ErrQueueFull (FY-RUN-007): more jobs would wait than the limits allow. Retry-After says when to try again.
@@ -29,8 +29,8 @@ var ErrQueueFull = &access.Fault{
 
 const (
 	quotaRetry   = 10 * time.Second
-	quotaFresh   = 2 * time.Second // a count serves for so long,
-	quotaFactor  = 50              // or for so many times as long as the counting took
+	quotaFresh   = 2 * time.Second // the minimum time for which a count is cached
+	quotaFactor  = 50              // a slow count is cached for this multiple of its duration
 	quotaTimeout = 5 * time.Second // how long a count may take
 )
 
@@ -40,11 +40,11 @@ type quota struct {
 	db     gateway.Database
 	limits QueueLimits
 
-	turn chan struct{} // who has put its token in counts; others wait for the same count
+	turn chan struct{} // held by the caller that counts; the others wait for its result
 
 	mu      sync.Mutex // never held while counting
-	until   time.Time  // the count, or its failure, serves until then
-	failure error      // of the last count; nil: it is below
+	until   time.Time  // when the cached count or error expires
+	failure error      // the error of the last count, if any
 	byQueue map[string]int
 	total   int
 }
@@ -81,7 +81,7 @@ func (q *quota) admit(ctx context.Context, queue string, n int) error {
 	return nil
 }
 
-// took adds what was submitted.
+// took adds n submitted jobs to the cached count.
 func (q *quota) took(queue string, n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -92,7 +92,7 @@ func (q *quota) took(queue string, n int) {
 // refresh recounts unless the last count is still fresh. Concurrent callers wait no longer than their
 // own ctx.
 func (q *quota) refresh(ctx context.Context) error {
-	if serves, err := q.last(); serves {
+	if fresh, err := q.last(); fresh {
 		return err
 	}
 	select {
@@ -101,7 +101,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if serves, err := q.last(); serves { // another has counted
+	if fresh, err := q.last(); fresh { // Another caller has counted meanwhile.
 		return err
 	}
 	began := time.Now()
@@ -109,12 +109,12 @@ func (q *quota) refresh(ctx context.Context) error {
 	defer done()
 	byQueue, total, err := q.count(bounded)
 	if err != nil && ctx.Err() != nil {
-		return err // this client's alone: the next one counts
+		return err // Only this caller was cancelled, so do not cache the error.
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.failure = err
-	if err != nil { // asking again at once would not help a database in trouble
+	if err != nil { // Cache the error, so that retries do not add load to a failing database.
 		q.until = time.Now().Add(quotaFresh)
 		return err
 	}
@@ -124,7 +124,7 @@ func (q *quota) refresh(ctx context.Context) error {
 }
 
 // last reports whether the last count is still fresh, and its error.
-func (q *quota) last() (serves bool, failure error) {
+func (q *quota) last() (fresh bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return !time.Now().After(q.until), q.failure

@@ -1,4 +1,4 @@
-// The count behind the queue limit: nobody waits for it beyond their own time.
+// These tests check that counting the queue blocks no caller beyond its own deadline.
 
 package runapi
 
@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// counting plays a database that is asked for a count and may hang.
+// counting is a fake database whose count may hang.
 type counting struct {
 	asked atomic.Int32
 	hangs atomic.Bool
@@ -33,8 +33,7 @@ func (c *counting) Batch(ctx context.Context, _ func(*pgx.Batch)) error {
 	return nil
 }
 
-// TestQuotaWaitsNoLongerThanItsClient: a count that hangs holds up nobody beyond
-// their own time, and its failure is not each waiter's to find out again.
+// A count that hangs blocks no caller beyond its deadline, and the waiting callers share its error.
 func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
@@ -50,7 +49,7 @@ func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
 		defer done()
 		require.ErrorIs(t, q.admit(ctx, "q", 1), context.DeadlineExceeded)
 		require.Equal(t, time.Second, time.Since(began))
-		q.took("q", 1) // nor is who was admitted before held up
+		q.took("q", 1) // A submission that was already admitted is not blocked either.
 		require.Equal(t, time.Second, time.Since(began))
 		for range 3 {
 			require.ErrorIs(t, <-slow, context.DeadlineExceeded)
@@ -75,8 +74,7 @@ func TestQuotaWaitsNoLongerThanItsClient(t *testing.T) {
 	})
 }
 
-// TestQuotaForgetsAClientThatLeft: the end of the one who counts is no failure of the count.
-func TestQuotaForgetsAClientThatLeft(t *testing.T) {
+func TestQuotaDoesNotCacheACallersCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
 		db.hangs.Store(true)

@@ -1,4 +1,4 @@
-// The route that forgets an agent.
+// This file has the route that removes an agent.
 
 package runapi
 
@@ -18,7 +18,7 @@ var errAgentInUse = &access.Fault{
 	Hint: "drain it, stop it, and wait until its jobs have ended",
 }
 
-// The agent's pool stays, so that it cannot come back outside it.
+// removeAgentSQL keeps the agent's pool assignment, so that the agent cannot reconnect outside its pool.
 const removeAgentSQL = `
 DELETE FROM forge.agents a
  WHERE a.id = $1 AND (a.link IS NULL OR a.last_seen <= coordination.clock() - $2::interval)
@@ -32,7 +32,7 @@ func (a *API) removeRoute() access.Route {
 	}
 }
 
-// removeAgent answers with the agent as it was.
+// removeAgent removes an agent, and responds with its last state.
 func (a *API) removeAgent(w http.ResponseWriter, r *http.Request) (int, model.AgentDocument, error) {
 	var in model.AgentRequest
 	id, doc := r.PathValue("id"), model.AgentDocument{APIVersion: apiVersion, Kind: "Agent"}

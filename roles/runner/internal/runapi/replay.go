@@ -1,4 +1,4 @@
-// Idempotency: a submission that was accepted before, recognised by its caller's key.
+// This file recognizes a repeated submission by its caller's idempotency key.
 
 package runapi
 
@@ -21,7 +21,7 @@ import (
 // another's runs. A new token for the same subject is the same caller.
 const replaySQL = `SELECT id, request_digest FROM forge.runs WHERE submitted_by = $1 AND idempotency_key = $2`
 
-// submitter names the context's caller as runs have it.
+// submitter returns the name of the context's caller, as it is stored with a run.
 func submitter(ctx context.Context) string {
 	return store.Text(access.CallerOf(ctx).String(), model.MaxName)
 }

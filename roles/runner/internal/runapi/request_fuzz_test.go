@@ -1,4 +1,4 @@
-// Fuzzing of query parameters and headers.
+// This file fuzzes query parameters and headers.
 
 package runapi
 
@@ -35,7 +35,7 @@ func FuzzFilter(f *testing.F) {
 		require.True(t, got.Limit >= 0 && got.Limit <= MaxList)
 		require.True(t, got.Queue == "" || model.IsPlain(got.Queue, model.MaxQueue))
 		require.Contains(t, []model.RunState{"", model.RunRunning, model.RunSucceeded, model.RunFailed, model.RunCancelled}, got.State)
-		// Pages are in the order of the ids' text: another spelling would begin somewhere else.
+		// Pages are ordered by the IDs' text, so a lower-case ID would select the wrong page.
 		require.Equal(t, strings.ToUpper(got.After), got.After)
 		for _, c := range []byte(got.After) {
 			require.True(t, c >= '0' && c <= 'Z')

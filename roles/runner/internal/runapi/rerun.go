@@ -1,4 +1,4 @@
-// Reruns: a new run from a finished one, which reuses the results of the jobs that it does not repeat.
+// This file creates a rerun of a finished run, which reuses the results of the jobs that it does not repeat.
 
 package runapi
 
@@ -24,7 +24,7 @@ var errRerun = &access.Fault{
 	Hint: "see its state and its jobs with: forgeyard run show",
 }
 
-// buildCaller begins the submitter of a build's run.
+// buildCaller is the prefix of the submitter of a build's run.
 const buildCaller = "repository:"
 
 func (a *API) rerunRoute() access.Route {
@@ -111,7 +111,7 @@ type result struct {
 	Name  string
 	State model.JobState
 	Gone  bool // retention has deleted an output of it
-	// Exposed is true if the job has run, and was not kept to a trusted agent.
+	// Exposed is true if the job ran without being restricted to trusted agents.
 	Exposed bool
 }
 
@@ -154,7 +154,7 @@ func repeatedJobs(jobs []model.JobSpec, results []result, r model.Rerun) (map[st
 			return
 		}
 		asked[name] = true
-		// A job that never had its turn cannot run unless what stopped it runs again.
+		// A job that never started can run only if the jobs that blocked it are repeated too.
 		stopped := earlier[name].State == model.JobSkipped || earlier[name].State == model.JobCancelled
 		for _, need := range waits[name] {
 			if stopped && earlier[need].State != model.JobSucceeded {

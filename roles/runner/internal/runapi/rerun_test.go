@@ -1,4 +1,4 @@
-// Which jobs a rerun repeats.
+// This test checks which jobs a rerun repeats.
 
 package runapi
 

@@ -1,4 +1,4 @@
-// HTTP handlers of runs: submit, list, show, cancel.
+// This file has the HTTP handlers that submit, list, show and cancel runs.
 
 package runapi
 
@@ -35,7 +35,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request) error {
 	return a.answer(w, r, id, created, spec, err)
 }
 
-// answer shows the run that a submission made or repeated, or returns its refusal.
+// answer responds with the run that a submission created or repeated, or returns the submission's error.
 func (a *API) answer(w http.ResponseWriter, r *http.Request, id string, created bool, spec model.RunSpec, err error) error {
 	if errors.Is(err, ErrQueueFull) {
 		w.Header().Set("Retry-After", strconv.Itoa(int(quotaRetry/time.Second)))
@@ -49,7 +49,7 @@ func (a *API) answer(w http.ResponseWriter, r *http.Request, id string, created 
 	}
 	run, err := Get(r.Context(), a.cfg.Store, id)
 	if err != nil {
-		// It is stored: an error here would make the client submit it twice.
+		// The run is stored, so returning an error would make the client submit it twice.
 		run = model.Run{ID: id, Name: spec.Name, Queue: spec.Queue, Source: spec.Source, State: model.RunRunning}
 	}
 	w.Header().Set("Location", "/v1/runs/"+id)
@@ -105,7 +105,7 @@ func filterOf(r *http.Request) (Filter, error) {
 		return f, err
 	}
 	if f.After != "" {
-		// Pages follow the text of the ids, so that another spelling of one would begin elsewhere.
+		// Pages are ordered by the IDs' text, so a non-canonical ID would select the wrong page.
 		if id, err := ulid.ParseStrict(f.After); err != nil || id.String() != f.After {
 			return f, access.ErrBadRequest.Because("after: %.64q is no run id", f.After)
 		}

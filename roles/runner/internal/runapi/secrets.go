@@ -1,4 +1,4 @@
-// Deciding, when a build's run is stored, which of its jobs need a trusted agent.
+// This file decides which of a build's jobs need a trusted agent.
 
 package runapi
 
@@ -27,8 +27,9 @@ SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope 
        (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
           LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withTrustLabels labels the jobs of a build that has a right to secrets. The result is for storing; it is no valid
-// request. A scheduler before feature version 4 would never place such a job, but the rows that lead to it need that version.
+// withTrustLabels labels the jobs of a build that may use secrets. The result is for storage only, and is not a valid
+// request. A scheduler before feature version 4 could not place such a job, but the rows that cause these labels cannot
+// exist before that version.
 func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
 	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {
@@ -75,8 +76,9 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 	return jobs
 }
 
-// usesStored reports whether a job gets its secrets from the fleet. Without an agent that has files, a job whose secrets
-// are not stored could only wait. On a trusted agent it gets what is set before it starts, or fails with the command that sets it.
+// usesStored reports whether a job gets its secrets from the fleet instead of from an agent's files. If no agent has
+// such files, that holds even for secrets that are not stored yet, or the job would wait forever. It then gets the
+// values that are set before it starts, or fails with an error that says how to set them.
 func (f trustFacts) usesStored(j model.JobSpec) bool {
 	return slices.ContainsFunc(j.Secrets, func(name string) bool { return f.anyTrusted && !f.anyFiles || slices.Contains(f.stored, name) })
 }

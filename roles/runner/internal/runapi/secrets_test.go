@@ -1,4 +1,4 @@
-// Which jobs of a build keep to a trusted agent.
+// This test checks which jobs of a build are restricted to trusted agents.
 
 package runapi
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestProtectedJobsKeepToATrustedAgent(t *testing.T) {
+func TestProtectedJobsRequireATrustedAgent(t *testing.T) {
 	output := []model.Output{{Name: "out", Path: "out"}}
 	jobs := []model.JobSpec{
 		{Name: "test"},

@@ -1,4 +1,4 @@
-// Submitting a run: one transaction, unfenced, on any daemon; the rows are the client's.
+// This file stores a run in one transaction. Any daemon may do that without a fence, because no leader owns these rows.
 
 package runapi
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ErrKeyReused (FY-RUN-002): the idempotency key came with another specification of the same caller before.
+// ErrKeyReused (FY-RUN-002): the caller has already used the idempotency key for a different specification.
 var ErrKeyReused = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-RUN-002", Message: "the idempotency key belongs to another run specification",
 	Hint: "use a new key for a new run",
@@ -49,7 +49,8 @@ type request struct {
 	reused      map[string]bool // the jobs that the rerun does not repeat
 }
 
-// queueGate enters a run that the scheduler must hold or complete.
+// queueGate queues the insert of a gate row, for a run that the scheduler must hold back or complete with reused
+// results.
 func (r request) queueGate(b *pgx.Batch, run string, c *model.Concurrency) {
 	switch {
 	case c != nil:
@@ -59,10 +60,9 @@ func (r request) queueGate(b *pgx.Batch, run string, c *model.Concurrency) {
 	}
 }
 
-// Submit stores a run and its jobs, queued or blocked, in the name of the
-// context's caller, and returns the run's id. With a key, the caller who submits
-// the same specification again gets the first run's id; created tells which it was.
-// Errors: ErrSpec, ErrKeyReused, and the database's.
+// Submit stores a run and its jobs on behalf of the context's caller, and returns the run's ID. If that caller has
+// already submitted the same specification with the same key, it returns the first run's ID, and created is false. It
+// fails with ErrSpec, ErrKeyReused or a database error.
 func Submit(ctx context.Context, db gateway.Database, spec model.RunSpec, key string) (id string, created bool, err error) {
 	if err := spec.Validate(); err != nil {
 		return "", false, ErrSpec.Because("%v", err)
@@ -71,7 +71,7 @@ func Submit(ctx context.Context, db gateway.Database, spec model.RunSpec, key st
 	return insertRun(ctx, db, request{spec: spec, key: key}, spec, "")
 }
 
-// insertRun stores spec, which the modules of revision made of the request. It must be valid.
+// insertRun stores spec, which is the request after admission by the given revision of the modules. spec must be valid.
 func insertRun(ctx context.Context, db gateway.Database, r request, spec model.RunSpec, revision string) (id string, created bool, err error) {
 	key, caller := r.key, submitter(ctx)
 	r.confinement.CacheScope = cmp.Or(r.confinement.CacheScope, "caller:"+caller)

@@ -1,7 +1,5 @@
-// Package shipping sends logs from the agent's spools to whichever daemon is connected, and resumes each log where
-// its stored part ends.
-//
-// This file: the life of each log, from its first byte to the removal of its spool.
+// Package shipping sends logs from the agent's spools to whichever daemon is connected, and resumes each log at its
+// stored length.
 package shipping
 
 import (
@@ -32,7 +30,7 @@ type Journal interface {
 
 // Config holds a Shipper's dependencies.
 type Config struct {
-	Dir     string // the agent's
+	Dir     string // the agent's directory
 	Space   *spool.Space
 	Streams *transfer.Streams
 	Journal Journal
@@ -49,7 +47,7 @@ type Shipper struct {
 	waiting atomic.Int32  // logs that wait for a token
 }
 
-// New returns a Shipper that works until ctx ends. The agent's next process resumes what is left then.
+// New returns a Shipper that works until ctx is done. The agent's next process resumes what is left then.
 func New(ctx context.Context, cfg Config) *Shipper {
 	return &Shipper{cfg: cfg, life: ctx, turns: make(chan struct{}, maxLogStreams)}
 }
@@ -62,7 +60,7 @@ func (sh *Shipper) NewLog(lease string, limit int64) *spool.Spool {
 	return s
 }
 
-// FinishEmpty makes the log of an attempt without output final.
+// FinishEmpty finalizes the log of an attempt that wrote no output.
 func (sh *Shipper) FinishEmpty(lease string) {
 	s := spool.New(sh.cfg.Dir, lease, 0, sh.cfg.Space)
 	if err := s.Create(); err != nil {
@@ -116,7 +114,7 @@ func (sh *Shipper) begin(lease string, s *spool.Spool) {
 func (sh *Shipper) ship(lease string, s *spool.Spool) error {
 	ctx, cancel := context.WithCancel(sh.life)
 	defer cancel()
-	if carried(ctx, s) {
+	if storedWithCompletion(ctx, s) {
 		return nil
 	}
 	var giveUp *time.Timer
@@ -174,9 +172,9 @@ func (sh *Shipper) awaitTurn(ctx context.Context) error {
 	}
 }
 
-// carried holds a new log back for as long as its first chunk would wait anyway, and reports whether the
+// storedWithCompletion holds a new log back for as long as its first chunk would wait anyway, and reports whether the
 // attempt's completion has stored it meanwhile. That saves a short job a stream, a blob and three transactions.
-func carried(ctx context.Context, s *spool.Spool) bool {
+func storedWithCompletion(ctx context.Context, s *spool.Spool) bool {
 	if s.Carried == nil {
 		return false
 	}

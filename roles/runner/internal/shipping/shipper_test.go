@@ -1,4 +1,4 @@
-// What becomes of a log and of its spool, in virtual time.
+// This test checks, in virtual time, when a log's spool is removed.
 
 package shipping
 
@@ -27,16 +27,16 @@ func (noJournal) ForgetLog(string) {}
 func TestSpoolStaysOnlyForTheNextProcess(t *testing.T) {
 	away := &wire.Refused{Retry: true}
 	for name, c := range map[string]struct {
-		offset    int64 // what the daemon has already
-		refusal   *wire.Refused
-		carried   bool
-		stopAfter time.Duration
-		sent      string
-		stays     bool
+		offset               int64 // what the daemon has already
+		refusal              *wire.Refused
+		storedWithCompletion bool
+		stopAfter            time.Duration
+		sent                 string
+		stays                bool
 	}{
 		"a new log":                        {sent: "one two"},
 		"a resumed log":                    {offset: 4, sent: "two"},
-		"the completion has stored it":     {carried: true},
+		"the completion has stored it":     {storedWithCompletion: true},
 		"refused":                          {refusal: &wire.Refused{}, stopAfter: time.Minute},
 		"the store stays away":             {refusal: away},
 		"the agent stops during an outage": {refusal: away, stopAfter: time.Minute, stays: true},
@@ -60,7 +60,7 @@ func TestSpoolStaysOnlyForTheNextProcess(t *testing.T) {
 				_, _ = io.WriteString(log, "one two")
 				log.End()
 				require.Equal(t, 1, shipper.Pending())
-				log.Carried <- c.carried
+				log.Carried <- c.storedWithCompletion
 				shipper.Wait()
 				require.Equal(t, c.sent, sent)
 				_, err := os.Stat(spool.Path(dir, "l"))

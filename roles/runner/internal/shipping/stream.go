@@ -1,4 +1,4 @@
-// One stream of one log: chunks, their acknowledgements, and the end of the log.
+// This file sends a log over one stream, in acknowledged chunks.
 
 package shipping
 
@@ -22,14 +22,14 @@ const (
 	logTurn = 2 * wire.LogFlushInterval
 )
 
-// shipped is how far one stream came.
+// shipped is the progress that one stream has made.
 type shipped uint8
 
 const (
-	logStuck   shipped = iota // nowhere
+	logStuck   shipped = iota // nothing was stored
 	logMoved                  // something was stored
-	logYielded                // its turn was over, and there is more
-	logStored                 // all of it, and the log has ended
+	logYielded                // the stream was given up for another log, with output still pending
+	logStored                 // the whole log is stored and final
 )
 
 // send sends the pending output of a spool. It also returns nil when the stream went idle or its turn is over.
@@ -50,9 +50,9 @@ func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWai
 		switch {
 		case l.acked > size:
 			return l.moved(), &wire.Refused{Reason: fmt.Sprintf("%d bytes of it are stored, which is more than there are", l.acked)}
-		case !over && l.flying < wire.LogWindow && (size-l.sent >= wire.MaxData || ended && size > l.sent || l.sent < size && l.due()):
+		case !over && l.inFlight < wire.LogWindow && (size-l.sent >= wire.MaxData || ended && size > l.sent || l.sent < size && l.due()):
 			err = l.chunk(ctx, min(size-l.sent, wire.MaxData))
-		case l.flying > 0:
+		case l.inFlight > 0:
 			err = l.ack(ctx)
 		case ended && l.acked == size:
 			if err := l.finish(ctx, size); err != nil {
@@ -78,9 +78,9 @@ type logStream struct {
 	spool       *spool.Spool
 	buf         []byte
 	sent, acked int64
-	flying      int // chunks sent and not acknowledged
+	inFlight    int // chunks sent and not acknowledged
 	stored      bool
-	first       time.Time // when what is unsent was first seen
+	first       time.Time // when the oldest unsent output was noticed
 	active      time.Time // when something was last sent
 }
 
@@ -111,7 +111,7 @@ func (l *logStream) chunk(ctx context.Context, n int64) error {
 		return err
 	}
 	l.sent += n
-	l.flying++
+	l.inFlight++
 	l.first, l.active = time.Time{}, time.Now()
 	return nil
 }
@@ -126,7 +126,7 @@ func (l *logStream) ack(ctx context.Context) error {
 			return errors.New("the daemon acknowledges what was not sent")
 		}
 		l.acked = f.Ack.Offset
-		l.flying--
+		l.inFlight--
 		l.stored = true
 		return nil
 	})

@@ -1,6 +1,5 @@
-// The disk quota that the log spools of all attempts share.
-//
-// The agent's journal is on that disk too, and an agent that cannot write it ends.
+// This file enforces the disk quota that the log spools of all attempts share. The agent's journal is on the same disk,
+// and the agent exits if it cannot write that.
 
 package spool
 
@@ -15,35 +14,35 @@ import (
 // statfsEvery is how many bytes logs may write between two checks of free disk space.
 const statfsEvery = 1 << 20
 
-// Space is safe for concurrent use.
+// Space is the disk quota of an agent's logs. It is safe for concurrent use.
 type Space struct {
 	dir   string
-	limit int64 // bytes of all logs
+	limit int64 // the maximum size of all logs
 	free  int64 // bytes that logs leave free on the disk when they grow
-	keep  int64 // bytes that the journal needs: for them an earlier process's logs are cut
+	keep  int64 // free bytes that the journal needs; an earlier process's logs are truncated to provide them
 
-	mu      sync.Mutex
-	held    int64 // bytes of all logs that are there
-	unasked int64 // bytes that may be taken before the disk is asked again
+	mu             sync.Mutex
+	held           int64 // the current size of all logs
+	untilNextCheck int64 // bytes that may be granted before free space is checked again
 }
 
 // NewSpace returns a quota of limit bytes for the logs in dir. Below diskFree, jobs that fill the disk are
-// killed. Logs pause only if that did not help, because dropped output is lost for good.
+// killed. Logs pause only if that did not help, because dropped output is lost permanently.
 func NewSpace(dir string, limit, diskFree int64) *Space {
 	return &Space{dir: dir, limit: limit, free: diskFree / 2, keep: diskFree / 16}
 }
 
-// take grants up to n more bytes, with the reason if it grants fewer. A full disk grants none but may
-// recover; passes is then true.
-func (s *Space) take(n int) (granted int, why string, passes bool) {
+// take grants up to n more bytes, with the reason if it grants fewer. A full disk grants none but may recover, so
+// temporary is then true.
+func (s *Space) take(n int) (granted int, why string, temporary bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.unasked -= int64(n); s.unasked < 0 {
+	if s.untilNextCheck -= int64(n); s.untilNextCheck < 0 {
 		spare := s.spare(s.free)
 		if spare < int64(n) {
 			return 0, lowDisk(s.free), true
 		}
-		s.unasked = min(statfsEvery, spare) - int64(n)
+		s.untilNextCheck = min(statfsEvery, spare) - int64(n)
 	}
 	granted = n
 	if room := s.limit - s.held; room < int64(n) {

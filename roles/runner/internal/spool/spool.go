@@ -1,8 +1,7 @@
-// Package spool keeps an attempt's log on the agent's own disk, until a daemon has stored it.
+// Package spool keeps an attempt's log on the agent's disk until a daemon has stored it.
 //
-// A job writes against this file alone. It is never held up by a daemon, the
-// network or the artifact store; what exceeds its limit, or what all logs may take
-// of the disk, is read and dropped.
+// A job writes only to this file, so it never waits for a daemon, the network or the artifact store. Output beyond the
+// log's limit or the shared disk quota is read and dropped.
 package spool
 
 import (
@@ -36,25 +35,25 @@ const (
 	maxNote  = 512 // bytes; no such line is longer
 )
 
-// Spool is safe for concurrent use by one writer and one reader.
+// Spool is the local file of one attempt's log. It is safe for concurrent use by one writer and one reader.
 type Spool struct {
 	path  string
 	limit int64
-	left  bool          // by an earlier process
-	space *Space        // counts it while its file is there
-	Grew  chan struct{} // there is more to send, or the end
+	left  bool          // the spool was left by an earlier process
+	space *Space        // the quota that the file counts against
+	Grew  chan struct{} // Grew signals new output or the end of the log.
 	Begun func()        // called for the first output, which is when shipping has to begin; may be nil
 	// Carried receives whether the attempt's completion has stored the log; nil unless the attempt is this process's.
 	Carried chan bool
-	Began   time.Time // of the first output; set before Begun is called
+	Began   time.Time // Began is the time of the first output. It is set before Begun is called.
 
 	mu           sync.Mutex
 	f            *os.File // nil until something is written
 	size         int64    // bytes written
-	lost         int64    // bytes of its end that the disk did not keep, until Resume has said so
+	lost         int64    // bytes lost from the end of the file, until Resume has written a notice
 	full         bool     // the limit was reached, or the disk failed; the rest is dropped
 	gapped       bool     // the disk had no room for what was written last
-	pendingNotes string   // what the log is to say next: the disk had no room for that either, and may have none to the end
+	pendingNotes string   // notices that could not be written because the disk is full
 	ended        bool     // nothing more will be written
 }
 
@@ -129,7 +128,7 @@ func Left(dir string, space *Space) (map[string]*Spool, error) {
 	return left, nil
 }
 
-// Write never fails and never takes less.
+// Write appends p to the log. It always reports success, even if it drops output.
 func (s *Spool) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,8 +145,8 @@ func (s *Spool) Write(p []byte) (int, error) {
 	if room := max(0, s.limit-s.size); int64(len(p)) > room {
 		p, why = p[:room], fmt.Sprintf("it is limited to %d bytes", s.limit)
 	}
-	granted, less, passes := s.space.take(len(p))
-	if passes {
+	granted, less, temporary := s.space.take(len(p))
+	if temporary {
 		s.gap(less)
 		return n, nil
 	}
@@ -224,7 +223,7 @@ func (s *Spool) flushNotes() error {
 	return err
 }
 
-// cut drops the last n bytes and says so in their place.
+// cut replaces the last n bytes with a notice.
 func (s *Spool) cut(n int64, why string) error {
 	if err := s.f.Truncate(s.size - n); err != nil {
 		return err
@@ -235,8 +234,8 @@ func (s *Spool) cut(n int64, why string) error {
 	return nil
 }
 
-// Compare detects that the previous process's log was longer. Spools are not synced, so a power cut
-// can lose the end.
+// Compare records a loss if the file is shorter than the length that the previous process saw. Spools are not synced,
+// so a power cut can truncate them.
 func (s *Spool) Compare(was int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -255,20 +254,20 @@ func (s *Spool) Resume(stored int64) error {
 	}
 	kept, was := s.size, s.size+s.lost
 	if stored > kept {
-		if err := s.f.Truncate(stored); err != nil { // a hole stands for what is stored, and is never sent
+		if err := s.f.Truncate(stored); err != nil { // Pad the file to the stored length. The padding is never sent.
 			return fmt.Errorf("log: %w", err)
 		}
 		s.space.add(stored - kept)
 		s.size = stored
 	}
 	switch {
-	case s.lost == 0: // how long it was, nobody knows
+	case s.lost == 0: // The original length is unknown.
 		s.note(noteEnd + fmt.Sprintf("the agent's disk has kept only %d bytes of it", kept))
 	case s.size < was:
 		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
 	}
 	s.lost = 0
-	return s.f.Sync() // or another power cut would have it said twice
+	return s.f.Sync() // Otherwise another power cut would duplicate the notice.
 }
 
 // endsInNote reports whether the last line already says that output is missing, as after a cut or an

@@ -1,4 +1,4 @@
-// A log on a disk that has no room, or few bytes of it.
+// These tests cover logs on a full or nearly full disk.
 
 package spool
 
@@ -13,13 +13,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// TestLogOutlivesAFullDisk: output that comes while the disk has no room is missing in
-// its place; what comes afterwards is there.
-func TestLogOutlivesAFullDisk(t *testing.T) {
+// Output that arrives while the disk is full is replaced by a notice, and later output is kept.
+func TestLoggingResumesAfterAFullDisk(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	for _, free := range []int64{0, 1 << 60, 1 << 60, 0} {
-		space.free, space.unasked = free, 0
+		space.free, space.untilNextCheck = free, 0
 		_, err := io.WriteString(s, "a line\n")
 		require.NoError(t, err)
 	}
@@ -32,9 +31,8 @@ func TestLogOutlivesAFullDisk(t *testing.T) {
 	require.Zero(t, space.held)
 }
 
-// TestLogOfADiskWithoutAByte: the same when not even the line has room that says so. It
-// comes as soon as it has, before the next output or at the end.
-func TestLogOfADiskWithoutAByte(t *testing.T) {
+// If not even the notice fits, it is written later, before the next output or at the end.
+func TestGapNoticeIsDeferredOnAFullDisk(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	require.NoError(t, s.Create())
@@ -59,12 +57,12 @@ func TestLogOfADiskWithoutAByte(t *testing.T) {
 	require.Zero(t, space.held)
 }
 
-// TestGapAtTheLimit: the line that says so may reach beyond the log's own limit.
-func TestGapAtTheLimit(t *testing.T) {
+// The notice about missing output may exceed the log's limit.
+func TestGapNoticeMayExceedTheLogLimit(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 10, space)
 	for _, free := range []int64{0, 1 << 60, 0} {
-		space.free, space.unasked = free, 0
+		space.free, space.untilNextCheck = free, 0
 		_, err := io.WriteString(s, "a line\n")
 		require.NoError(t, err)
 	}
@@ -74,8 +72,8 @@ func TestGapAtTheLimit(t *testing.T) {
 	require.NoError(t, s.Remove())
 }
 
-// TestShortenedLogSaysSoOnce, however many processes find it, and also when the disk has no room for the note.
-func TestShortenedLogSaysSoOnce(t *testing.T) {
+// The notice appears once, however often the agent restarts, and even if the disk has no room for it.
+func TestTruncationNoticeIsWrittenOnce(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	_, err := io.WriteString(s, "one\n")

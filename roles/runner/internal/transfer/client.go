@@ -1,4 +1,4 @@
-// The transfers of one lease, with their retries.
+// This file runs and retries the transfers of one lease.
 
 package transfer
 
@@ -20,7 +20,7 @@ import (
 // maxStall limits how far the timeout of a stalled transfer grows.
 const maxStall = 8 * time.Minute
 
-// Client makes the transfers of one lease. Each method retries until it succeeds, fails permanently, ctx ends or Timeout
+// Client makes the transfers of one lease. Each method retries until it succeeds, fails permanently, ctx is done or Timeout
 // passes. In the last two cases it returns a TemporaryError. It is safe for concurrent use.
 type Client struct {
 	Streams *Streams
@@ -35,7 +35,7 @@ func (c Client) WithTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeoutCause(ctx, c.Timeout, errors.New("the time limit for inputs and outputs has passed"))
 }
 
-// exchange is what follows the daemon's acceptance of a transfer.
+// exchange performs a transfer after the daemon has accepted it.
 type exchange func(ctx context.Context, stream Stream, stall time.Duration) error
 
 func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f exchange) error {
@@ -73,7 +73,7 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 	}
 }
 
-// Fetch writes a source or an input to a file, and verifies it. name describes the blob to people.
+// Fetch writes a source or an input to a file, and verifies it. name describes the blob in messages.
 func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file string) error {
 	request := wire.Transfer{Fetch: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	hash := sha256.New()
@@ -91,7 +91,7 @@ func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file 
 		resuming := &resumingWriter{w: io.MultiWriter(f, hash), written: request.Fetch.Offset}
 		err = resuming.download(ctx, stream, stall, request.Fetch)
 		if err == nil && artifact.Digest(hash.Sum(nil)) != d {
-			request.Fetch.Offset = 0 // any try may have brought the damaged bytes
+			request.Fetch.Offset = 0 // Start over, because the damage may come from any earlier attempt.
 			err = errDigest
 		}
 		return errors.Join(err, f.Close())

@@ -1,4 +1,4 @@
-// Which failures a download survives, in virtual time.
+// These tests cover the retries of a download, in virtual time.
 
 package transfer
 

@@ -1,4 +1,4 @@
-// Which failures of a transfer are worth another try.
+// This file decides which failures of a transfer are retried.
 
 package transfer
 
@@ -12,7 +12,7 @@ import (
 
 var errStalled = errors.New("the daemon does not answer")
 
-// TemporaryError is a failure that had not passed when the time for retries ran out. It is not the job's fault.
+// TemporaryError is a transient failure that lasted until the time for retries ran out. It is not the job's fault.
 type TemporaryError struct{ Err error }
 
 func (e *TemporaryError) Error() string { return e.Err.Error() }

@@ -1,4 +1,5 @@
-// One try of a download, an upload or a request for secrets. Each is given up after stall without progress.
+// This file performs one attempt of a download, an upload or a request for secrets. Each fails if it makes no progress
+// for the duration stall.
 
 package transfer
 

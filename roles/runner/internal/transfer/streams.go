@@ -1,7 +1,5 @@
 // Package transfer moves inputs, outputs, secrets and the blobs of images between an agent and whichever daemon is
-// connected. A [Client] repeats a transfer that fails, so a job survives the loss of a daemon.
-//
-// This file: opening streams, a limited number at a time.
+// connected. A [Client] retries a failed transfer, so a job survives the loss of a daemon.
 package transfer
 
 import (
@@ -50,7 +48,8 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	return s.openAt(ctx, nil, request, timeout)
 }
 
-// openAt is Open at the daemon of an earlier link, unless that is nil. It still waits for a link, which shows that the network works.
+// openAt is like Open, but uses the daemon of the link earlier unless that is nil. It still waits for a current link,
+// which shows that the network works.
 func (s *Streams) openAt(ctx context.Context, earlier wire.Uplink, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
 	select {
 	case s.tokens <- struct{}{}:

@@ -1,4 +1,4 @@
-// A link over a stream of frames, and the dialer that agents use over QUIC.
+// This file implements a link over a stream of frames, and the agents' QUIC dialer.
 
 package wire
 
@@ -48,7 +48,7 @@ type quicUplink struct {
 func (l quicUplink) Open(ctx context.Context) (Frames, error) {
 	stream, err := l.dialer.open(ctx, l.addr, TransferPriority)
 	if err != nil {
-		return nil, err // not a nil *Stream in the interface
+		return nil, err // Avoid returning a nil *Stream in a non-nil interface.
 	}
 	return stream, nil
 }
@@ -68,7 +68,7 @@ func (l quicUplink) OpenBulk(ctx context.Context) (Frames, error) {
 	return stream, nil
 }
 
-// NewLink carries one message per frame.
+// NewLink returns a Link that sends each message as one frame of f.
 func NewLink(f Frames) Link { return frameLink{f} }
 
 type frameLink struct{ frames Frames }

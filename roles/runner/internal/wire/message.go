@@ -1,4 +1,4 @@
-// The messages between an agent and a daemon, and the link that carries them (agent family).
+// This file defines the messages between an agent and a daemon, and the link that carries them.
 
 package wire
 
@@ -13,19 +13,19 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Bounds of the protocol, in bytes unless they say otherwise.
+// These are the limits of the protocol, in bytes unless they say otherwise.
 const (
-	// ProtocolVersion is what this build speaks; a daemon refuses any other.
+	// ProtocolVersion is this build's version of the protocol. A daemon refuses any other.
 	ProtocolVersion = 2
-	// MaxMessage bounds one encoded message; a full offer or completion stays far below.
+	// MaxMessage limits one encoded message; a full offer or completion stays far below.
 	MaxMessage = 256 << 10
-	// MaxTail bounds the output tail of a completion.
+	// MaxTail limits the output tail of a completion.
 	MaxTail = 16 << 10
-	// MaxReason bounds the reason of a completion or refusal.
+	// MaxReason limits the reason of a completion or refusal.
 	MaxReason = 512
-	// MaxSlots bounds how many leases an agent holds, in leases.
+	// MaxSlots limits the number of leases that an agent holds.
 	MaxSlots = 1024
-	// MaxNote bounds the note of a Progress.
+	// MaxNote limits the note of a Progress.
 	MaxNote = 256
 	// StillBeats is how many beats in a row may show the same Work; see Progress.
 	StillBeats = 3
@@ -60,8 +60,8 @@ type Message struct {
 	Gone      bool         `cbor:"18,keyasint,omitempty"` // answers Doubt
 }
 
-// Doubt opens a stream on which an agent asks about the daemon of its link, which is silent. The answer
-// comes only if the asked daemon has just lost that one as its leader.
+// Doubt asks another daemon whether the agent's own, silent daemon has failed. It is answered only if the other daemon
+// has just lost that one as its Raft leader.
 type Doubt struct {
 	Node string `cbor:"1,keyasint"`
 }
@@ -73,16 +73,16 @@ type Hello struct {
 	Slots    int      `cbor:"3,keyasint"`
 	Labels   []string `cbor:"4,keyasint"`
 	Build    string   `cbor:"5,keyasint"`
-	Known    []string `cbor:"6,keyasint"` // leases this agent still answers for
+	Known    []string `cbor:"6,keyasint"` // the leases that the agent still tracks
 }
 
 // Verdict is an agent's answer to an offer.
 type Verdict uint8
 
-// The verdicts. None of them is a failed start.
+// These are the verdicts. None of them counts as a failed attempt.
 const (
 	Accepted Verdict = 1 // will start once the daemon says so
-	Reread   Verdict = 2 // the order's epoch is below one already seen: read the row again
+	Reread   Verdict = 2 // the offer's epoch is stale, so the daemon must reread the dispatch
 	Busy     Verdict = 3 // no free slot at the moment: offer again later
 )
 
@@ -97,8 +97,8 @@ type Answer struct {
 type Beat struct {
 	Seq    uint64     `cbor:"1,keyasint"`
 	Leases []Progress `cbor:"2,keyasint"`
-	// Closing: this agent process is stopping. It finishes what it runs and takes
-	// nothing new; nothing more should be leased to it until its next Hello.
+	// Closing means that the agent is shutting down. It finishes its running jobs, and should get no new leases until
+	// its next Hello.
 	Closing bool `cbor:"3,keyasint,omitempty"`
 }
 
@@ -111,10 +111,10 @@ type Beat struct {
 // and Timing.Still has passed since the first. The agent then kills the attempt, or the lease expires.
 type Progress struct {
 	Lease string `cbor:"1,keyasint"`
-	Bytes int64  `cbor:"2,keyasint"` // of output so far
+	Bytes int64  `cbor:"2,keyasint"` // the size of the output so far
 	Work  uint64 `cbor:"3,keyasint,omitempty"`
-	// Note is what the attempt waits for at the moment, at most MaxNote bytes;
-	// empty: for nothing. Example: "waiting for its source: FY-CAS-001 …".
+	// Note says what the attempt is waiting for, if anything, in at most MaxNote bytes. An example is "waiting for its
+	// source: FY-CAS-001 …".
 	Note string `cbor:"4,keyasint,omitempty"`
 }
 
@@ -131,11 +131,11 @@ type Complete struct {
 	WholeLog bool `cbor:"8,keyasint,omitempty"`
 }
 
-// Release gives a lease up without a result, so that the job is queued again
-// at once and not after the lease's time. Completed answers it.
+// Release gives up a lease without a result, so that the job is requeued without waiting for the lease to expire.
+// Completed answers it.
 //
-// Started false: nothing of the job ran (no step was started); the agent refused
-// it or could not fetch its inputs. It is for people: a lease counts either way.
+// Started is false if no step ran, because the agent refused the job or could not fetch its inputs. It is
+// informational, and the lease counts as an attempt either way.
 type Release struct {
 	Lease   string `cbor:"1,keyasint"`
 	Reason  string `cbor:"2,keyasint"`
@@ -155,7 +155,7 @@ type Welcome struct {
 	Patience time.Duration `cbor:"7,keyasint,omitempty"`
 }
 
-// Offer is a dispatch: the order of the scheduler of (Generation, Epoch) to run an attempt.
+// Offer asks an agent to run an attempt. Generation and Epoch identify the scheduler that dispatched it.
 type Offer struct {
 	Lease      string            `cbor:"1,keyasint"`
 	Role       fsm.Role          `cbor:"2,keyasint"`
@@ -166,19 +166,20 @@ type Offer struct {
 	Attempt    int               `cbor:"7,keyasint"`
 	Steps      []model.Step      `cbor:"8,keyasint"` // in order; the first that fails ends the attempt; a named one is announced in the log ("== step NAME")
 	Env        map[string]string `cbor:"9,keyasint"`
-	Timeout    time.Duration     `cbor:"10,keyasint"`           // of the steps; fetching and storing have bounds of their own
-	Source     string            `cbor:"11,keyasint,omitempty"` // digest of the run's source archive, "sha256:<hex>"; empty: none
+	Timeout    time.Duration     `cbor:"10,keyasint"`           // covers only the steps; transfers have their own timeouts
+	Source     string            `cbor:"11,keyasint,omitempty"` // digest of the run's source archive, "sha256:<hex>"; empty means none
 	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
 	Outputs    []model.Output    `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
 	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
-	Trust      string            `cbor:"15,keyasint,omitempty"` // new each time that the agent becomes trusted; empty: it is not, or the daemon is older
+	// changes each time the agent becomes trusted; empty if untrusted or from an older daemon
+	Trust string `cbor:"15,keyasint,omitempty"`
 }
 
 // Input is a stored artifact that an attempt is given.
 type Input struct {
 	Job    string `cbor:"1,keyasint"` // name of the job that made it
 	Name   string `cbor:"2,keyasint"`
-	Path   string `cbor:"3,keyasint"`           // where it was, and is put back
+	Path   string `cbor:"3,keyasint"`           // its path in the working directory of both jobs
 	Digest string `cbor:"4,keyasint"`           // "sha256:<hex>" of the stored form
 	Image  bool   `cbor:"5,keyasint,omitempty"` // the stored form is an index of one image, which the job may pull
 }
@@ -189,13 +190,14 @@ type Start struct {
 	Granted bool   `cbor:"2,keyasint"`
 }
 
-// Pulse answers Beat: a lease of that heartbeat that is not Alive is no longer the agent's.
+// Pulse answers Beat. The agent has lost every lease of that heartbeat that Alive does not list.
 type Pulse struct {
 	Seq   uint64   `cbor:"1,keyasint"`
 	Alive []string `cbor:"2,keyasint"`
 }
 
-// Completed answers Complete and Release. Accepted false is final: the lease had ended otherwise.
+// Completed answers Complete and Release. If Accepted is false, the lease was already closed, and the agent must not
+// retry.
 type Completed struct {
 	Lease    string `cbor:"1,keyasint"`
 	Accepted bool   `cbor:"2,keyasint"`
@@ -203,7 +205,7 @@ type Completed struct {
 	LogStored bool `cbor:"3,keyasint,omitempty"`
 }
 
-// CancelOrder orders the end of one attempt; it may arrive more than once.
+// CancelOrder cancels one attempt. It may arrive more than once.
 type CancelOrder struct {
 	Lease string `cbor:"1,keyasint"`
 }
@@ -227,15 +229,14 @@ type Link interface {
 	Close() error
 }
 
-// Uplink is an agent's end of a link: beside it, transfer streams can be opened
-// to the same daemon.
+// Uplink is the agent's side of a link. It can also open transfer streams to the same daemon.
 type Uplink interface {
 	Link
 	// Open opens a stream for one transfer; the caller closes it.
 	Open(ctx context.Context) (Frames, error)
 }
 
-// Connection is what an Uplink over a real network has besides.
+// Connection has the additional methods of an Uplink over a real network.
 type Connection interface {
 	// Received counts the packets that have arrived, and estimates the round trip.
 	Received() (packets uint64, roundTrip time.Duration)

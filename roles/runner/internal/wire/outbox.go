@@ -1,4 +1,4 @@
-// The outbox of a link: messages wait in it, and all that wait are sent in one write.
+// This file queues a link's outgoing messages, so that several can share one write.
 
 package wire
 
@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// outboxLimit is far above what MaxSlots leases can have under way.
+// outboxLimit is far above the number of messages that MaxSlots leases can have pending.
 const outboxLimit = 4 * MaxSlots
 
 // Outbox queues the messages for one link, in order. It is safe for concurrent use, and holds no
@@ -39,7 +39,7 @@ func (o *Outbox) Post(m Message) bool {
 	return true
 }
 
-// Ready receives when messages wait.
+// Ready returns a channel that signals when messages are queued.
 func (o *Outbox) Ready() <-chan struct{} { return o.wake }
 
 // Take removes and returns the messages that wait.

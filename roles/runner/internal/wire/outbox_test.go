@@ -1,4 +1,4 @@
-// Messages that share writes.
+// This test covers the batching of messages into writes.
 
 package wire
 

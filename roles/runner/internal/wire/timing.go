@@ -1,4 +1,4 @@
-// The durations that agents and daemons agree on.
+// This file defines the timers of the protocol.
 
 package wire
 
@@ -11,13 +11,13 @@ type Timing struct {
 	LeaseTTL  time.Duration // 60 s; how long a heartbeat extends a lease
 	Heartbeat time.Duration // 10 s
 	Margin    time.Duration // 5 s; how long before its own deadline an agent kills a job
-	Retry     time.Duration // 2 s; how often what is not answered, an acceptance or the end of an attempt, is sent again
-	Poll      time.Duration // 1 s; how often a daemon that holds links looks for orders without being woken
-	Claim     time.Duration // 5 s; how long an order sent on a link may stay unanswered before it is sent again
-	Request   time.Duration // 5 s; bound of one exchange or database call
+	Retry     time.Duration // 2 s; how often an unanswered acceptance or report is resent
+	Poll      time.Duration // 1 s; how often a daemon with agents polls for dispatches
+	Claim     time.Duration // 5 s; how long an offer may stay unanswered before it is resent
+	Request   time.Duration // 5 s; the timeout of one exchange or database call
 	Blind     time.Duration // 5 s; how long a daemon that cannot reach the database keeps the links of its agents
-	Still     time.Duration // 25 s; how long the work of an attempt may stand still under its heartbeats; see Progress
-	Transfer  time.Duration // 1 h; within which all inputs of an attempt are there, and after its steps all outputs stored
+	Still     time.Duration // 25 s; how long an attempt may show no progress; see Progress
+	Transfer  time.Duration // 1 h; the timeout for fetching all inputs, and again for storing all outputs
 }
 
 // WithDefaults fills the zero fields.

@@ -1,4 +1,4 @@
-// The transfer protocol: bytes between an agent and the artifact store, through the daemon that the agent is linked to.
+// This file defines the transfer protocol, which moves data between an agent and the artifact store through a daemon.
 
 package wire
 
@@ -9,23 +9,21 @@ import (
 	"io"
 )
 
-// Bounds of transfers, in bytes unless they say otherwise.
+// These are the limits of transfers, in bytes unless they say otherwise.
 const (
-	// MaxData bounds the data of one frame, and so one chunk of a log.
+	// MaxData limits the data of one frame, and so one chunk of a log.
 	MaxData = 256 << 10
-	// maxFrame is an encoded frame: MaxData and its envelope.
+	// maxFrame is the maximum size of an encoded frame, which is MaxData plus its envelope.
 	maxFrame = MaxData + 1024
 	// LogWindow is how many chunks of a log may be sent ahead of their acknowledgement.
 	LogWindow = 4
-	// DefaultLogLimit bounds the log of an attempt whose offer names no limit.
+	// DefaultLogLimit limits the log of an attempt whose offer names no limit.
 	DefaultLogLimit = 64 << 20
 )
 
-// Transfer is the first message of a transfer stream; exactly one field is set.
-// Each stream moves the bytes of one thing, apart from the link, so that bytes
-// never hold up a heartbeat. The daemon authorises it by the id in the agent's
-// certificate and the lease, and answers Ready or Refused. Either side ends a
-// stream early by closing it; everything may be repeated on another daemon.
+// Transfer is the first message of a transfer stream, and has exactly one field set. Each transfer has its own stream,
+// so that data never delays a heartbeat. The daemon authorizes it by the agent's certificate and the lease, and answers
+// Ready or Refused. Either side can abort by closing the stream, and any transfer may be repeated on another daemon.
 type Transfer struct {
 	Fetch *Fetch `cbor:"1,keyasint,omitempty"`
 	Store *Store `cbor:"2,keyasint,omitempty"`
@@ -48,7 +46,7 @@ type Secrets struct {
 	Lease string `cbor:"1,keyasint"`
 }
 
-// Secret is one value.
+// Secret carries the value of one secret.
 type Secret struct {
 	Name  string `cbor:"1,keyasint"`
 	Value []byte `cbor:"2,keyasint"`
@@ -75,10 +73,10 @@ type Fetch struct {
 //	       → Refused       at any time
 type Store struct {
 	Lease  string `cbor:"1,keyasint"`
-	Name   string `cbor:"2,keyasint"` // of the output
+	Name   string `cbor:"2,keyasint"` // the output's name
 	Path   string `cbor:"3,keyasint"`
 	Size   int64  `cbor:"4,keyasint"` // bytes of the archive that follows
-	Digest string `cbor:"5,keyasint"` // "sha256:<hex>" of it
+	Digest string `cbor:"5,keyasint"` // the archive's "sha256:<hex>"
 	// Blobs are the digests of all that an image consists of. Its index follows in place of an archive.
 	// The pointer keeps Store comparable, as released programs may expect.
 	Blobs *[]string `cbor:"6,keyasint,omitempty"`
@@ -88,7 +86,7 @@ type Store struct {
 
 // Log appends to the attempt's log. The lease is this agent's, active or ended
 // not long ago. A stream may end at any time, for example while the job is
-// quiet; the next one goes on where Ready says.
+// quiet; the next one continues where Ready says.
 //
 //	daemon → Ready{Offset}          the log's stored length: the agent continues there
 //	agent  → Chunk{Offset, Data} …  in order, without gaps, at most LogWindow not acknowledged
@@ -123,7 +121,7 @@ type Ready struct {
 
 // Chunk is a piece of a log.
 type Chunk struct {
-	Offset int64  `cbor:"1,keyasint"` // of its first byte in the log
+	Offset int64  `cbor:"1,keyasint"` // the position of its first byte in the log
 	Data   []byte `cbor:"2,keyasint"` // 1 to MaxData bytes, before compression
 }
 
@@ -135,22 +133,21 @@ type Ack struct {
 // End says that all bytes were sent.
 type End struct {
 	Size   int64  `cbor:"1,keyasint,omitempty"`
-	Digest string `cbor:"2,keyasint,omitempty"` // Store: of what was sent
+	Digest string `cbor:"2,keyasint,omitempty"` // for Store, the digest of the data sent
 }
 
-// Done ends a Store or Log transfer well.
+// Done confirms that a Store or Log transfer has succeeded.
 type Done struct{}
 
-// Refused ends a transfer. Code is stable ("FY-…"). Retry: the same request may
-// succeed later or on another daemon without anyone changing it, for example
-// because the artifact store cannot be reached.
+// Refused aborts a transfer, with a stable Code ("FY-…"). Retry means that the same request may succeed later or on
+// another daemon, as when the artifact store is unreachable.
 type Refused struct {
 	Code   string `cbor:"1,keyasint"`
 	Reason string `cbor:"2,keyasint"` // at most MaxReason bytes
 	Retry  bool   `cbor:"3,keyasint,omitempty"`
 }
 
-// Error makes a refusal an error.
+// Error implements the error interface.
 func (r *Refused) Error() string {
 	if r.Code == "" {
 		return r.Reason
@@ -187,7 +184,7 @@ func OpenTransfer(ctx context.Context, f Frames, open Transfer) (TransferStream,
 	var refused *Refused
 	switch {
 	case errors.As(err, &refused):
-		return s, Ready{}, refused // says enough
+		return s, Ready{}, refused // A refusal needs no further context.
 	case err != nil:
 		return s, Ready{}, fmt.Errorf("open transfer: %w", err)
 	case m.Ready == nil:
@@ -240,8 +237,8 @@ func (s TransferStream) SendAll(ctx context.Context, r io.Reader) (int64, error)
 	}
 }
 
-// Reader reads Data frames as one sequence of bytes: io.EOF once End arrived,
-// which End then tells. ctx bounds every read.
+// Reader returns a reader for the Data frames, which returns io.EOF once the End frame has arrived. ctx applies to
+// every read.
 func (s TransferStream) Reader(ctx context.Context) *DataReader {
 	return &DataReader{ctx: ctx, s: s}
 }
@@ -307,6 +304,6 @@ func DecodeFrame(b []byte) (Frame, error) {
 	return f, nil
 }
 
-// MaxLog bounds what daemons store of one attempt's log, in bytes: the limit
-// that agents keep, and room for the line that says so.
+// MaxLog limits the bytes that a daemon stores of one log. It is the agents' limit plus room for their truncation
+// notice.
 const MaxLog = DefaultLogLimit + 4<<10

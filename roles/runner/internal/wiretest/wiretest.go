@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// Daemon plays a daemon's end of one transfer. The stream is closed when it returns.
+// Daemon simulates the daemon's side of one transfer. The stream is closed when it returns.
 type Daemon func(ctx context.Context, request wire.Transfer, s wire.TransferStream)
 
 // Await returns a connection to the daemon. Its transfers get ctx.
@@ -52,22 +52,24 @@ func (u Uplink) Open(context.Context) (wire.Frames, error) { return u.OpenStream
 
 // FramePipe returns both ends of a stream.
 func FramePipe() (a, b wire.Frames) {
-	ab, ba := newWay(), newWay()
+	ab, ba := newDirection(), newDirection()
 	return &end{out: ab, in: ba}, &end{out: ba, in: ab}
 }
 
-// way is one direction: what was written before its end is still delivered.
-type way struct {
+// direction is one direction of a pipe. Frames that were written before it was closed are still delivered.
+type direction struct {
 	frames chan []byte
 	ended  chan struct{}
 	once   sync.Once
 }
 
-func newWay() *way { return &way{frames: make(chan []byte, 64), ended: make(chan struct{})} }
+func newDirection() *direction {
+	return &direction{frames: make(chan []byte, 64), ended: make(chan struct{})}
+}
 
-func (w *way) end() { w.once.Do(func() { close(w.ended) }) }
+func (w *direction) end() { w.once.Do(func() { close(w.ended) }) }
 
-type end struct{ out, in *way }
+type end struct{ out, in *direction }
 
 var errClosed = errors.New("the stream is closed")
 

@@ -1,4 +1,4 @@
-// The cleanups that are under way, for which the next job of the same cache family has to wait.
+// This file tracks background cleanups, for which the next job of the same cache family must wait.
 
 package workspace
 
@@ -9,7 +9,7 @@ import (
 
 type cleanups struct {
 	running sync.WaitGroup
-	room    chan struct{} // a token for each, so that directories do not pile up faster than they are removed
+	room    chan struct{} // a semaphore, so that directories do not pile up faster than they are removed
 
 	mu      sync.Mutex
 	holding map[*holder]bool
@@ -26,7 +26,8 @@ func newCleanups(slots int) *cleanups {
 	return &cleanups{room: make(chan struct{}, 2*slots), holding: map[*holder]bool{}}
 }
 
-// hurry ends the delay of a family's cleanups, or of all for "". It returns the channels that say when they have released.
+// hurry skips the delay of a family's cleanups, or of all cleanups if family is empty. The returned channels are closed
+// when they have released their paths.
 func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,7 +40,7 @@ func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	return released
 }
 
-// await returns when the earlier jobs of a family have given back their paths and caches, or when ctx ends.
+// await returns when the earlier jobs of a family have given back their paths and caches, or when ctx is done.
 func (c *cleanups) await(ctx context.Context, family string) {
 	if family == "" {
 		return
@@ -67,7 +68,7 @@ func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) 
 	})
 }
 
-// start runs a cleanup in the background. It waits while too many are under way.
+// start runs a cleanup in the background. It waits while too many are in progress.
 func (c *cleanups) start(cleanup func()) (ended <-chan struct{}) {
 	select {
 	case c.room <- struct{}{}:

@@ -1,4 +1,4 @@
-// Ending the processes that the agent's previous process left running.
+// This file kills the processes that the agent's previous process left running.
 
 package workspace
 
@@ -30,7 +30,7 @@ func awaitLeftovers(ctx context.Context, dir string) error {
 	if err != nil {
 		return fmt.Errorf("agent directory: %w", err)
 	}
-	defer f.Close() // and with it the lock
+	defer f.Close() // Closing releases the lock.
 	deadline := time.NewTimer(leftoverTimeout)
 	defer deadline.Stop()
 	for {

@@ -1,4 +1,4 @@
-// Creating workspaces, and removing them without delaying the attempt's result.
+// This file creates workspaces, and removes them without delaying the attempt's result.
 
 package workspace
 
@@ -14,7 +14,8 @@ import (
 const (
 	// cleanupWait is how long a result waits for the cleanup. The cleanup of most jobs is over by then.
 	cleanupWait = 10 * time.Millisecond
-	// TidyDelay leaves the machine to a job's result, and to the rollout that follows, before a store of layers is tidied.
+	// TidyDelay postpones the pruning of a layer store, so that it does not compete with reporting the job's result or
+	// with the rollout that follows.
 	TidyDelay = 2 * time.Second
 )
 
@@ -55,7 +56,7 @@ func (m *Manager) RemoveLeftovers() error {
 func (m *Manager) Create(ctx context.Context, lease, family string, shortTemp bool) (*Workspace, error) {
 	m.cleanups.await(ctx, family)
 	w := m.places.take(lease, family)
-	err := m.remove(w.Root) // what a dead process left under the name
+	err := m.remove(w.Root) // A crashed agent may have left files at this path.
 	if err == nil {
 		err = w.create()
 	}

@@ -1,4 +1,4 @@
-// Which attempts get the same path.
+// This test checks which attempts get the same path.
 
 package workspace
 
@@ -17,7 +17,7 @@ import (
 
 func TestPathIsReusedOnlyByTheNextJobOfTheSameCacheFamily(t *testing.T) {
 	for name, c := range map[string]struct {
-		first, second string // families
+		first, second string // the cache families of the two attempts
 		overlap, same bool
 	}{
 		"no caches":                    {},

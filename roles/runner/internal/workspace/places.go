@@ -1,4 +1,4 @@
-// Where an attempt's directories lie: at a short path, and for jobs with caches at a recurring one.
+// This file places an attempt's directories at a short path, and for jobs with caches at a recurring one.
 //
 // The path of a Unix socket has at most 107 bytes, and tests create sockets below TMPDIR. Compilers and
 // package managers put absolute paths into their caches, so a cache is warm only at the same path. The
@@ -20,7 +20,7 @@ import (
 
 const (
 	workDir    = "work" // has one directory for each attempt that runs
-	nameLength = 6      // of a directory that is named after its lease
+	nameLength = 6      // the length of a directory name that is derived from a lease ID
 	maxTemp    = 48     // bytes of TMPDIR; a longer one is reached through a link in linkDir
 	linkDir    = "/tmp"
 )
@@ -28,7 +28,7 @@ const (
 // places hands out paths below the agent's work directory.
 type places struct {
 	dir        string
-	linkPrefix string // of this agent's links in linkDir
+	linkPrefix string // the prefix of this agent's links in linkDir
 
 	mu    sync.Mutex
 	taken map[string]bool
@@ -44,9 +44,10 @@ func shortHash(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]
 }
 
-// take reserves a path. Attempts of one family get the same, unless they run at once; "" is no family.
+// take reserves a path. Attempts of one cache family get the same path unless they run concurrently. family may be
+// empty.
 func (p *places) take(lease, family string) *Workspace {
-	name := lease[max(0, len(lease)-nameLength):] // an id begins with its time
+	name := lease[max(0, len(lease)-nameLength):] // Use the end of the ID, because it begins with a timestamp.
 	if family != "" {
 		name = shortHash(family)
 	}
@@ -62,7 +63,8 @@ func (p *places) take(lease, family string) *Workspace {
 	return w
 }
 
-// link names the lease in the work directory, where killOrphans looks for it, and shortens TMPDIR if asked to.
+// link creates a symlink named after the lease, for killOrphans. If shortTemp is set, it also gives TMPDIR a short
+// path.
 func (p *places) link(w *Workspace, shortTemp bool) error {
 	if byLease := filepath.Join(p.dir, w.lease); byLease != w.Root {
 		if err := os.Symlink(filepath.Base(w.Root), byLease); err != nil {
@@ -71,7 +73,7 @@ func (p *places) link(w *Workspace, shortTemp bool) error {
 		w.links = append(w.links, byLease)
 	}
 	if shortTemp && len(w.Temp) > maxTemp {
-		// The link leads to the parent, so that TMPDIR itself is a directory. Without it the long path serves.
+		// Link to the parent, so that TMPDIR itself is a real directory. If that fails, keep the long path.
 		if short := p.linkPrefix + rand.Text()[:8]; os.Symlink(w.Root, short) == nil {
 			w.links, w.Temp = append(w.links, short), short+"/"+temp
 		}

@@ -1,4 +1,4 @@
-// Removing and merging the trees that jobs have written.
+// This file removes and merges the directory trees that jobs have written.
 
 package workspace
 
@@ -34,7 +34,7 @@ func RemoveAll(dir string) error {
 	}
 	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if d != nil && d.IsDir() {
-			_ = os.Chmod(name, 0o700) // called before the directory is read; what fails shows below
+			_ = os.Chmod(name, 0o700) // This runs before the directory is read. A failure surfaces below.
 		}
 		return nil
 	})

@@ -1,6 +1,4 @@
-// Package workspace gives each attempt new directories, and removes them at its end or after a crash of the agent.
-//
-// This file: the directories of one attempt.
+// Package workspace gives each attempt new directories, and removes them afterwards, even after a crash of the agent.
 package workspace
 
 import (
@@ -11,7 +9,7 @@ import (
 const (
 	Job   = "job"   // the working directory
 	Home  = "home"  // HOME
-	Stage = "stage" // archives on their way in and out; not the job's
+	Stage = "stage" // the agent's staging area for archives
 	temp  = "tmp"
 )
 
