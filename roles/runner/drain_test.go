@@ -31,7 +31,7 @@ func TestDrain(t *testing.T) {
 	say(t, l, runner.Message{Drain: &runner.Drain{On: true}})
 	say(t, l, runner.Message{Offer: order("l2", 1, 1)})
 	r := hear(t, l, releases)
-	require.Equal(t, runner.Release{Lease: "l2", Reason: "the agent takes nothing new"}, r)
+	require.Equal(t, runner.Release{Lease: "l2", Reason: "the agent is not accepting new jobs"}, r)
 	ex.let()
 	require.Equal(t, "l1", hear(t, l, completes).Lease)
 	say(t, l, runner.Message{Drain: &runner.Drain{}})

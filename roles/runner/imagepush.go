@@ -51,7 +51,7 @@ func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configD
 	}
 	image, pushed := session.Tagged(tag)
 	if !pushed {
-		return image, errors.New("the push has ended without an image")
+		return image, errors.New("the push finished without sending an image")
 	}
 	_, err = session.Blobs(ctx, image)
 	return image, err

@@ -47,7 +47,7 @@ func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	}
 	require.NoError(t, syscall.Flock(int(guard.Fd()), syscall.LOCK_UN))
 	l := s.accept(runner.Welcome{Keep: []string{lease}})
-	require.Equal(t, runner.Release{Lease: lease, Reason: "the agent process that ran it ended", Started: true}, hear(t, l, releases))
+	require.Equal(t, runner.Release{Lease: lease, Reason: "the agent exited while the job was running", Started: true}, hear(t, l, releases))
 	require.NoDirExists(t, filepath.Join(dir, "work", lease))
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: lease, Accepted: true}})
 }

@@ -114,7 +114,7 @@ func TestRefusedSpecifications(t *testing.T) {
 		`{"name":"r","jobs":[{"name":"j","argv":["x"]},{"name":"j","argv":["x"]}]}`: `jobs[1].name: \"j\" is already the name of jobs[0]`,
 		`{"name":"a\u0000b","jobs":[{"name":"j","argv":["x"]}]}`:                    "control character",
 		`{"name":"r","jobs":[{"name":"j","argv":["x","\u0000"]}]}`:                  "jobs[0].argv",
-		job(`"env":{"A=B":"c"}`):                                                    "is no variable name",
+		job(`"env":{"A=B":"c"}`):                                                    "is not a valid variable name",
 		job(`"labels":["a b"]`):                                                     "jobs[0].labels",
 		job(`"priority":101`):                                                       "jobs[0].priority",
 		job(`"timeout":"25h"`):                                                      "jobs[0].timeout",

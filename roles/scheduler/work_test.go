@@ -152,7 +152,7 @@ func TestRedeliveredLeaseDoesNotStartItsJobAgain(t *testing.T) {
 	_, stop = p.leading()
 	defer stop()
 	require.Eventually(t, finished, soon, 5*time.Millisecond, "the agent gives each lease up, the second attempt runs")
-	require.Equal(t, 20, one[int](p, `SELECT count(*) FROM forge.leases WHERE reason = 'this agent started it before'`), "each order was replayed")
+	require.Equal(t, 20, one[int](p, `SELECT count(*) FROM forge.leases WHERE reason = 'this agent has already started this attempt'`), "each order was replayed")
 	starts := p.entries(dirs, runner.EntryStart)
 	require.Len(t, starts, 40)
 	for attempt, n := range starts {

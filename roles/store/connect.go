@@ -307,7 +307,7 @@ func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 		}
 	}
 	if err != nil {
-		return explain(fmt.Errorf("read whose database this is: %w", err))
+		return explain(fmt.Errorf("read the database's cluster ID: %w", err))
 	}
 	if owner != s.cfg.Cluster.String() {
 		return ErrOtherCluster.Because("the database %q belongs to cluster %s, this node to %s", conn.Config().Database, owner, s.cfg.Cluster)

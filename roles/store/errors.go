@@ -18,7 +18,7 @@ var (
 	// ErrUnavailable (FY-DB-001): PostgreSQL did not answer, or not in time; nothing was written.
 	ErrUnavailable = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-DB-001", Message: "PostgreSQL cannot be reached",
-		Hint: "check that it runs and that this node reaches it; Raft goes on meanwhile and roles resume by themselves",
+		Hint: "check that it runs and that this node reaches it; Raft keeps running meanwhile and roles resume by themselves",
 	}
 	// ErrNotMigrated (FY-DB-002): the database is not Forgeyard's, or was not migrated yet.
 	ErrNotMigrated = &cluster.Error{
@@ -52,12 +52,13 @@ var (
 	}
 	// ErrDatabaseHistory (FY-DB-007): PostgreSQL's system identifier or timeline changed under the fence.
 	ErrDatabaseHistory = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory, Message: "PostgreSQL is on another history than the fence", Hint: recoverHint,
+		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
+		Message: "PostgreSQL's system identifier or timeline has changed since the fence was raised", Hint: recoverHint,
 	}
 	// ErrUnknown (FY-DB-008): the write may or may not have happened.
 	ErrUnknown = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-DB-008", Message: "the outcome of a write is unknown",
-		Hint: "read the truth before retrying", OutcomeUnknown: true,
+		Hint: "check whether the change was applied before you retry", OutcomeUnknown: true,
 	}
 	// ErrMigrationLocked (FY-DB-009): another process held the migration lock for too long.
 	ErrMigrationLocked = &cluster.Error{

@@ -66,7 +66,7 @@ func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) 
 		})
 	})
 	if err != nil {
-		return reconcile.Facts{}, fmt.Errorf("read what the database knows of coordination: %w", err)
+		return reconcile.Facts{}, fmt.Errorf("read the coordination state from the database: %w", err)
 	}
 	return facts, nil
 }

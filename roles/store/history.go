@@ -58,7 +58,7 @@ func (sv server) checkHistory(known Witnessed) error {
 	case sv.Generation < known.Generation:
 		return ErrCommitsLost.Because("the database is from generation %d, before the recovery into generation %d", sv.Generation, known.Generation)
 	case sv.Timeline != sv.ClaimedTimeline && len(known.Values) == 0:
-		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no witness to check it by",
+		return ErrDatabaseHistory.Because("PostgreSQL moved from timeline %d to %d, and this node has no commit witness to check for lost commits",
 			sv.ClaimedTimeline, sv.Timeline)
 	}
 	if has, had, lost := sv.loss(known); lost && has.IsZero() {
@@ -180,7 +180,7 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 		if err := c.ExecParams(ctx, "SELECT coordination.adopt_timeline($1)", [][]byte{[]byte(s.cfg.Witness.node)}, nil, nil, nil).Read().Err; err != nil {
 			return fmt.Errorf("adopt the new timeline: %w", err)
 		}
-		s.cfg.Logger.Info("PostgreSQL failed over and holds every witness", "from_timeline", sv.ClaimedTimeline, "timeline", sv.Timeline)
+		s.cfg.Logger.Info("PostgreSQL failed over, and no lost commit was detected", "from_timeline", sv.ClaimedTimeline, "timeline", sv.Timeline)
 	}
 	s.history.timeline.Store(sv.Timeline)
 	s.history.synchronous.Store(sv.Synchronous)

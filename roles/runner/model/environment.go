@@ -29,7 +29,7 @@ func ValidImage(s string) bool {
 
 func (j JobSpec) validateEnvironment() error {
 	if j.Image != "" && !ValidImage(j.Image) {
-		return fmt.Errorf("image: %.140q is no image of a registry; write it like golang:1.26", j.Image)
+		return fmt.Errorf("image: %.140q is not a valid image reference; write it like golang:1.26", j.Image)
 	}
 	if len(j.Cache) > MaxCaches {
 		return fmt.Errorf("cache: %d entries; the limit is %d", len(j.Cache), MaxCaches)
@@ -38,7 +38,7 @@ func (j JobSpec) validateEnvironment() error {
 		below := strings.TrimPrefix(dir, "~/")
 		if len(dir) > MaxOutputPath || !fs.ValidPath(below) || below == "." || strings.HasPrefix(below, "~") ||
 			strings.ContainsFunc(dir, isUnprintable) || strings.ContainsAny(dir, `\$*?`) {
-			return fmt.Errorf("cache[%d]: %.140q is no directory below the working directory or HOME; write it like node_modules or ~/.cache/go-build", i, dir)
+			return fmt.Errorf("cache[%d]: %.140q is not a directory below the working directory or HOME, such as node_modules or ~/.cache/go-build", i, dir)
 		}
 		for _, other := range j.Cache[:i] {
 			if strings.HasPrefix(dir+"/", other+"/") || strings.HasPrefix(other, dir+"/") {

@@ -30,11 +30,11 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			n, known := at[need]
 			switch {
 			case !known:
-				return fmt.Errorf("jobs[%d].needs: %.140q is no job of this run", i, need)
+				return fmt.Errorf("jobs[%d].needs: %.140q is not a job of this run", i, need)
 			case n == i:
 				return fmt.Errorf("jobs[%d].needs: %q needs itself", i, j.Name)
 			case slices.Contains(j.Needs[:k], need):
-				return fmt.Errorf("jobs[%d].needs: %q is there twice", i, need)
+				return fmt.Errorf("jobs[%d].needs: %q is listed twice", i, need)
 			}
 			for _, o := range s.Jobs[n].Outputs {
 				o.Path = o.cleanPath()
@@ -52,7 +52,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 		}
 	}
 	if c := cycle(s.Jobs, at); c != nil {
-		return fmt.Errorf("jobs[%d].needs: %s wait for each other in a circle", c[0], chain(s.Jobs, c))
+		return fmt.Errorf("jobs[%d].needs: %s form a dependency cycle", c[0], chain(s.Jobs, c))
 	}
 	return nil
 }
@@ -62,9 +62,9 @@ func (j JobSpec) validateAfter(at map[string]int) error {
 	for _, name := range j.After {
 		switch _, known := at[name]; {
 		case !known:
-			return fmt.Errorf("after: %.140q is no job of this run", name)
+			return fmt.Errorf("after: %.140q is not a job of this run", name)
 		case seen[name] || slices.Contains(j.Needs, name):
-			return fmt.Errorf("after: %q is there twice, or in needs too", name)
+			return fmt.Errorf("after: %q is listed twice, or in needs too", name)
 		}
 		seen[name] = true
 	}

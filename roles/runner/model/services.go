@@ -43,7 +43,7 @@ func (j JobSpec) validateServices() error {
 		case !serviceName.MatchString(name):
 			return fmt.Errorf("services: %.40q is not 1 to 32 lower-case letters, digits, _ and -, beginning with a letter", name)
 		case !ValidImage(s.Image):
-			return fmt.Errorf("services.%s.image: %.140q is no image of a registry; write it like postgres:17", name, s.Image)
+			return fmt.Errorf("services.%s.image: %.140q is not a valid image reference; write it like postgres:17", name, s.Image)
 		case s.Port < 1 || s.Port > 65535:
 			return fmt.Errorf("services.%s.port: give the TCP port on which it listens, such as 5432", name)
 		case ports[s.Port] != "":

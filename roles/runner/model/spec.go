@@ -238,7 +238,7 @@ func (j JobSpec) validate() error {
 	pairs := make([]string, 0, len(j.Env))
 	for k, v := range j.Env {
 		if k == "" || strings.Contains(k, "=") {
-			return fmt.Errorf("env: %q is no variable name", k)
+			return fmt.Errorf("env: %q is not a valid variable name", k)
 		}
 		pairs = append(pairs, k+"="+v)
 	}
@@ -273,7 +273,7 @@ func (j JobSpec) validateOutputs() error {
 		case !ValidArtifactName(o.Name):
 			return fmt.Errorf("outputs[%d].name: %.140q is not 1 to %d letters, digits or any of . _ -", i, o.Name, MaxName)
 		case seen[o.Name]:
-			return fmt.Errorf("outputs[%d].name: %q is there already", i, o.Name)
+			return fmt.Errorf("outputs[%d].name: %q is already used", i, o.Name)
 		case o.Image && o.Path != o.Name:
 			return fmt.Errorf("outputs[%d].path: an image has none; leave it out, and push the image to $%s", i, ImageVariable)
 		case o.Image && slices.ContainsFunc(j.Outputs[:i],
@@ -282,7 +282,7 @@ func (j JobSpec) validateOutputs() error {
 		case len(o.Path) > MaxOutputPath:
 			return fmt.Errorf("outputs[%d].path: %d bytes; the limit is %d", i, len(o.Path), MaxOutputPath)
 		case !fs.ValidPath(o.Path) || strings.HasPrefix(o.Path, "~/") || strings.ContainsFunc(o.Path, isUnprintable) || strings.Contains(o.Path, "\\"):
-			return fmt.Errorf("outputs[%d].path: %.140q is no clean path below the working directory; write it like dist/app", i, o.Path)
+			return fmt.Errorf("outputs[%d].path: %.140q is not a clean path below the working directory; write it like dist/app", i, o.Path)
 		case o.IsPattern() && !doublestar.ValidatePattern(o.Path):
 			return fmt.Errorf("outputs[%d].path: the pattern %.140q has an unclosed [ or {", i, o.Path)
 		case o.When != "" && o.When != Always:

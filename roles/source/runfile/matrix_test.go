@@ -81,7 +81,7 @@ func TestYAMLMistakesAreNamed(t *testing.T) {
 		job + "    outputs: dist":                                     "expected a list (lines that begin with -",
 		job + "    when: {branch: main}":                              "write only",
 		job + "    cache: [/var/cache]":                               "f.yaml:5:13: jobs[0].cache[0]",
-		job + "    image: dir:/etc":                                   "no image of a registry",
+		job + "    image: dir:/etc":                                   "not a valid image reference",
 		job + "    matrix: {a: [1]}\n    image: x${{ matrix.b }}":     `f.yaml:6:12: the matrix has no key "b"`,
 		job + "    matrix: {a: [1], exclude: [{a: 1}]}":               "it makes 0 jobs",
 		job + "    matrix: {a: [1, 1]}":                               `makes the job "a (1)" twice`,

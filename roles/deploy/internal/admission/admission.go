@@ -24,7 +24,7 @@ import (
 // ErrDenied (FY-DEPLOY-003): an admission module denied the request, or failed.
 var ErrDenied = &access.Fault{
 	Status: http.StatusUnprocessableEntity, Code: "FY-DEPLOY-003", Message: "an admission module denied the request",
-	Hint: "change the request, or ask who operates the fleet; the live modules are in: forgeyard deploy status",
+	Hint: "change the request, or ask the fleet's operator; list the live modules with: forgeyard deploy status",
 }
 
 const (

@@ -80,7 +80,7 @@ func (a *API) pause(paused bool) func(http.ResponseWriter, *http.Request) (model
 			return d, err
 		}
 		if !accepted {
-			return d, ErrNothingToDo.Because("deployment %s is not a rolling deployment in flight", t.ID)
+			return d, ErrNothingToDo.Because("deployment %s is not a rolling deployment in progress", t.ID)
 		}
 		a.cfg.Changed()
 		t.PausedBy = by

@@ -201,7 +201,7 @@ func readVectors(path string) ([]bundle.Vector, error) {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields()
 	if err = dec.Decode(&listed); err == nil && dec.More() {
-		err = errors.New("more text follows the list")
+		err = errors.New("unexpected text after the list")
 	}
 	if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
 		err = fmt.Errorf("line %d: %w", 1+bytes.Count(text[:min(int(syntax.Offset), len(text))], []byte("\n")), err)

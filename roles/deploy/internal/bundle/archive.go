@@ -117,7 +117,7 @@ func readEntry(r *tar.Reader, name string, limit int64) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("it is not a complete deployment bundle: looking for %s: %w", name, err)
 	case h.Name != name || h.Typeflag != tar.TypeReg:
-		return nil, fmt.Errorf("the bundle holds %.80q where the file %s belongs", h.Name, name)
+		return nil, fmt.Errorf("the bundle contains %.80q where %s was expected", h.Name, name)
 	case h.Size > limit:
 		return nil, fmt.Errorf("%s has %d bytes; the limit is %d", name, h.Size, limit)
 	}

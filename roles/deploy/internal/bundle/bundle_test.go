@@ -99,7 +99,7 @@ func TestBadArchiveIsRefused(t *testing.T) {
 	m := string(a.Manifest.Canonical())
 	for cause, bad := range map[string][]byte{
 		"looking for manifest.json":       nil,
-		`holds "../x" where`:              archive(t, manifestEntry, m, "../x", "admit"),
+		`contains "../x" where`:           archive(t, manifestEntry, m, "../x", "admit"),
 		"looking for modules/hook.push":   archive(t, manifestEntry, m, "modules/admission.a", "admit"),
 		`"extra", which its manifest`:     archive(t, manifestEntry, m, "modules/admission.a", "admit", "modules/hook.push", "push", "extra", ""),
 		"admission.a does not match":      bytes.Replace(data, []byte("admit"), []byte("ADMIT"), 1),

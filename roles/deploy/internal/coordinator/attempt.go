@@ -150,7 +150,7 @@ func (a *attempt) checkVerified(got answer) error {
 	case r.Revision != a.target.Revision:
 		return fmt.Errorf("it runs revision %s, not the candidate", r.Revision.Short())
 	case r.Incarnation != got.Incarnation || member.Build != "" && r.Build != member.Build:
-		return fmt.Errorf("process %s of build %q answered, which is not the member's", r.Incarnation, r.Build)
+		return fmt.Errorf("process %s of build %q answered, but the membership lists another process", r.Incarnation, r.Build)
 	case r.Transaction != model.Verified:
 		return fmt.Errorf("its transaction is %q", r.Transaction)
 	}

@@ -235,7 +235,7 @@ func (n *Node) pruneCache(ctx context.Context, live model.Target) bool {
 	}
 	pruned, pruneErr := n.prune(live.Revision, before.Revision)
 	if err := errors.Join(err, pruneErr); err != nil && ctx.Err() == nil {
-		n.cfg.Logger.Warn("the bundle cache could not be tidied; the live revision is not affected", "error", err)
+		n.cfg.Logger.Warn("the bundle cache could not be pruned; the live revision is not affected", "error", err)
 	}
 	return pruned
 }

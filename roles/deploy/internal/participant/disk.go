@@ -153,11 +153,11 @@ func (n *Node) readFence() (deployed bool) {
 	}
 	var f fence
 	if err := errors.Join(err, json.Unmarshal(text, &f)); err != nil {
-		n.cfg.Logger.Warn("the deployment fence is unreadable; PostgreSQL decides", "file", n.fencePath(), "error", err)
+		n.cfg.Logger.Warn("the deployment fence is unreadable; the live revision will be read from PostgreSQL", "file", n.fencePath(), "error", err)
 		return true
 	}
 	for _, t := range f.Transactions {
-		n.cfg.Logger.Warn("the last process ended during a deployment; PostgreSQL decides", "deployment", t.Deployment)
+		n.cfg.Logger.Warn("the last process ended during a deployment; the live revision will be read from PostgreSQL", "deployment", t.Deployment)
 	}
 	return f.Revision != "" || len(f.Transactions) > 0
 }

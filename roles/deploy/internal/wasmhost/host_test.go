@@ -41,7 +41,7 @@ func TestSharedModuleOutlivesAGeneration(t *testing.T) {
 	}
 	calls.Wait()
 	_, err = second.Call(t.Context(), "hook.x", make([]byte, 1<<20))
-	require.ErrorContains(t, err, "no room for 1048576 bytes")
+	require.ErrorContains(t, err, "could not allocate 1048576 bytes")
 }
 
 func TestFailedCallsNameTheirCauseEveryTime(t *testing.T) {

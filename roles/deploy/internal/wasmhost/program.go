@@ -100,7 +100,7 @@ func (p *program) exchange(ctx context.Context, input []byte) ([]byte, error) {
 	}
 	memory := p.instance.Memory()
 	if !memory.Write(uint32(at[0]), input) {
-		return nil, fmt.Errorf("%s gave no room for %d bytes", exportAlloc, len(input))
+		return nil, fmt.Errorf("%s could not allocate %d bytes", exportAlloc, len(input))
 	}
 	result, err := p.handle.Call(ctx, at[0], uint64(len(input)))
 	if err != nil {

@@ -80,7 +80,7 @@ func complete(cfg AgentConfig) (AgentConfig, error) {
 	case cfg.DefaultImage != "" && !model.ValidImage(cfg.DefaultImage):
 		return cfg, fmt.Errorf("agent: the default image %q is not the name of an image, such as debian:13", cfg.DefaultImage)
 	case cfg.Slots < 1 || cfg.Slots > wire.MaxSlots:
-		return cfg, fmt.Errorf("agent: %d slots are not within 1 and %d", cfg.Slots, wire.MaxSlots)
+		return cfg, fmt.Errorf("agent: the number of slots is %d, but must be between 1 and %d", cfg.Slots, wire.MaxSlots)
 	}
 	if cfg.Disk <= 0 {
 		cfg.Disk = executor.Limits{}.WithDefaults().Disk
@@ -141,7 +141,7 @@ func advertised(cfg AgentConfig) ([]string, error) {
 	}
 	for _, feature := range features {
 		if len(labels) == model.MaxLabels {
-			cfg.Logger.Warn("this agent has the most labels possible, so it takes no job that needs a further feature",
+			cfg.Logger.Warn("this agent has reached the label limit, so it cannot advertise all its features and gets no jobs that need them",
 				"feature", feature, "labels", len(labels))
 			continue
 		}

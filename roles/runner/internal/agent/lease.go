@@ -73,7 +73,7 @@ func adopted(e journal.Entry) *lease {
 			Lease: e.Lease, Outcome: e.Outcome, ExitCode: e.ExitCode, Duration: e.Duration, Reason: e.Reason, LogBytes: e.LogBytes,
 		}
 	} else {
-		l.report.Release = &wire.Release{Lease: e.Lease, Reason: "the agent process that ran it ended", Started: true}
+		l.report.Release = &wire.Release{Lease: e.Lease, Reason: "the agent exited while the job was running", Started: true}
 	}
 	return l
 }

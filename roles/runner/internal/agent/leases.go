@@ -65,7 +65,7 @@ func (t *leaseTable) Answer(o wire.Offer) (wire.Message, error) {
 		return wire.Message{}, t.checkJournal(err)
 	}
 	if !current {
-		t.log.Info("refused an order of an older scheduler", "lease", o.Lease, "epoch", o.Epoch, "generation", o.Generation)
+		t.log.Info("refused a job offer from an outdated scheduler epoch", "lease", o.Lease, "epoch", o.Epoch, "generation", o.Generation)
 		return answer(o.Lease, wire.Reread), nil
 	}
 	t.mu.Lock()
@@ -85,9 +85,9 @@ func (t *leaseTable) Answer(o wire.Offer) (wire.Message, error) {
 	case l != nil:
 		return answer(o.Lease, wire.Accepted), nil
 	case t.journal.HasStarted(o.Lease):
-		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "this agent started it before", Started: true}}, nil
+		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "this agent has already started this attempt", Started: true}}, nil
 	case t.closing || t.draining:
-		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "the agent takes nothing new"}}, nil
+		return wire.Message{Release: &wire.Release{Lease: o.Lease, Reason: "the agent is not accepting new jobs"}}, nil
 	case len(t.held) >= t.slots && t.occupied() >= t.slots:
 		return answer(o.Lease, wire.Busy), nil
 	}
@@ -121,7 +121,8 @@ func (t *leaseTable) Start(s wire.Start, ttl time.Duration) error {
 	}
 	deadline := l.answered.Add(ttl - t.timing.Margin)
 	if t.closing || !time.Now().Before(deadline) {
-		l.phase, l.report = phaseEnded, wire.Message{Release: &wire.Release{Lease: s.Lease, Reason: "the order to start came too late"}}
+		const reason = "the job was not started, because the agent is stopping or the lease is about to expire"
+		l.phase, l.report = phaseEnded, wire.Message{Release: &wire.Release{Lease: s.Lease, Reason: reason}}
 		return nil
 	}
 	line, err := t.journal.Append(entryOf(journal.EntryStart, l.Offer))

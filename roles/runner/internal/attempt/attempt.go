@@ -188,7 +188,7 @@ func (a *attempt) restoreCaches(ctx context.Context) (err error) {
 		return err
 	}
 	if err := gitindex.Refresh(a.dirs.Path(workspace.Job)); err != nil {
-		a.logf("warning: git may take untouched files for changed: %v", err)
+		a.logf("warning: git may report unchanged files as modified: %v", err)
 	}
 	return nil
 }

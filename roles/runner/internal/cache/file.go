@@ -71,7 +71,7 @@ func openRegular(path string) (*os.File, int64, error) {
 		return nil, 0, errors.Join(err, f.Close())
 	}
 	if !info.Mode().IsRegular() {
-		return nil, 0, errors.Join(errors.New(path+" is no regular file"), f.Close())
+		return nil, 0, errors.Join(errors.New(path+" is not a regular file"), f.Close())
 	}
 	return f, info.Size(), nil
 }

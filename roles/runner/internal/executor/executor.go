@@ -61,5 +61,5 @@ func (f ExecutorFunc) Run(ctx context.Context, t Task, output io.Writer) Exit {
 // Cancellation causes after which a task gets no grace period: its lease is lost or about to expire.
 var (
 	ErrDeadline = errors.New("the lease could not be extended in time")
-	ErrDropped  = errors.New("the lease is no longer this agent's")
+	ErrDropped  = errors.New("this agent no longer holds the lease")
 )

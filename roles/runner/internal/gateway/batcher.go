@@ -101,7 +101,7 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 	}
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) && len(agents) > 1 {
-		s.log.Warn("messages of several agents were refused together; each agent's are tried alone", "messages", len(batch), "err", err)
+		s.log.Warn("the database refused a batch of agent messages; retrying for each agent separately", "messages", len(batch), "err", err)
 		for _, alone := range agents {
 			if err := s.apply(ctx, alone); err != nil {
 				s.log.Warn("messages of an agent were not handled", "agent", alone[0].from.agent, "messages", len(alone), "err", err)
@@ -179,7 +179,7 @@ func malformed(m wire.Message) error {
 	}
 	for _, id := range leasesOf(m) {
 		if !validLease(id) {
-			return &protocolError{what: fmt.Sprintf("%.40q is no lease id", id)}
+			return &protocolError{what: fmt.Sprintf("%.40q is not a valid lease ID", id)}
 		}
 	}
 	return nil

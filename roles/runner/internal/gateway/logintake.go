@@ -63,7 +63,7 @@ func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.Tr
 			t.cfg.Logged()
 			return sendWithTimeout(ctx, s, wire.Frame{Done: &wire.Done{}})
 		case f.Chunk == nil || len(f.Chunk.Data) == 0:
-			return &protocolError{what: "neither a chunk nor the log's end"}
+			return &protocolError{what: "expected a log chunk or the end of the log"}
 		}
 		if err := pace.wait(ctx, len(f.Chunk.Data)); err != nil {
 			return &streamError{err}
@@ -99,7 +99,7 @@ func (t *Transfers) logEnd(ctx context.Context, at artifact.Place) (end int64, e
 		b.Queue(logSQL, at.Lease, at.Agent, logsAfterEnd).QueryRow(func(row pgx.Row) error { return row.Scan(&end) })
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
-		return 0, ErrTransferDenied.Because("no lease of this agent takes a log under this id any more")
+		return 0, ErrTransferDenied.Because("the lease does not belong to this agent, or no longer accepts log output")
 	}
 	if err != nil {
 		return 0, fmt.Errorf("read the log's end: %w", err)

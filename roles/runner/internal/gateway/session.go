@@ -39,7 +39,7 @@ func (l *session) disconnect(why error) { l.cancel(why) }
 // post queues a message for the agent. It never blocks: an agent that does not read is disconnected.
 func (l *session) post(m wire.Message) {
 	if !l.outbox.Post(m) {
-		l.disconnect(errors.New("the agent does not read"))
+		l.disconnect(errors.New("the agent is not reading its messages"))
 	}
 }
 

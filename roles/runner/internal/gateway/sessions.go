@@ -126,7 +126,7 @@ func (s *Sessions) dispatch(ctx context.Context) error {
 		case ctx.Err() != nil:
 		case err != nil && failingSince.IsZero(): // Log only the first failure.
 			failingSince = time.Now()
-			s.log.Warn("orders cannot be read", "err", err)
+			s.log.Warn("job dispatches cannot be read from the database", "err", err)
 		case err != nil && time.Since(failingSince) > s.cfg.Timing.Blind:
 			s.disconnectAll(fmt.Errorf("this daemon cannot reach the database: %w", err))
 		case err == nil:
@@ -255,13 +255,13 @@ func (s *Sessions) Serve(ctx context.Context, agent string, link wire.Link) erro
 func admissible(agent string, h *wire.Hello) error {
 	switch {
 	case h == nil:
-		return errors.New("the first message is no hello")
+		return errors.New("the first message must be Hello")
 	case h.Protocol != wire.ProtocolVersion:
-		return fmt.Errorf("agent protocol %d: this daemon speaks %d", h.Protocol, wire.ProtocolVersion)
+		return fmt.Errorf("the agent uses protocol version %d, but this daemon supports only version %d", h.Protocol, wire.ProtocolVersion)
 	case agent == "" || h.Session == "" || len(h.Session) > 64 || len(h.Build) > model.MaxName:
 		return errors.New("agent id, session or build is malformed")
 	case h.Slots < 1 || h.Slots > wire.MaxSlots:
-		return fmt.Errorf("%d slots are not within 1 and %d", h.Slots, wire.MaxSlots)
+		return fmt.Errorf("the number of slots is %d, but must be between 1 and %d", h.Slots, wire.MaxSlots)
 	}
 	return model.ValidateLabels(h.Labels)
 }
@@ -306,7 +306,7 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueUnlink(b, l.agent, []string{l.id}) }); err != nil {
-		s.log.Info("the end of a link could not be recorded yet", "agent", l.agent, "link", l.id, "err", err)
+		s.log.Info("an agent's disconnect could not be recorded; retrying", "agent", l.agent, "link", l.id, "err", err)
 		s.Wake()
 		return
 	}

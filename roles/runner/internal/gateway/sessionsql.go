@@ -43,7 +43,7 @@ func (s *Sessions) record(ctx context.Context, l *session, h wire.Hello) (wire.W
 	w := wire.Welcome{Node: s.cfg.Node, Link: l.id, TTL: s.cfg.Timing.LeaseTTL, Every: s.cfg.Timing.Heartbeat, Patience: s.cfg.Patience}
 	for _, id := range h.Known {
 		if !validLease(id) {
-			return w, &protocolError{what: "a known lease is no lease id"}
+			return w, &protocolError{what: "the agent listed an invalid lease ID"}
 		}
 	}
 	known, labels := OrEmpty(h.Known), OrEmpty(h.Labels)

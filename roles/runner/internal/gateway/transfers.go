@@ -35,9 +35,9 @@ const (
 // These errors refuse a transfer.
 var (
 	// ErrTransferDenied (FY-RUN-005): the lease is not active, not this agent's, or the blob is none of its inputs.
-	ErrTransferDenied = &access.Fault{Status: 403, Code: "FY-RUN-005", Message: "the lease gives no right to these bytes"}
+	ErrTransferDenied = &access.Fault{Status: 403, Code: "FY-RUN-005", Message: "the lease does not allow this transfer"}
 	// ErrTransferBusy (FY-RUN-006): the agent has too many transfers in progress.
-	ErrTransferBusy = &access.Fault{Status: 429, Code: "FY-RUN-006", Message: "too many transfers of this agent are under way"}
+	ErrTransferBusy = &access.Fault{Status: 429, Code: "FY-RUN-006", Message: "this agent has too many transfers in progress"}
 )
 
 // LogStore keeps the logs of attempts; artifact.Logs is one.
@@ -98,7 +98,7 @@ func (t *Transfers) Collectors() []prometheus.Collector { return t.metrics.colle
 func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.Transfer, s wire.TransferStream) error {
 	kind, serve := t.server(open)
 	if serve == nil {
-		return &protocolError{what: "a transfer without a kind"}
+		return &protocolError{what: "unknown kind of transfer"}
 	}
 	err := t.admitted(ctx, agent, kind, s, serve)
 	result := "ok"
@@ -381,7 +381,7 @@ func (p *idleTimeoutReader) Read(b []byte) (int, error) {
 		case f.End != nil:
 			p.err = io.EOF
 		case len(f.Data) == 0 || len(f.Data) > wire.MaxData:
-			p.err = &protocolError{what: "neither data nor its end"}
+			p.err = &protocolError{what: "expected a Data or End frame"}
 		default:
 			p.rest = f.Data
 		}

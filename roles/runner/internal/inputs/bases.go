@@ -125,7 +125,7 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	had, err := u.withChanges(unpack)
 	if err != nil && !fetched && ctx.Err() == nil {
 		// A damaged base can fail in any way before its digest is known.
-		u.cfg.Logger.Warn("a source cannot be unpacked on the kept base, so that is fetched anew", "lease", u.lease, "err", err)
+		u.cfg.Logger.Warn("a source cannot be unpacked on its cached base; fetching the base again", "lease", u.lease, "err", err)
 		renew = true
 		return u.withChanges(unpack)
 	}
@@ -157,7 +157,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 			return err
 		}
 		if artifact.Digest(hash.Sum(nil)) != changes.Base {
-			return errors.New("its base does not have the promised digest")
+			return errors.New("its base does not have the expected digest")
 		}
 		return nil
 	}, func(whole io.Reader) (err error) {

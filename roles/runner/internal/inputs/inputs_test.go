@@ -27,7 +27,7 @@ func TestInputIsMergedWithTheSource(t *testing.T) {
 	}{
 		"one directory":          {source: "d/a", input: "d/b", atSource: "source"},
 		"one file":               {source: "a", input: "a", atSource: "input"},
-		"a file and a directory": {source: "a", input: "a/b", failure: "a directory in one archive and none in another"},
+		"a file and a directory": {source: "a", input: "a/b", failure: "a directory in one archive but not in another"},
 		"too large together":     {source: "a", input: "b", disk: 8, failure: "the output bin of build cannot be unpacked"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -29,7 +29,7 @@ func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writ
 		var err error
 		switch {
 		case !whole:
-			err = errors.New("the job did not end by itself")
+			err = errors.New("the job did not exit normally")
 		case c.layers && keepLayers == nil:
 			keepLayers = func() {
 				if err := m.keepLayers(c, w); err != nil {

@@ -229,7 +229,7 @@ func (j *Journal) readHigh() (hasChecksum bool, err error) {
 		err = json.Unmarshal(line, &j.high)
 	}
 	if err == nil && j.high == nil { // The file contained JSON's null.
-		err = errors.New("it holds no marks")
+		err = errors.New("it contains no epochs")
 	}
 	if err != nil {
 		return hasChecksum, ErrDirDamaged.Wrap(err, "the agent's high-water mark %s is damaged", path)
@@ -261,7 +261,7 @@ func (j *Journal) readStarts() error {
 			return nil
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return ErrDirDamaged.Because("the agent's journal %s holds something else from byte %d on: no entry is longer than %d bytes",
+			return ErrDirDamaged.Because("the agent's journal %s is damaged at byte %d: the entry is longer than %d bytes",
 				f.Name(), whole, maxEntry)
 		}
 		if err != nil {

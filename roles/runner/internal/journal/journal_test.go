@@ -87,5 +87,5 @@ func TestJournalRefusesAnOverlongLine(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink("/dev/zero", filepath.Join(dir, StartsFile)))
 	_, err := Open(dir, 0)
-	require.ErrorContains(t, err, "no entry is longer")
+	require.ErrorContains(t, err, "the entry is longer")
 }

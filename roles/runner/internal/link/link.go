@@ -79,7 +79,7 @@ func (l *Link) greet(ctx context.Context, uplink wire.Link, known []string) (wir
 	case m.Goodbye != nil:
 		return wire.Welcome{}, fmt.Errorf("hello refused: %s", m.Goodbye.Reason)
 	case m.Welcome == nil || m.Welcome.TTL <= l.cfg.Timing.Margin || m.Welcome.Every <= 0:
-		return wire.Welcome{}, errors.New("hello: the answer is no usable welcome")
+		return wire.Welcome{}, errors.New("hello: the daemon did not reply with a valid Welcome")
 	}
 	return *m.Welcome, nil
 }

@@ -21,9 +21,9 @@ func TestUnusableGreetingIsRefused(t *testing.T) {
 		want   string
 	}{
 		"goodbye":                      {wire.Message{Goodbye: &wire.Goodbye{Reason: "no database"}}, "refused: no database"},
-		"another message":              {wire.Message{Pulse: &wire.Pulse{}}, "no usable welcome"},
-		"no heartbeats":                {wire.Message{Welcome: &wire.Welcome{TTL: time.Minute}}, "no usable welcome"},
-		"leases end within the margin": {wire.Message{Welcome: &wire.Welcome{TTL: timing.Margin, Every: time.Second}}, "no usable welcome"},
+		"another message":              {wire.Message{Pulse: &wire.Pulse{}}, "valid Welcome"},
+		"no heartbeats":                {wire.Message{Welcome: &wire.Welcome{TTL: time.Minute}}, "valid Welcome"},
+		"leases end within the margin": {wire.Message{Welcome: &wire.Welcome{TTL: timing.Margin, Every: time.Second}}, "valid Welcome"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			agent, daemon := wiretest.Pipe(nil)

@@ -62,7 +62,7 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 		return err
 	}
 	if artifact.Digest(hash.Sum(nil)) != s.base {
-		return errors.New("the base does not have the promised digest")
+		return errors.New("the base does not have the expected digest")
 	}
 	return buffered.Flush()
 }

@@ -104,5 +104,5 @@ func TestClaimNoticesEveryChange(t *testing.T) {
 
 func TestUnpackRefusesABaseWithTheWrongDigest(t *testing.T) {
 	_, err := Unpack(t.Context(), bytes.NewReader(base(t)), artifact.Digest{1}, filepath.Join(t.TempDir(), "tree"), artifact.Limits{})
-	require.ErrorContains(t, err, "promised digest")
+	require.ErrorContains(t, err, "expected digest")
 }

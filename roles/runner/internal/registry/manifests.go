@@ -112,7 +112,7 @@ func (s *manifestSet) Pushes() []Push {
 // readManifest returns the text of a manifest that find has found.
 func (s *manifestSet) readManifest(ctx context.Context, d digest.Digest, size int64) ([]byte, error) {
 	if size > maxManifest {
-		return nil, invalidManifest("%s is no manifest", d)
+		return nil, invalidManifest("%s is not a manifest", d)
 	}
 	var text bytes.Buffer
 	err := s.blobs.copyTo(ctx, d, &text)

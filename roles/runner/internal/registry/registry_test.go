@@ -113,7 +113,7 @@ func TestUploads(t *testing.T) {
 	require.NoError(t, conn.(*net.TCPConn).CloseWrite())
 	_, err = io.ReadAll(conn)
 	require.NoError(t, err)
-	j.expect("404 .*begin it again", "PUT", upload+"?digest="+d, "er")
+	j.expect("404 .*start it again", "PUT", upload+"?digest="+d, "er")
 
 	j.store.full = true
 	j.expect("201", "POST", uploads+"?digest="+d, "layer")

@@ -28,7 +28,7 @@ type upload struct {
 	copy     io.WriteCloser // see Session.Tee; may be nil
 }
 
-var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has ended or has broken off; begin it again"}
+var errNoUpload = &refusal{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "the upload has finished or was interrupted; start it again"}
 
 // uploadSet is the unfinished uploads of one job.
 type uploadSet struct {

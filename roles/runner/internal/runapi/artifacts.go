@@ -154,7 +154,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Content-Disposition", `attachment; filename="`+what+`.tar.zst"`)
 	h.Set("Cache-Control", "no-store")
 	if err := copyHeld(w, io.MultiReader(bytes.NewReader(first), blob)); err != nil {
-		a.cfg.Logger.Warn("a download was cut", "run", id, "job", job, "artifact", what, "err", err)
+		a.cfg.Logger.Warn("a download was aborted", "run", id, "job", job, "artifact", what, "err", err)
 		return access.Abort(err)
 	}
 	return nil
@@ -162,8 +162,8 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 
 // noArtifact returns the error for an artifact that a job has not produced.
 func noArtifact(run, job, what string) error {
-	return access.ErrNotFound.Hinted("list what it has left: forgeyard run artifacts %s", run).
-		Because("job %.140q of run %s has left no artifact %.140q", job, run, what)
+	return access.ErrNotFound.Hinted("list the run's artifacts: forgeyard run artifacts %s", run).
+		Because("job %.140q of run %s has no artifact %.140q", job, run, what)
 }
 
 // copyHeld withholds the last bytes until the source has been verified. Otherwise a client that has

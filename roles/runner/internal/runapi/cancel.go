@@ -97,7 +97,7 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 			return marked, nil
 		}
 		if err := pause.Sleep(ctx); err != nil {
-			return marked, fmt.Errorf("cancel run %s: %d jobs and %d leases are held by others: %w", run, jobs, leases, err)
+			return marked, fmt.Errorf("cancel run %s: %d jobs and %d leases are locked by other transactions: %w", run, jobs, leases, err)
 		}
 	}
 }

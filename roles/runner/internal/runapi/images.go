@@ -53,7 +53,7 @@ func (a *API) downloadImage(w http.ResponseWriter, r *http.Request, name string,
 	w.Header().Set("Content-Disposition", `attachment; filename="`+name+`.tar.zst"`)
 	w.Header().Set("Cache-Control", "no-store")
 	if err := a.writeLayout(r.Context(), w, name, index, blobs); err != nil {
-		a.cfg.Logger.Warn("the download of an image was cut", "run", r.PathValue("id"), "artifact", name, "err", err)
+		a.cfg.Logger.Warn("the download of an image was aborted", "run", r.PathValue("id"), "artifact", name, "err", err)
 		return access.Abort(err)
 	}
 	return nil

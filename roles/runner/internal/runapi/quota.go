@@ -68,7 +68,7 @@ SELECT queue, count(*) FROM (
 // admit refuses n more jobs with ErrQueueFull when they exceed a limit.
 func (q *quota) admit(ctx context.Context, queue string, n int) error {
 	if err := q.refresh(ctx); err != nil {
-		return fmt.Errorf("count what waits: %w", err)
+		return fmt.Errorf("count the waiting jobs: %w", err)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -107,16 +107,16 @@ func filterOf(r *http.Request) (Filter, error) {
 	if f.After != "" {
 		// Pages are ordered by the IDs' text, so a non-canonical ID would select the wrong page.
 		if id, err := ulid.ParseStrict(f.After); err != nil || id.String() != f.After {
-			return f, access.ErrBadRequest.Because("after: %.64q is no run id", f.After)
+			return f, access.ErrBadRequest.Because("after: %.64q is not a run ID", f.After)
 		}
 	}
 	switch f.State {
 	case "", model.RunRunning, model.RunSucceeded, model.RunFailed, model.RunCancelled:
 	default:
-		return f, access.ErrBadRequest.Because("state: %.20q is none of running, succeeded, failed, cancelled", string(f.State))
+		return f, access.ErrBadRequest.Because("state: %.20q is not one of running, succeeded, failed, cancelled", string(f.State))
 	}
 	if f.Queue != "" && !model.IsPlain(f.Queue, model.MaxQueue) {
-		return f, access.ErrBadRequest.Because("queue: %.80q is no queue's name", f.Queue)
+		return f, access.ErrBadRequest.Because("queue: %.80q is not a valid queue name", f.Queue)
 	}
 	if f.Name != "" {
 		if err := model.ValidateName("name", f.Name); err != nil {

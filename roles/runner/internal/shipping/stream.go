@@ -49,7 +49,7 @@ func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWai
 		var err error
 		switch {
 		case l.acked > size:
-			return l.moved(), &wire.Refused{Reason: fmt.Sprintf("%d bytes of it are stored, which is more than there are", l.acked)}
+			return l.moved(), &wire.Refused{Reason: fmt.Sprintf("the daemon has stored %d bytes, which is more than the local log has", l.acked)}
 		case !over && l.inFlight < wire.LogWindow && (size-l.sent >= wire.MaxData || ended && size > l.sent || l.sent < size && l.due()):
 			err = l.chunk(ctx, min(size-l.sent, wire.MaxData))
 		case l.inFlight > 0:
@@ -123,7 +123,7 @@ func (l *logStream) ack(ctx context.Context) error {
 			return err
 		}
 		if f.Ack == nil || f.Ack.Offset <= l.acked || f.Ack.Offset > l.sent {
-			return errors.New("the daemon acknowledges what was not sent")
+			return errors.New("the daemon acknowledged data that was not sent")
 		}
 		l.acked = f.Ack.Offset
 		l.inFlight--
@@ -140,7 +140,7 @@ func (l *logStream) finish(ctx context.Context, size int64) error {
 		}
 		f, err := l.Receive(ctx)
 		if err == nil && f.Done == nil {
-			err = errors.New("the daemon does not say that the log is final")
+			err = errors.New("the daemon did not confirm that the log is complete")
 		}
 		return err
 	})

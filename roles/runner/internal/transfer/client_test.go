@@ -43,7 +43,7 @@ func TestDownloadRetries(t *testing.T) {
 		"the store stays away":     {tries: []try{refuse("away", true)}, failure: "away", temporary: true},
 		"the blob is denied":       {tries: []try{refuse("denied", false), whole}, failure: "denied"},
 		"the blob is too large":    {tries: []try{{{Ready: &wire.Ready{Size: MaxBytes + 1}}}}, failure: "bytes; the limit is"},
-		"an earlier try was wrong": {tries: []try{{ready, data("xx")}, whole}, failure: "promised digest"},
+		"an earlier try was wrong": {tries: []try{{ready, data("xx")}, whole}, failure: "expected digest"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

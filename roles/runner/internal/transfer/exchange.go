@@ -19,7 +19,7 @@ import (
 // MaxBytes limits one fetched or stored blob.
 const MaxBytes = 4 << 30
 
-var errDigest = errors.New("what arrived does not have the promised digest")
+var errDigest = errors.New("the downloaded data does not have the expected digest")
 
 // download writes a blob to w. The caller verifies it.
 func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writer) error {
@@ -71,7 +71,7 @@ func upload(ctx context.Context, stream Stream, stall time.Duration, blob wire.S
 	case err != nil:
 		return causeOr(ctx, err)
 	case answer.Done == nil:
-		return errors.New("the daemon does not say that it is stored")
+		return errors.New("the daemon did not confirm the upload")
 	}
 	return nil
 }

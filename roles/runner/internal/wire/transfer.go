@@ -267,7 +267,7 @@ func (d *DataReader) Read(p []byte) (int, error) {
 		case f.End != nil:
 			d.end, d.err = f.End, io.EOF
 		case len(f.Data) == 0:
-			d.err = errors.New("transfer: neither data nor its end")
+			d.err = errors.New("transfer: expected a Data or End frame")
 		default:
 			d.rest = f.Data
 		}

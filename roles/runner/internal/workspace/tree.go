@@ -60,7 +60,7 @@ func mergeIn(root *os.Root, from, to string) error {
 		case e.IsDir() && there.IsDir():
 			err = mergeIn(root, src, dst)
 		case e.IsDir() || there.IsDir():
-			err = fmt.Errorf("%s is a directory in one archive and none in another", dst)
+			err = fmt.Errorf("%s is a directory in one archive but not in another", dst)
 		default:
 			err = root.Rename(src, dst)
 		}
