@@ -1,11 +1,10 @@
-// forgeyard fleet: install, change, upgrade and remove the machines that the folder of forgeyard init describes.
+// This file defines the group forgeyard fleet, and its commands that bring the machines up to date with the folder.
 
 package cli
 
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -280,51 +279,6 @@ func (f *fleetApp) addCommand() *cobra.Command {
 	return c
 }
 
-func (f *fleetApp) upgradeCommand() *cobra.Command {
-	var restartKeepers bool
-	c := &cobra.Command{
-		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
-		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
-		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
-			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
-			"Certificates that are past half of their life are renewed first.",
-		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
-		RunE: func(c *cobra.Command, given []string) error {
-			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })
-			if err != nil {
-				return err
-			}
-			in, hosts, err := f.open(given[1:])
-			if err != nil {
-				return err
-			}
-			in.RestartKeepers = restartKeepers
-			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
-				return err
-			}
-			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: %s",
-				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
-		},
-	}
-	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
-		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
-	return c
-}
-
-const maxImage = 512 << 20
-
-func readImage(path string) ([]byte, error) {
-	const hint = "unpack the Linux archive, and name the binary in it"
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, shell.Usagef(hint, "%s", err.Error())
-	}
-	if !info.Mode().IsRegular() || info.Size() == 0 || info.Size() > maxImage || strings.HasSuffix(path, "gz") {
-		return nil, shell.Usagef(hint, "%s is not a binary", path)
-	}
-	return os.ReadFile(path)
-}
-
 func (f *fleetApp) renewCommand() *cobra.Command {
 	var secrets bool
 	c := &cobra.Command{
@@ -346,53 +300,5 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")
-	return c
-}
-
-func (f *fleetApp) removeCommand() *cobra.Command {
-	var lost, all, yes bool
-	c := &cobra.Command{
-		Use: "remove MACHINE | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
-		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
-			"The database, the artifact store and the data of services stay.",
-		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
-		RunE: func(c *cobra.Command, named []string) error {
-			if all == (len(named) == 1) || all && lost {
-				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
-			}
-			if err := setup.CheckHosts(named); err != nil {
-				return shell.Usagef("name it as fleet.yaml does", "%s", err.Error())
-			}
-			in, hosts, err := f.open(nil)
-			if err != nil {
-				return err
-			}
-			if !all {
-				hosts = named
-			}
-			if err := f.Confirm(c.Context(), yes, "this deletes the keys and data of Forgeyard on "+strings.Join(hosts, ", "), "Remove?"); err != nil {
-				return err
-			}
-			if all {
-				if err := in.RemoveAll(c.Context()); err != nil {
-					return err
-				}
-				return f.done(hosts, "the fleet is uninstalled; the database, the artifact store and this folder remain")
-			}
-			if err := in.Remove(c.Context(), hosts[0], lost); err != nil {
-				return err
-			}
-			text := "removed " + hosts[0]
-			if in.Folder.Has(hosts[0], setup.Daemon) && len(in.Folder.Hosts) == 3 {
-				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon MACHINE"
-			} else if in.Folder.Has(hosts[0], setup.Daemon) {
-				text += "; the other machines still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon MACHINE"
-			}
-			return f.done(hosts, text)
-		},
-	}
-	c.Flags().BoolVar(&lost, "lost", false, "the machine is gone for good; do not contact it")
-	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
-	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return c
 }

@@ -1,0 +1,60 @@
+// This file defines forgeyard fleet remove.
+
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+func (f *fleetApp) removeCommand() *cobra.Command {
+	var lost, all, yes bool
+	c := &cobra.Command{
+		Use: "remove MACHINE | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
+		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
+			"The database, the artifact store and the data of services stay.",
+		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
+		RunE: func(c *cobra.Command, named []string) error {
+			if all == (len(named) == 1) || all && lost {
+				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
+			}
+			if err := setup.CheckHosts(named); err != nil {
+				return shell.Usagef("name it as fleet.yaml does", "%s", err.Error())
+			}
+			in, hosts, err := f.open(nil)
+			if err != nil {
+				return err
+			}
+			if !all {
+				hosts = named
+			}
+			if err := f.Confirm(c.Context(), yes, "this deletes the keys and data of Forgeyard on "+strings.Join(hosts, ", "), "Remove?"); err != nil {
+				return err
+			}
+			if all {
+				if err := in.RemoveAll(c.Context()); err != nil {
+					return err
+				}
+				return f.done(hosts, "the fleet is uninstalled; the database, the artifact store and this folder remain")
+			}
+			if err := in.Remove(c.Context(), hosts[0], lost); err != nil {
+				return err
+			}
+			text := "removed " + hosts[0]
+			if in.Folder.Has(hosts[0], setup.Daemon) && len(in.Folder.Hosts) == 3 {
+				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon MACHINE"
+			} else if in.Folder.Has(hosts[0], setup.Daemon) {
+				text += "; the other machines still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon MACHINE"
+			}
+			return f.done(hosts, text)
+		},
+	}
+	c.Flags().BoolVar(&lost, "lost", false, "the machine is gone for good; do not contact it")
+	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return c
+}

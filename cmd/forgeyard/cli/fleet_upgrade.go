@@ -1,0 +1,60 @@
+// This file defines forgeyard fleet upgrade.
+
+package cli
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+func (f *fleetApp) upgradeCommand() *cobra.Command {
+	var restartKeepers bool
+	c := &cobra.Command{
+		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
+		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
+		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
+			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
+			"Certificates that are past half of their life are renewed first.",
+		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
+		RunE: func(c *cobra.Command, given []string) error {
+			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })
+			if err != nil {
+				return err
+			}
+			in, hosts, err := f.open(given[1:])
+			if err != nil {
+				return err
+			}
+			in.RestartKeepers = restartKeepers
+			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
+				return err
+			}
+			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: %s",
+				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
+		},
+	}
+	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
+		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
+	return c
+}
+
+const maxImage = 512 << 20
+
+func readImage(path string) ([]byte, error) {
+	const hint = "unpack the Linux archive, and name the binary in it"
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, shell.Usagef(hint, "%s", err.Error())
+	}
+	if !info.Mode().IsRegular() || info.Size() == 0 || info.Size() > maxImage || strings.HasSuffix(path, "gz") {
+		return nil, shell.Usagef(hint, "%s is not a binary", path)
+	}
+	return os.ReadFile(path)
+}
