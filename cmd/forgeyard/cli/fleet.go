@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
@@ -29,6 +30,7 @@ type fleetApp struct {
 	jobWait       time.Duration
 	overwrite     bool
 	useThisFolder bool
+	allowAbsent   bool
 	leftOut       []string // leftOut lists the machines that the command has skipped, because they are off.
 }
 
@@ -57,9 +59,12 @@ func (a *app) fleetCommand() *cobra.Command {
 	c.PersistentFlags().DurationVar(&f.jobWait, "job-wait", time.Hour, "how long to wait for an agent's jobs before giving up")
 	c.PersistentFlags().BoolVar(&f.useThisFolder, useThisFolderFlag, false,
 		"go on although another copy of the folder has changed the fleet, and undo its changes")
-	c.AddCommand(f.applyCommand(), f.addCommand(), f.moveCommand(), f.upgradeCommand(), f.renewCommand(), f.removeCommand())
+	for _, leavesOut := range []*cobra.Command{f.applyCommand(), f.addCommand(), f.moveCommand(), f.renewCommand()} {
+		c.AddCommand(f.allowAbsentFlag(leavesOut))
+	}
+	c.AddCommand(f.upgradeCommand(), f.removeCommand())
 	a.backUpFolderAfter(c, "dir", ".")
-	c.AddCommand(f.planCommand(), f.rebootCommand(), f.backupCommand(), f.restoreCommand())
+	c.AddCommand(f.planCommand(), f.allowAbsentFlag(f.rebootCommand()), f.backupCommand(), f.restoreCommand())
 	return c
 }
 
@@ -95,12 +100,32 @@ func (f *fleetApp) reached(hosts []string) []string {
 
 func (f *fleetApp) done(hosts []string, text string) error {
 	if f.leftOut != nil {
-		text += "; left out: " + strings.Join(f.leftOut, ", ")
+		text = "left out: " + strings.Join(f.leftOut, ", ") + "; " + text
 	}
-	return f.Print(shell.Result{
+	err := f.Print(shell.Result{
 		Doc: fleetChangeDocument{shell.APIVersion, "FleetChange", f.reached(hosts), f.leftOut}, Names: machineNames(f.reached(hosts)),
 		Draw: func(p *shell.Painter) { p.Prose("%s", f.Advice(text)) },
 	})
+	if err != nil {
+		return err
+	}
+	return f.checkLeftOut()
+}
+
+var errLeftOut = &access.Fault{Code: "FY-FLEET-008"}
+
+// checkLeftOut fails a command that has left out a machine, unless the user accepts that.
+func (f *fleetApp) checkLeftOut() error {
+	if f.leftOut == nil || f.allowAbsent {
+		return nil
+	}
+	return errLeftOut.Because("the command has not reached %s; it has finished on all other machines", strings.Join(f.leftOut, ", ")).
+		Hinted("switch each of them on, and run the command in its warning above")
+}
+
+func (f *fleetApp) allowAbsentFlag(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&f.allowAbsent, "allow-absent", false, "exit with 0 although a machine is off and was left out")
+	return c
 }
 
 // onThisFleet returns a command line that runs a command of the API on the folder's fleet, whichever one the shell calls now.
@@ -271,6 +296,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err := runs.ValidateLabels(labels); err != nil {
 				return shell.Usagef("for example --label env=production", "%s", err.Error())
 			}
+			// Only a new daemon concerns the other machines. A new host is often the replacement of one that is off.
+			f.allowAbsent = f.allowAbsent || more.Hosts == nil
 			return f.apply(c.Context(), nil, more, labels)
 		},
 	}
@@ -296,7 +323,8 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			if err := in.Renew(c.Context(), hosts, len(named) == 0); err != nil {
 				return err
 			}
-			return f.done(hosts, "the certificates are renewed; to see when they expire: "+f.onThisFleet("forgeyard pki status"))
+			return f.done(hosts, "renewed the certificates of "+strings.Join(f.reached(hosts), ", ")+
+				"; to see when they expire: "+f.onThisFleet("forgeyard pki status"))
 		},
 	}
 	c.Flags().BoolVar(&secrets, "secrets", false, "instead, replace the key of stored secrets, and encrypt them again")

@@ -61,6 +61,9 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 			return err
 		}
 	}
+	if err := fleet.checkLeftOut(); err != nil {
+		return err
+	}
 	settings, err := setup.Settings(in.Folder)
 	if err != nil {
 		return err

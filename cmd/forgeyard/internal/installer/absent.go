@@ -4,7 +4,6 @@ package installer
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -28,8 +27,7 @@ func (in Installer) withoutAbsent(ctx context.Context, f plan.Facts, added []str
 		if !known || connected && added == nil {
 			return false
 		}
-		warning := fmt.Sprintf("warning: %s is left out (%s); when it answers, run: %s %[1]s", m.Host, m.Unreachable, command)
-		f.LeftOut = append(f.LeftOut, plan.LeftOut{Host: m.Host, Warning: warning})
+		f.LeftOut = append(f.LeftOut, m.LeaveOut(command))
 		return true
 	})
 	return f

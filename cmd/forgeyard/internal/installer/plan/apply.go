@@ -148,17 +148,15 @@ func (f Facts) freeUID() int {
 // It leaves out other machines that do not answer, because the fleet may be unable to remove them until it has moved.
 func Move(f Facts, moved []string, overwrite bool) Plan {
 	var present []Machine
-	var leftOut []string
 	for _, m := range f.Machines {
 		if m.reached() || slices.Contains(moved, m.Host) {
 			present = append(present, m)
 		} else {
-			leftOut = append(leftOut, fmt.Sprintf("warning: %s is left out (%s); when it answers, run: forgeyard fleet apply", m.Host, m.Unreachable))
+			f.LeftOut = append(f.LeftOut, m.LeaveOut("forgeyard fleet apply"))
 		}
 	}
 	f.Machines = present
 	p := Apply(f, overwrite)
-	p.Remarks = append(p.Remarks, leftOut...)
 	stays := func(m Machine) bool { return m.reached() && !slices.Contains(moved, m.Host) }
 	if len(f.Daemons) > 1 && !slices.ContainsFunc(f.Daemons, stays) {
 		p.Remarks = append(p.Remarks, noDaemonStays)

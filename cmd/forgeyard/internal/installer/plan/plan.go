@@ -55,6 +55,11 @@ type LeftOut struct {
 	Warning string
 }
 
+// LeaveOut describes a machine that does not answer. The warning advises command for the time when it does.
+func (m Machine) LeaveOut(command string) LeftOut {
+	return LeftOut{Host: m.Host, Warning: fmt.Sprintf("warning: %s is left out (%s); when it answers, run: %s %[1]s", m.Host, m.Unreachable, command)}
+}
+
 // Machine is what the folder wants on one machine, and what was found there.
 type Machine struct {
 	Host         string

@@ -108,10 +108,14 @@ func TestPlans(t *testing.T) {
 		"a change by the last release": {apply, func(f *fleet) { f.b.OtherBackup = true }, "^the fleet's backup has the folder of another copy"},
 		"an override":                  {apply, func(f *fleet) { f.h.State.Version.ID = "x"; f.UseThisFolder = true }, "^new-version, record-version a"},
 		"a move":                       {move, func(f *fleet) { f.h.changeInFolder() }, "restart-keeper h$"},
-		"a move beside a dead machine": {move, func(f *fleet) { f.h.changeInFolder(); f.b.cutOff() }, "restart-keeper h, warning: b is left out"},
-		"a move to a silent address":   {move, func(f *fleet) { f.h.cutOff() }, "^h: cannot be inspected"},
-		"a move of all daemons":        {func(f Facts) Plan { return Move(f, []string{"a", "b"}, false) }, unchanged, "cluster recover quorum"},
-		"a move of a private address":  {move, func(f *fleet) { f.h.changeKeeperUnit(newAddress) }, "restart-keeper h$"},
+		"a move beside a dead machine": {func(f Facts) Plan {
+			p := move(f)
+			p.Remarks = append(p.Remarks, p.LeftOut[0].Warning)
+			return p
+		}, func(f *fleet) { f.h.changeInFolder(); f.b.cutOff() }, "restart-keeper h, warning: b is left out"},
+		"a move to a silent address":  {move, func(f *fleet) { f.h.cutOff() }, "^h: cannot be inspected"},
+		"a move of all daemons":       {func(f Facts) Plan { return Move(f, []string{"a", "b"}, false) }, unchanged, "cluster recover quorum"},
+		"a move of a private address": {move, func(f *fleet) { f.h.changeKeeperUnit(newAddress) }, "restart-keeper h$"},
 		"an upgrade": {upgrade(UpgradeRequest{Digest: "new"}), unchanged,
 			"^switch-image b daemons, switch-image a daemons, restart a trusted_agents, switch-image h deploy_hosts, keep-image, replace-keeper h$"},
 		"a repeated upgrade": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.b.State.Units[setup.DaemonUnit] = machine.Process{OtherImage: true} },
