@@ -136,6 +136,16 @@ func (f *fleetApp) onThisFleet(command string) string {
 	return command
 }
 
+// confirm asks a question about machines. With --yes it still shows the consequences, which may have several lines.
+func (f *fleetApp) confirm(ctx context.Context, yes bool, consequences, question string) error {
+	if yes {
+		for line := range strings.SplitSeq(consequences, "\n") {
+			f.Note("%s", line)
+		}
+	}
+	return f.Confirm(ctx, yes, consequences, question)
+}
+
 func machineNames(hosts []string) (names []string) {
 	for _, host := range hosts {
 		names = append(names, "machine/"+host)

@@ -29,12 +29,7 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			options.Confirm = func(outages string) error {
-				if yes {
-					f.Note("%s", outages)
-				}
-				return f.Confirm(c.Context(), yes, outages, "Reboot?")
-			}
+			options.Confirm = func(outages string) error { return f.confirm(c.Context(), yes, outages, "Reboot?") }
 			result, err := in.Reboot(c.Context(), hosts, options)
 			if err != nil {
 				return err

@@ -32,7 +32,14 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 			if !all {
 				hosts = named
 			}
-			if err := f.Confirm(c.Context(), yes, "this deletes the keys and data of Forgeyard on "+strings.Join(hosts, ", "), "Remove?"); err != nil {
+			effect := "this deletes the keys and data of Forgeyard on " + strings.Join(hosts, ", ")
+			if all {
+				effect += ", and stops all services"
+			} else if lost {
+				effect = "this revokes the certificates of " + hosts[0] + ", and takes it out of the fleet for good"
+			}
+			consequences := effect + ":\n" + strings.Join(in.Describe(c.Context(), hosts), "\n")
+			if err := f.confirm(c.Context(), yes, consequences, "Remove?"); err != nil {
 				return err
 			}
 			if all {

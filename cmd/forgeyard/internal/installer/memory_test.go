@@ -93,6 +93,9 @@ func (w *memory) wipe(hosts ...string) {
 
 func (w *memory) installer(dir string) Installer {
 	outside := Outside{Machines: w, Dial: w.dial, Database: w, Snapshots: w}
+	outside.LookupHost = func(_ context.Context, host string) ([]string, error) {
+		return []string{fmt.Sprint("192.0.2.", host[0])}, nil
+	}
 	return Installer{Folder: setup.Fleet{Dir: dir}, Outside: outside, Note: func(string, ...any) {}, Show: func(string) {}}
 }
 

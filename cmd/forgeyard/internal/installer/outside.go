@@ -29,11 +29,13 @@ type Outside struct {
 	Dial      func(folder setup.Fleet, hosts []string) (API, error)
 	Database  Database
 	Snapshots Snapshots
+	// LookupHost returns the addresses of a name.
+	LookupHost func(ctx context.Context, host string) ([]string, error)
 }
 
 // Real returns the outside of a real fleet.
 func Real() Outside {
-	return Outside{Machines: machine.Shell{}, Dial: dial, Database: postgres{}, Snapshots: repository{}}
+	return Outside{Machines: machine.Shell{}, Dial: dial, Database: postgres{}, Snapshots: repository{}, LookupHost: net.DefaultResolver.LookupHost}
 }
 
 // API is the part of client.Client that the installer uses.

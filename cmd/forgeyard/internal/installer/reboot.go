@@ -125,14 +125,15 @@ func (r *rebooter) prepare(ctx context.Context) (reboots []plan.Reboot, accepted
 		reboots = append(reboots, next)
 	}
 	plan.SortReboots(reboots)
-	var lines []string
+	var hosts, lines []string
 	for _, next := range reboots {
+		hosts = append(hosts, next.Host)
 		for _, o := range accepted[next.Host] {
 			lines = append(lines, fmt.Sprintf("the reboot of %s stops %s (%s)", next.Host, o.Name, o.Reason))
 		}
 	}
 	if lines != nil {
-		err = r.Confirm(strings.Join(lines, ";\n"))
+		err = r.Confirm(strings.Join(append(lines, r.in.Describe(ctx, hosts)...), "\n"))
 	}
 	return reboots, accepted, err
 }

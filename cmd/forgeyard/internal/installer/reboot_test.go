@@ -115,6 +115,7 @@ func (w *memory) site() []service.Environment {
 	}
 	status := service.HostStatus{Name: "h", Present: m.answers(), Current: true, Healthy: m.since(serviceTime)}
 	e := service.Environment{Name: "site/live", Live: &service.Rollout{}, Hosts: []service.HostStatus{status}}
+	e.Settings.Domains = []string{"example.org"}
 	if time.Now().Before(w.rollout) {
 		e.Latest = &service.Rollout{State: service.Running}
 	}
@@ -205,6 +206,7 @@ func TestRebootRefusesOrAsksIfSomethingWouldStop(t *testing.T) {
 
 		w.oneServer = true
 		w.refuses(dir, "the reboot of a stops site/live (it has one host)", reboot)
+		w.refuses(dir, "\nh (192.0.2.104) serves site/live (example.org)\nc (192.0.2.99) serves no site\n", reboot)
 		accept := RebootOptions{Wait: time.Hour, Settle: time.Minute, Confirm: func(string) error { return nil }}
 		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
 		require.NoError(t, err)
@@ -245,5 +247,12 @@ func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
 		w.machines["h"], w.off = h, nil
 		require.NoError(t, w.apply(ctx, dir))
 		w.requireCurrent(dir)
+	})
+}
+
+func TestQuestionDoesNotCallAHostIdleWhileTheDaemonsAreDown(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.lose()
+		require.Equal(t, []string{"h (192.0.2.104) may be serving sites; the daemons cannot say which"}, w.open(dir).Describe(t.Context(), []string{"h"}))
 	})
 }
