@@ -140,6 +140,10 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return nil, errNoRoute
 	case script == machine.Watch:
 		return nil, nil
+	case script == machine.Ready && m.since(m.readyTime):
+		return []byte("Welcome!\nHTTP/1.0 200 OK\r\n"), nil
+	case script == machine.Ready:
+		return []byte("HTTP/1.0 503 Service Unavailable\r\n"), nil
 	case script == machine.Volumes:
 		return []byte(m.volumes), nil
 	case script == machine.Probe: // a test's binary is its own description

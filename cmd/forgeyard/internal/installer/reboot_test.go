@@ -34,6 +34,7 @@ type power struct {
 	local       bool
 	staysDown   bool
 	lostStandby bool
+	readyTime   time.Duration // how long after a reboot the check of a load balancer fails
 	aptUntil    time.Time
 }
 
@@ -54,7 +55,7 @@ func (w *memory) reboot(m *memoryMachine) {
 		} else if other.Member {
 			recovery = standbyTime
 		}
-		require.True(w.t, other.since(recovery+30*time.Second), "%s is rebooted before %s has settled", m.name(), host)
+		require.True(w.t, other.since(max(recovery, other.readyTime)+30*time.Second), "%s is rebooted before %s has settled", m.name(), host)
 	}
 	require.False(w.t, time.Now().Before(m.aptUntil), "apt is running")
 	require.False(w.t, m.name() == "h" && time.Now().Before(w.rollout), "a rollout is running")
@@ -155,6 +156,18 @@ func TestRebootWaitsForEachMachineAndContinuesAfterAnInterruption(t *testing.T) 
 		})
 		want := []string{"reboot h", "reboot c", "drain a", "drain a-trusted", "stop a", "stop a", "reboot a", "reboot b"}
 		require.Equal(t, want, changes, "the leader and the primary are last")
+	})
+}
+
+func TestRebootWaitsUntilABalancerWouldUseTheHostAgain(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.machines["h"].readyTime = 20 * time.Minute
+		_, err := w.rebootAll(t.Context(), dir)
+		require.ErrorContains(t, err, "a load balancer sends it no requests")
+		require.Equal(t, []int{0, 0, 0, 1}, w.rebootCounts())
+		_, err = w.rebootAll(t.Context(), dir)
+		require.NoError(t, err)
+		require.Equal(t, []int{1, 1, 1, 1}, w.rebootCounts())
 	})
 }
 

@@ -7,12 +7,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -86,6 +90,11 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 			before.Roles = append(before.Roles, role)
 		}
 	}
+	status, err := r.readiness(ctx, next.Host)
+	if err != nil {
+		return before, err
+	}
+	before.Ready = status == http.StatusOK
 	if next.Forecast, err = r.forecast(ctx, next.Host); err != nil {
 		return before, err
 	}
@@ -179,7 +188,37 @@ func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, l
 	if err := r.checkEnvironments(ctx, before); err != nil {
 		return err
 	}
+	if err := r.checkReadiness(ctx, before); err != nil {
+		return err
+	}
 	return r.checkStandbys(ctx, before)
+}
+
+var statusLine = regexp.MustCompile(`(?m)^HTTP/1\.\d (\d{3})`)
+
+// readiness returns the status that a load balancer's check gets from a machine, or 0 if it gets none.
+func (r *rebooter) readiness(ctx context.Context, host string) (int, error) {
+	if !r.in.Folder.Has(host, setup.DeployHost) {
+		return 0, nil
+	}
+	ip, port := r.in.Folder.DomainsAddress()
+	out, err := r.in.Machines.Run(ctx, host, machine.Ready, nil, ip, port, service.ReadyPath)
+	if line := statusLine.FindSubmatch(out); line != nil {
+		return strconv.Atoi(string(line[1]))
+	}
+	return 0, err
+}
+
+// checkReadiness is needed besides checkEnvironments, because an environment that was broken before can delay the host's readiness.
+func (r *rebooter) checkReadiness(ctx context.Context, before setup.Rebooting) error {
+	if !before.Ready {
+		return nil
+	}
+	status, err := r.readiness(ctx, before.Host)
+	if err == nil && status != http.StatusOK {
+		return fmt.Errorf("it does not answer %s with 200, so a load balancer sends it no requests; see: forgeyard env list", service.ReadyPath)
+	}
+	return err
 }
 
 func (r *rebooter) checkEnvironments(ctx context.Context, before setup.Rebooting) error {

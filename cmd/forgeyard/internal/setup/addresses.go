@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
 	services "github.com/forgeyard/forgeyard/roles/service/model"
@@ -108,4 +109,14 @@ func IsThisMachine(ctx context.Context, host string) bool {
 	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(ip net.IP) bool {
 		return !ip.IsLoopback() && !slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), ip.String()+"/") })
 	})
+}
+
+// DomainsAddress returns the address at which a deploy host reaches its own HTTP port for domains.
+func (f Fleet) DomainsAddress() (ip, port string) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	flags.StringVar(&ip, "bind", "", "")
+	flags.StringVar(&port, "http-port", "80", "")
+	_ = flags.Parse(f.KeeperFlags) // The keeper reports wrong flags.
+	return cmp.Or(ip, "127.0.0.1"), port
 }

@@ -29,6 +29,7 @@ type Rebooting struct {
 	Roles        []Role   `json:"roles,omitempty"`        // Roles lists the roles that were in service.
 	Environments []string `json:"environments,omitempty"` // Environments lists those that were healthy on the machine.
 	Standbys     int      `json:"standbys,omitempty"`     // Standbys is the number of PostgreSQL's standbys that were streaming.
+	Ready        bool     `json:"ready,omitempty"`        // Ready reports that the host passed the check of a load balancer.
 }
 
 // RebootProgress returns the stored progress, or the zero value if no run is unfinished.

@@ -27,6 +27,7 @@ const (
 	Journal   Script = "journal"
 	Keeper    Script = "keeper"
 	Probe     Script = "probe"
+	Ready     Script = "ready"
 	Reboot    Script = "reboot"
 	Record    Script = "record"
 	Restart   Script = "restart"
