@@ -3,8 +3,10 @@
 package cli
 
 import (
+	"bytes"
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -36,6 +38,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
+			f.noteOtherCommand(image)
 			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: %s",
 				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
 		},
@@ -43,6 +46,17 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
 		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services have a gap")
 	return c
+}
+
+// noteOtherCommand covers the operator's own machine, which the upgrade does not change unless it belongs to the fleet.
+func (f *fleetApp) noteOtherCommand(image []byte) {
+	path, err := exec.LookPath("forgeyard")
+	if err != nil {
+		return
+	}
+	if command, err := os.ReadFile(path); err == nil && !bytes.Equal(command, image) {
+		f.Note("note: your PATH finds %s, which is another binary; replace it unless it is of the same release", path)
+	}
 }
 
 const maxImage = 512 << 20

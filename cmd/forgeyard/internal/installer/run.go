@@ -110,6 +110,8 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 		return e.installCertificates(ctx, host)
 	case plan.Uninstall:
 		return e.uninstall(ctx, host)
+	case plan.LinkCommand:
+		return e.runAndReport(ctx, host, machine.Command)
 	case plan.Restart:
 		return units{in}.restart(ctx, host, s.Role)
 	case plan.SwitchImage:
@@ -213,9 +215,14 @@ func (e *executor) uninstall(ctx context.Context, host string) error {
 	for _, r := range e.in.Folder.Installed(host) {
 		args = append(args, string(r))
 	}
-	out, err := e.in.change(ctx, host, machine.Uninstall, nil, args...)
-	if out != "" {
-		e.in.Note("%s: %s", host, out[:len(out)-1])
+	return e.runAndReport(ctx, host, machine.Uninstall, args...)
+}
+
+// runAndReport runs a script, and shows each line of its output.
+func (e *executor) runAndReport(ctx context.Context, host string, script machine.Script, args ...string) error {
+	out, err := e.in.change(ctx, host, script, nil, args...)
+	for line := range strings.Lines(out) {
+		e.in.Note("%s: %s", host, strings.TrimSpace(line))
 	}
 	return err
 }

@@ -22,6 +22,7 @@ type Script string
 
 // The scripts.
 const (
+	Command   Script = "command"
 	Fetch     Script = "fetch"
 	Install   Script = "install"
 	Journal   Script = "journal"
@@ -68,6 +69,9 @@ type State struct {
 	Member   bool          // its daemon has joined, and has its data
 	Node     string        // the id in its daemon's certificate
 	Version  setup.Version // of the folder that was last applied
+
+	Feature       fsm.FeatureVersion // the latest feature version of its binary, or 0 if the binary does not say
+	CommandIsCopy bool               // whether /usr/local/bin/forgeyard is a file, and not the link that follows upgrades
 
 	Files    setup.Digests          // as they are now
 	Recorded setup.Digests          // as they were installed
@@ -133,6 +137,11 @@ func parseState(out []byte) State {
 		case "authorities":
 			bundle, _ := base64.StdEncoding.DecodeString(value) // It only causes a note.
 			s.Authorities = append(s.Authorities, bundle)
+		case "feature":
+			feature, _ := strconv.ParseUint(value, 10, 16) // 0 means unknown.
+			s.Feature = fsm.FeatureVersion(feature)
+		case "command-is-copy":
+			s.CommandIsCopy = true
 		case "member":
 			s.Member = true
 		case "file":

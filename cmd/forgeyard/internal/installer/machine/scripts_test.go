@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,4 +30,31 @@ func TestReadyPrintsTheAnswerOrNothing(t *testing.T) {
 	require.Regexp(t, `(?s)^HTTP/1.0 503.*/ready`, runIn(t, t.TempDir(), Ready, ip, port, "/ready"))
 	server.Close()
 	require.Empty(t, runIn(t, t.TempDir(), Ready, ip, port, "/ready"))
+}
+
+func writeFiles(t *testing.T, files map[string]string) (root string) {
+	root = t.TempDir()
+	for name, content := range files {
+		require.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		require.NoError(t, os.WriteFile(root+name, []byte(content), 0o755))
+	}
+	return root
+}
+
+func TestOnlyACopyOfAnEarlierBinaryIsReplacedByALink(t *testing.T) {
+	const command, current = "/usr/local/bin/forgeyard", "#!/bin/sh\necho '  \"latest_feature\": 42'"
+	for content, want := range map[string]struct{ content, output string }{
+		"first": {current, "now a link"}, "previous": {current, "now a link"}, current: {current, "^$"}, "a wrapper": {"a wrapper", "^warning"},
+	} {
+		root := writeFiles(t, map[string]string{
+			command: content, "/opt/forgeyard/forgeyard": "first", "/opt/forgeyard/previous": "previous", "/opt/forgeyard/current": current,
+		})
+		require.Regexp(t, want.output, runIn(t, root, Command))
+		after, err := os.ReadFile(root + command)
+		require.NoError(t, err)
+		require.Equal(t, want.content, string(after))
+		state := parseState([]byte(runIn(t, root, inspect)))
+		require.Equal(t, content == want.content, state.CommandIsCopy)
+		require.EqualValues(t, 42, state.Feature)
+	}
 }

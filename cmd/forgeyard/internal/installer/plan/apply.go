@@ -18,6 +18,7 @@ import (
 // daemons with the leader last, agents, and the hosts of services.
 func Apply(f Facts, overwrite bool) Plan {
 	p := compare(f, overwrite)
+	p.refuse(f.refuseOlderProgram())
 	p.refuse(f.keepKeys())
 	p.refuse(f.NoAdmissions)
 	p.refuse(f.refuseLostMembers())
@@ -216,6 +217,9 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 			p.refuse(ErrBlocked.Because("this folder has installed nothing on %s; no machine was changed", h.Host).
 				Hinted("install it first: forgeyard fleet apply"))
 		}
+		if runs := h.machine.State.Feature; request.Supports > 0 && request.Supports < runs {
+			p.Remarks = append(p.Remarks, fmt.Sprintf("warning: %s goes back from Forgeyard %s to an older release", h.Host, features.Release(runs)))
+		}
 		if slices.Contains(h.Notes, skippedRenewal) {
 			p.Remarks = append(p.Remarks, h.Host+": "+skippedRenewal)
 		}
@@ -230,6 +234,11 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 			case h.Image != request.Digest || !runs || process.OtherImage:
 				p.add(Restart, h.Host, r)
 			}
+		}
+	}
+	for _, m := range f.Machines {
+		if m.State.CommandIsCopy {
+			p.Steps = append(p.Steps, Step{Kind: LinkCommand, Host: m.Host, OnFailure: Warn})
 		}
 	}
 	if len(p.inOrder(setup.Daemon)) > 0 {

@@ -147,6 +147,7 @@ const (
 	SwitchImage         Kind = "switch-image" // and restart, or go back
 	ReplaceKeeper       Kind = "replace-keeper"
 	RestartKeeper       Kind = "restart-keeper"
+	LinkCommand         Kind = "link-command"
 	Uninstall           Kind = "uninstall"
 )
 

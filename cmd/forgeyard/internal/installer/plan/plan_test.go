@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -126,7 +127,12 @@ func TestPlans(t *testing.T) {
 		"a downgrade by two":                {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "0.6.0+x"}), Active: 7}), unchanged, "at most 6"},
 		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 7, Active: 7}), unchanged, "^switch-image b"},
 		"an upgrade of an empty machine":    {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "installed nothing on h"},
-		"a renewal":                         {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
+		"an older program":                  {overwrite, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1; f.Machines = f.Machines[2:] }, "^b runs Forgeyard 0.*newer program"},
+		"a program of the same release":     {apply, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() }, "^trust a"},
+		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 9, Active: 9}), func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
+			"^switch-image b.*warning: b goes back"},
+		"a copied command": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.State.CommandIsCopy = true }, "^link-command h"},
+		"a renewal":        {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
 		"a rotation": {RotateKey, func(f *fleet) { f.Machines = f.Daemons },
 			"add-key, install-keys a, install-keys b, prefer-key, install-keys a, install-keys b, encrypt-secrets$"},
 		"a removal":             {remove(Removal{}), unchanged, "^new-version, record-version .*, leave a daemons, drain a trusted_agents, uninstall a, revoke.*forget a$"},

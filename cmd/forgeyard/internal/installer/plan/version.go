@@ -1,4 +1,4 @@
-// Keeping an outdated copy of the folder from undoing the changes of another copy.
+// This file keeps an outdated copy of the folder, or an outdated program, from undoing newer changes.
 
 package plan
 
@@ -6,8 +6,10 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // ErrOutdated is the refusal of a folder that lacks changes.
@@ -36,6 +38,21 @@ func (f Facts) Outdated() error {
 	// Earlier releases and the commands of forgeyard pki record no version, but they do give their folder to the backup.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
 		return ErrOutdated.Because("the fleet's backup has the folder of another copy, whose changes this one lacks; nothing was changed")
+	}
+	return nil
+}
+
+var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-FLEET-009", Message: "this program is older than the fleet"}
+
+// refuseOlderProgram protects the files that a newer release has installed. This program generates those of its own release, and
+// would delete the others.
+func (f Facts) refuseOlderProgram() error {
+	for _, m := range f.observed() {
+		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
+			return errOlderProgram.Because("%s runs Forgeyard %s, and this program would install the units of %s; nothing was changed",
+				m.Host, features.Release(m.State.Feature), features.Release(fsm.LatestFeature())).
+				Hinted("repeat the command with the newer program, which is /opt/forgeyard/current on %s", m.Host)
+		}
 	}
 	return nil
 }

@@ -5,7 +5,9 @@ if [ -e "$home/current" ]; then
 	*images/*) echo "image $(basename "$(readlink "$home/current")")" ;;
 	*) echo "image $(sha256sum <"$home/current" | cut -d ' ' -f 1)" ;;
 	esac
+	timeout 10 "$home/current" version -o json </dev/null 2>/dev/null | sed -n 's/.*"latest_feature": *\([0-9]*\).*/feature \1/p'
 fi
+[ -L "$root/usr/local/bin/forgeyard" ] || [ ! -f "$root/usr/local/bin/forgeyard" ] || echo command-is-copy
 [ ! -e "$root/var/lib/forgeyard/raft" ] || [ -e "$root/var/lib/forgeyard/first-start.json" ] || echo member
 [ ! -e "$home/owner" ] || echo "owner $(cat "$home/owner")"
 [ ! -e "$home/installed-keys" ] || [ ! -e "$root$(cut -d ' ' -f 2 "$home/installed-keys")" ] || sed 's/^/recorded /' "$home/installed-keys"
