@@ -52,6 +52,7 @@ func TestCommandsInAShellWithTwoFleets(t *testing.T) {
 	require.Contains(t, run("fleet plan typo").err.String(), "it has 127.250.0.2")
 	require.Regexp(t, `(?s)it has 127.250.0.1.*forgeyard fleet add --dir production`, run("fleet apply typo --dir production").err.String())
 	require.Equal(t, shell.ExitUsage, run("fleet remove --all --yes --dir=").code)
+	require.Contains(t, run("init --name staging --daemon 127.250.0.3 --out production").err.String(), "the fleet shop, and not of staging")
 
 	variables = nil
 	require.Contains(t, run("fleet apply typo").err.String(), "forgeyard fleet add\n")

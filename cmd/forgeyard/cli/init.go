@@ -93,6 +93,11 @@ func (a *app) initCommand() *cobra.Command {
 			if err := a.checkInit(&f); err != nil {
 				return err
 			}
+			if c.Flags().Changed("name") {
+				if err := f.CheckName(); err != nil {
+					return err
+				}
+			}
 			if isServer {
 				return a.initServer(c.Context(), f, f.Hosts[0])
 			}

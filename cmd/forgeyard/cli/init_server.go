@@ -37,7 +37,7 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	if err := a.ensureSudo(ctx); err != nil {
 		return err
 	}
-	if err := installer.CheckServer(ctx, name); err != nil {
+	if err := installer.CheckServer(ctx, f.Dir, name); err != nil {
 		return err
 	}
 	written, err := a.writeServer(ctx, f)

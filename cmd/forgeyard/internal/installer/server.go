@@ -20,8 +20,9 @@ var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-
 // serverPorts are those of visitors, the daemon and the API, as ss names them.
 var serverPorts = []string{"tcp 80", "tcp 443", "tcp 7443", "tcp 7480", "udp 7443", "udp 7444"}
 
-// CheckServer refuses a name that does not lead to this machine, and a machine on which the first installation would fail.
-func CheckServer(ctx context.Context, name string) error {
+// CheckServer refuses a name that does not lead to this machine, a name or a folder other than the installed one, and a machine
+// on which the first installation would fail.
+func CheckServer(ctx context.Context, dir, name string) error {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return errServer.Because("systemd does not run on this machine").
 			Hinted("run the command on a Linux server; to try Forgeyard here, use forgeyard dev or forgeyard standalone")
@@ -30,7 +31,11 @@ func CheckServer(ctx context.Context, name string) error {
 		addresses, _ := net.DefaultResolver.LookupHost(ctx, name) // The message covers every failure.
 		return foreignName(name, addresses)
 	}
-	if _, err := os.Stat("/opt/forgeyard/owner"); err == nil { // The ports are Forgeyard's own.
+	owner, _ := os.ReadFile("/opt/forgeyard/owner") // A new machine has none.
+	if err := setup.CheckServerFolder(dir, name, strings.TrimSpace(string(owner))); err != nil {
+		return err
+	}
+	if len(owner) > 0 { // The ports are Forgeyard's own.
 		return nil
 	}
 	sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output() // Without ss, the daemon or the keeper reports a taken port.

@@ -1,0 +1,58 @@
+// This file keeps forgeyard init from adding a machine to a folder that was meant for another name or another fleet.
+
+package setup
+
+import (
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster"
+)
+
+var errOtherFleet = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-007", Message: "the folder or the machine has a fleet already"}
+
+// CheckServerFolder refuses an init --server that would give a folder a second daemon, or a machine a second fleet.
+// owner is what the machine has recorded of HostFiles.Owner, or "" if nothing is installed.
+func CheckServerFolder(dir, name, owner string) error {
+	f := Fleet{Dir: dir}
+	if exists(descriptionFile(dir)) {
+		if err := f.readDescription(); err != nil {
+			return err
+		}
+	}
+	for _, host := range f.Hosts {
+		switch {
+		case owner == "" || f.HostFiles().Owner(host) != owner:
+		case host == name:
+			return nil
+		default:
+			return errOtherFleet.Because("this machine is installed as %s, and not as %s; nothing was changed", host, name).
+				Hinted("repeat the command with --server %s. To give the server another name: forgeyard fleet move %[1]s=%s", host, name)
+		}
+	}
+	if owner != "" {
+		return errOtherFleet.Because("this machine is installed as %s, which is no daemon of the folder %s; nothing was changed", owner, dir).
+			Hinted("give that name with --server, and its folder with --out; if the folder is lost: forgeyard fleet restore RECOVERY-FILE --folder-only")
+	}
+	if f.Hosts != nil && !f.Has(name, Daemon) {
+		return errOtherFleet.Because("%s is the folder of the fleet on %s; nothing was changed", dir, strings.Join(f.Hosts, ", ")).
+			Hinted("for a new fleet, name a new folder with --out. If %s was meant to be this machine: forgeyard fleet move %[1]s=%s", f.Hosts[0], name)
+	}
+	return nil
+}
+
+// CheckName refuses a folder whose cluster has another name than the requested one. The user has probably forgotten --out.
+func (f Init) CheckName() error {
+	existing := Fleet{Dir: f.Dir}
+	if !HasSettings(f.Dir) || !exists(descriptionFile(f.Dir)) {
+		return nil
+	}
+	if err := existing.readDescription(); err != nil {
+		return err
+	}
+	settings, err := Settings(existing)
+	if err == nil && settings.Cluster.Name != f.Name {
+		return errOtherFleet.Because("%s is the folder of the fleet %s, and not of %s; nothing was changed", f.Dir, settings.Cluster.Name, f.Name).
+			Hinted("for a second fleet, name a new folder with --out; to add machines to this one, leave out --name")
+	}
+	return err
+}
