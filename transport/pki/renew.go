@@ -72,6 +72,7 @@ func KeyFileOf(certFile string) string {
 // Renew replaces a certificate and its key by new ones for the same holder, and
 // brings the ca.crt beside them up to date. dir is the authority's directory. The
 // old certificate may have expired, but one of dir's authorities must have signed it.
+// If that authority was retired since, dir must have the copy that Record has made.
 func Renew(dir, certFile string, v Validity) (*Issued, error) {
 	old, err := ReadCertificate(certFile)
 	if err != nil {
@@ -104,12 +105,22 @@ func Renew(dir, certFile string, v Validity) (*Issued, error) {
 	return issued, replaceFiles(append(files, replacement{KeyFileOf(certFile), issued.KeyPEM}, replacement{certFile, issued.CertPEM})...)
 }
 
+// Trusts reports whether one of the authorities in ca.crt has signed a certificate. It does not check the certificate's dates.
+func (a *Authority) Trusts(cert *x509.Certificate) bool {
+	return slices.ContainsFunc(a.bundle, func(ca *x509.Certificate) bool { return cert.CheckSignatureFrom(ca) == nil })
+}
+
+func isRecorded(dir string, cert *x509.Certificate) bool {
+	subject, err := SubjectOf(cert)
+	return err == nil && slices.ContainsFunc(IssuedTo(dir, subject.Kind, subject.ID), cert.Equal)
+}
+
 func reissue(dir string, old *x509.Certificate, v Validity) (*Issued, []byte, error) {
 	ca, err := LoadAuthority(dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	if !slices.ContainsFunc(ca.bundle, func(c *x509.Certificate) bool { return old.CheckSignatureFrom(c) == nil }) {
+	if !ca.Trusts(old) && !isRecorded(dir, old) {
 		return nil, nil, ErrAuthority.Because("no authority in %s signed this certificate; issue a new one instead", dir)
 	}
 	subject, err := SubjectOf(old)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -60,4 +61,15 @@ func TestCommandsInAShellWithTwoFleets(t *testing.T) {
 	refuses("fleet remove --all --yes", "env stop shop/production --yes", "token revoke ci", "cluster activate --yes", "gc run")
 	named := fleet{}.serve(t)
 	require.Contains(t, run("token revoke ci --endpoint "+named).err.String(), "no such path", "the named daemon has answered")
+}
+
+func TestCertificatesOfAnotherFleetAreRefused(t *testing.T) {
+	t.Chdir(t.TempDir())
+	other := []string{fleet{"GET /v1/cluster/status": map[string]string{"cluster_id": cluster.NewClusterID().String()}}.serve(t)}
+	for _, line := range []string{"pki init", "pki issue admin lost", "pki rotate start"} {
+		require.Zero(t, invoke(t, other, nil, strings.Fields(line)...).code, line)
+	}
+	for _, line := range []string{"pki revoke admin lost --yes", "pki revoke pki/lost/admin.crt --yes", "pki rotate switch", "pki rotate finish --yes"} {
+		require.Contains(t, invoke(t, other, nil, strings.Fields(line)...).err.String(), "but this command calls cluster", line)
+	}
 }

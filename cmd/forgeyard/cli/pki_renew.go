@@ -135,11 +135,13 @@ func (a *app) pkiExtendCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			a.WorkOn(folderOfAuthority(dir))
 			return a.Print(shell.Result{Doc: extension{shell.APIVersion, "Extension", files, v.NotAfter}, Names: files, Draw: func(p *shell.Painter) {
 				for _, file := range files {
 					p.Line("extended until %s: %s", v.NotAfter.Format(time.DateOnly), file)
 				}
-				p.Prose("next: renew every certificate with forgeyard fleet renew or forgeyard pki renew, and give these files to CI jobs and other clients")
+				p.Prose("next: renew every certificate with %s or forgeyard pki renew, and give these files to CI jobs and other clients",
+					a.Advice("forgeyard fleet renew"))
 			}})
 		},
 	}
@@ -187,9 +189,14 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 		Example: "  forgeyard pki revoke pki/agent-7/agent.crt --yes\n  forgeyard pki revoke admin oncall --reason \"laptop lost\"",
 		PreRun:  a.StepUp,
 		RunE: func(c *cobra.Command, given []string) (err error) {
-			named, err := shell.UntilInterrupted(c.Context(), func() (admin.RevokeRequest, error) { return toRevoke(dir, serial, given) })
+			named, err := shell.UntilInterrupted(c.Context(), func() (revocation, error) { return toRevoke(dir, serial, given) })
 			if err != nil {
 				return err
+			}
+			if !named.cluster.IsZero() {
+				if err := a.checkCluster(c.Context(), named.cluster); err != nil {
+					return err
+				}
 			}
 			req.Holder, req.Certificates = named.Holder, named.Certificates
 			var doc admin.Revoked
@@ -244,8 +251,14 @@ func revokedResult(doc admin.Revoked, holder string) shell.Result {
 	}}
 }
 
+// revocation is a request with the cluster of its certificates, which is unknown for a serial number.
+type revocation struct {
+	admin.RevokeRequest
+	cluster fsm.ClusterID
+}
+
 // toRevoke finds the certificates that the command line names.
-func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err error) {
+func toRevoke(dir, serial string, given []string) (req revocation, err error) {
 	const hint = "name a certificate's file, a holder such as: agent agent-7, or --serial"
 	var certs []*x509.Certificate
 	switch {
@@ -257,7 +270,8 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 			return req, shell.Usagef(hint, "--serial: %s", err.Error())
 		}
 		expires := fsm.UnixMilli(time.Now().Add(pki.AuthorityLifetime).UnixMilli()) // no certificate lives longer
-		return admin.RevokeRequest{Holder: "an unnamed holder", Certificates: []fsm.Revocation{{ID: id, Expires: expires}}}, nil
+		req.Holder, req.Certificates = "an unnamed holder", []fsm.Revocation{{ID: id, Expires: expires}}
+		return req, nil
 	case len(given) == 2:
 		if _, err := os.Stat(dir); err != nil {
 			return req, shell.Usagef("name the authority's directory with --dir", "%s", err.Error())
@@ -277,7 +291,8 @@ func toRevoke(dir, serial string, given []string) (req admin.RevokeRequest, err 
 		}
 		certs = append(certs, cert)
 	}
-	req.Holder = holderOf(certs[0])
+	subject, _ := pki.SubjectOf(certs[0]) // Both cases have checked it.
+	req.Holder, req.cluster = holderOf(certs[0]), subject.Cluster
 	for _, c := range certs {
 		req.Certificates = append(req.Certificates, fsm.Revocation{ID: pki.SerialOf(c), Expires: fsm.UnixMilli(c.NotAfter.UnixMilli())})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -107,7 +108,11 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 			}
 			return a.printRotation(admin.Rotated{APIVersion: shell.APIVersion, Kind: "Rotation", Rotation: rotationOf(r)},
 				"ca.crt now holds the old authority %s and the new one %s",
-				"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent, host and admin, then: forgeyard pki rotate switch --dir "+dir)
+				dir, nextSteps{
+					byHand:       "copy " + filepath.Join(dir, pki.CAFile) + " to every node, agent, host and admin, and then run:",
+					fleetCommand: "forgeyard fleet apply", step: "switch",
+					outside: "give the new ca.crt to CI jobs and other clients now, or they will not trust the renewed daemons",
+				})
 		},
 	}
 	sign := &cobra.Command{
@@ -121,7 +126,7 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 	for _, step := range []*cobra.Command{sign, finish} {
 		step.Flags().BoolVar(&dry, "dry-run", false, "check the fleet and change nothing")
 	}
-	finish.Flags().BoolVar(&force, "force", false, "cut off connected agents and hosts that still use the old authority")
+	finish.Flags().BoolVar(&force, "force", false, "cut off the agents and hosts that are absent or still use the old authority")
 	finish.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	c.AddCommand(start, sign, finish)
 	return c
@@ -131,40 +136,89 @@ func rotationOf(r *pki.Rotation) fsm.Rotation {
 	return fsm.Rotation{From: pki.AuthorityID(r.From), To: pki.AuthorityID(r.To)}
 }
 
-func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
+// loadRotation reads the rotation in progress, and checks that the command calls its fleet.
+func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, error) {
+	a.WorkOn(folderOfAuthority(dir))
 	r, err := shell.UntilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	if err != nil {
+		return nil, err
+	}
+	ca, err := pki.LoadAuthority(dir)
+	if err != nil {
+		return nil, err
+	}
+	return r, a.checkCluster(ctx, ca.Cluster())
+}
+
+// nextSteps says what follows a step of a rotation.
+type nextSteps struct {
+	byHand       string // what to do for a fleet that was set up by hand
+	fleetCommand string // what does the same for a fleet of forgeyard init
+	outside      string // what that command leaves to do
+	step         string // the next step of the rotation, if there is one
+}
+
+func (a *app) drawNextSteps(p *shell.Painter, dir string, next nextSteps) {
+	var commands []string
+	if folder := folderOfAuthority(dir); folder == "" {
+		p.Prose("next: %s", next.byHand)
+	} else {
+		a.WorkOn(folder)
+		p.Prose("Outside the fleet's folder, %s.", next.outside)
+		p.Line("next:")
+		commands = []string{a.Advice(next.fleetCommand), a.LoadVariables(folder)}
+	}
+	if next.step != "" {
+		commands = append(commands, "forgeyard pki rotate "+next.step+" --dir "+render.Path(dir))
+	}
+	for _, command := range commands {
+		if command != "" {
+			p.Line("  %s", command)
+		}
+	}
+}
+
+func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
+	r, err := a.loadRotation(ctx, dir)
 	if err != nil {
 		return err
 	}
-	doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, admin.RotateRequest{Rotation: rotationOf(r), DryRun: dry})
+	req := admin.RotateRequest{Rotation: rotationOf(r)}
+	doc, err := a.checkRotation(ctx, dir, req)
 	if err != nil {
 		return err
 	}
 	if !dry {
+		if doc, err = shell.Call1(ctx, a.App, (*client.Client).Rotate, req); err != nil {
+			return err
+		}
 		if err := r.Switch(); err != nil {
 			return err
 		}
 	}
 	return a.printRotation(doc, "authority %s no longer signs; every member trusts %s, which does",
-		"forgeyard pki renew every node, agent, host and admin certificate, then: forgeyard pki rotate finish --dir "+dir)
+		dir, nextSteps{
+			byHand:       "renew every node, agent, host and admin certificate with forgeyard pki renew, and then run:",
+			fleetCommand: "forgeyard fleet renew", step: "finish",
+			outside: "renew the certificates that you have issued yourself, such as a colleague's, with forgeyard pki renew",
+		})
 }
 
 func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bool) error {
-	r, err := shell.UntilInterrupted(ctx, func() (*pki.Rotation, error) { return pki.LoadRotation(dir) })
+	r, err := a.loadRotation(ctx, dir)
 	if err != nil {
 		return err
 	}
 	if !r.Switched {
-		return &shell.Refusal{Message: "the new authority does not sign yet", Hint: "first run: forgeyard pki rotate switch"}
+		return &shell.Refusal{Message: "the new authority does not sign yet", Hint: "first run: forgeyard pki rotate switch --dir " + render.Path(dir)}
 	}
-	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force, DryRun: true}
-	doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, req)
+	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force}
+	doc, err := a.checkRotation(ctx, dir, req)
 	if err != nil {
 		return err
 	}
-	req.DryRun = dry
 	if !dry {
-		danger := "every certificate of the old authority stops working, also those of admins and of agents and hosts that are not connected"
+		danger := "every certificate of the old authority in " + dir + " stops working, also those of admins and of agents that are not connected"
 		if err := a.Confirm(ctx, yes, danger, "Go on?"); err != nil {
 			return err
 		}
@@ -175,18 +229,21 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 			return err
 		}
 	}
-	return a.printRotation(doc, "authority %s is retired; only %s is accepted",
-		"copy "+filepath.Join(dir, pki.CAFile)+" to every node, agent, host and admin once more, so that clients drop the old authority too")
+	return a.printRotation(doc, "authority %s is retired; only %s is accepted", dir, nextSteps{
+		byHand:       "copy " + filepath.Join(dir, pki.CAFile) + " to every node, agent, host and admin once more, so that clients drop the old authority too",
+		fleetCommand: "forgeyard fleet apply",
+		outside:      "give ca.crt to CI jobs and other clients once more, so that they drop the old authority too",
+	})
 }
 
 // printRotation shows one step; done takes the old and the new authority.
-func (a *app) printRotation(doc admin.Rotated, done, next string) error {
+func (a *app) printRotation(doc admin.Rotated, done, dir string, next nextSteps) error {
 	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {
 			p.Line("dry run: the fleet is ready for this step")
 			return
 		}
 		p.Line(done, shortAuthority(doc.Rotation.From), shortAuthority(doc.Rotation.To))
-		p.Prose("next: %s", next)
+		a.drawNextSteps(p, dir, next)
 	}})
 }

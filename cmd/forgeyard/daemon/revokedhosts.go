@@ -1,5 +1,5 @@
-// This file produces the warning of `forgeyard doctor` about hosts that were removed from the fleet and still try to
-// connect.
+// This file produces the warning of `forgeyard doctor` about hosts that were removed from the fleet or have missed a
+// rotation, and still try to connect.
 
 package daemon
 
@@ -42,8 +42,10 @@ func (r *revokedHosts) findings() (found []health.Finding) {
 	for _, host := range slices.Sorted(maps.Keys(r.refusedAt)) {
 		found = append(found, health.Finding{
 			Code: codeRevokedHost, Severity: health.SeverityWarning, Subject: "host/" + host,
-			Summary: "the removed host " + host + " may still run services", Evidence: host + " tries to connect with a revoked certificate",
-			Fix: "switch the host off, or run there: systemctl disable --now forgeyard-host forgeyard-keeper",
+			Summary:  "the host " + host + " is locked out, and may still run services",
+			Evidence: host + " tries to connect with a certificate that was revoked, or whose authority was retired",
+			Fix: "if it has missed a rotation, its data is intact, so run: forgeyard fleet renew; " +
+				"if it was removed, switch it off, or run there: systemctl disable --now forgeyard-host forgeyard-keeper",
 		})
 	}
 	return found

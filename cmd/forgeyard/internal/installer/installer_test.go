@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // withFleet installs a fleet in virtual time.
@@ -290,5 +291,27 @@ func TestInterruptedRestartNamesTheAgentThatStaysDrained(t *testing.T) {
 		require.ErrorIs(t, units{in}.restart(ctx, "a", setup.Agent), context.Canceled)
 		require.Equal(t, []string{"drain a"}, w.changes)
 		require.Contains(t, notes, "a: the agent may still be drained; to let it take jobs again: forgeyard agents undrain a")
+	})
+}
+
+func TestMachineThatHasMissedARotationGetsANewCertificate(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		for name, command := range map[string]func(Installer) error{
+			"renew": func(in Installer) error { return in.Renew(t.Context(), []string{"h"}, false) },
+			"apply": func(in Installer) error { return in.Apply(t.Context(), []string{"h"}) },
+		} {
+			rotation, err := pki.StartRotation(filepath.Join(dir, "pki"), pki.Validity{})
+			require.NoError(t, err)
+			require.NoError(t, errors.Join(rotation.Switch(), rotation.Finish()))
+			in := w.open(dir)
+			require.NoError(t, command(in), name)
+			file := in.Folder.Certificates().File("h", setup.DeployHost)
+			cert, err := pki.ReadCertificate(file)
+			require.NoError(t, err)
+			require.NoError(t, cert.CheckSignatureFrom(rotation.To), name)
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			require.Equal(t, setup.Digest(text), w.machines["h"].Files["/etc/forgeyard-host/host.crt"], name)
+		}
 	})
 }

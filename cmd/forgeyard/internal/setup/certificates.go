@@ -41,6 +41,7 @@ type Certificate struct {
 	Path     string // on the machine; "" for the admin's certificate
 	Expires  time.Time
 	Due      bool // it is past half of its life, and a new one would last longer
+	Retired  bool // a rotation has retired its authority, so it is also due
 	validity pki.Validity
 }
 
@@ -77,7 +78,7 @@ func (certs Certificates) Of(host string) (all []Certificate, err error) {
 		}
 		if name == "api.crt" {
 			if cert, ca, ours := certs.readAPICertificate(path); ours {
-				all = append(all, Certificate{path, file.Path, cert.NotAfter, isDue(cert, ca.NotAfter, time.Now()), certs.validity(host, apiDays)})
+				all = append(all, Certificate{path, file.Path, cert.NotAfter, isDue(cert, ca.NotAfter, time.Now()), false, certs.validity(host, apiDays)})
 			}
 			continue
 		}
@@ -113,7 +114,8 @@ func (certs Certificates) read(file string, next pki.Validity) (Certificate, err
 	if err != nil {
 		return Certificate{}, err
 	}
-	return Certificate{File: file, Expires: cert.NotAfter, Due: isDue(cert, ca.Expires(), time.Now()), validity: next}, nil
+	retired := !ca.Trusts(cert)
+	return Certificate{File: file, Expires: cert.NotAfter, Due: retired || isDue(cert, ca.Expires(), time.Now()), Retired: retired, validity: next}, nil
 }
 
 // Renew replaces certificates in the folder by new ones for the same holders.

@@ -132,7 +132,10 @@ func TestPlans(t *testing.T) {
 		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 9, Active: 9}), func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
 			"^switch-image b.*warning: b goes back"},
 		"a copied command": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.State.CommandIsCopy = true }, "^link-command h"},
-		"a renewal":        {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
+		"a machine that has missed a rotation": {apply, func(f *fleet) {
+			f.h.Certificates[0].Due, f.h.Certificates[0].Retired, f.h.Files[3].Content = true, true, []byte("new")
+		}, "renew-certificates h, install-certificates h"},
+		"a renewal": {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
 		"a rotation": {RotateKey, func(f *fleet) { f.Machines = f.Daemons },
 			"add-key, install-keys a, install-keys b, prefer-key, install-keys a, install-keys b, encrypt-secrets$"},
 		"a removal":             {remove(Removal{}), unchanged, "^new-version, record-version .*, leave a daemons, drain a trusted_agents, uninstall a, revoke.*forget a$"},

@@ -36,7 +36,7 @@ func (h *HostPlan) planRenewals() {
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
-		case otherAuthority && c.Due:
+		case otherAuthority && c.Due && !c.Retired: // With a retired certificate, it is the machine that has missed a rotation.
 			h.Notes = append(h.Notes, skippedRenewal)
 			return
 		case c.Due:

@@ -1,0 +1,139 @@
+// This file has the checks of the pki commands that change a running fleet.
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// reloadWait is how long the machines get to load the files that a fleet command has just installed, and to connect again.
+const reloadWait = 15 * time.Second
+
+// folderOfAuthority returns the fleet's folder that contains an authority's directory, or "" if that stands alone.
+func folderOfAuthority(dir string) string {
+	if folder := filepath.Join(dir, ".."); shell.IsFolder(folder) && setup.HasSettings(folder) {
+		return folder
+	}
+	return ""
+}
+
+// checkCluster refuses to send the certificates of one fleet to another, which would accept a revocation that has no effect.
+func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
+	status, err := shell.Call(ctx, a.App, (*client.Client).ClusterStatus)
+	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
+		return fleetchoice.ErrAmbiguous.Because("the files belong to cluster %s, but this command calls cluster %s at %s; nothing was changed",
+			want, status.ClusterID, strings.Join(a.EndpointNames(), ", ")).
+			Hinted("load the file env of the right fleet's folder, or give --endpoint")
+	}
+	return err
+}
+
+// unconfirmed lists the known hosts and agents that are not connected with a certificate of the new authority. The daemons' own
+// check sees only those that are connected.
+func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hosts, agents []string, err error) {
+	certificates, err := shell.Call(ctx, a.App, (*client.Client).Certificates)
+	if err != nil {
+		return nil, nil, err
+	}
+	var renewed []string
+	for _, node := range certificates.Nodes {
+		for _, peer := range node.Agents {
+			if peer.Host && peer.Issuer == authority {
+				renewed = append(renewed, peer.Name)
+			}
+		}
+	}
+	hostList, err := shell.Call(ctx, a.App, (*client.Client).Hosts)
+	if err != nil && !lacksFeature(err) {
+		return nil, nil, err
+	}
+	for _, host := range hostList.Hosts {
+		if host.LastSeen != nil && !slices.Contains(renewed, host.Name) {
+			hosts = append(hosts, host.Name)
+		}
+	}
+	agentList, err := shell.Call(ctx, a.App, (*client.Client).Agents)
+	for _, agent := range agentList.Agents {
+		if agent.State == runner.AgentAway {
+			agents = append(agents, agent.ID)
+		}
+	}
+	return hosts, agents, err
+}
+
+// lacksFeature reports whether the fleet is too old for a request.
+func lacksFeature(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && (refusal.Status == http.StatusNotFound || refusal.Problem.Code == cluster.ErrFeature.Code)
+}
+
+// checkHosts refuses to retire an authority that a host may still need, because that host would stop its services with volumes.
+// An agent loses no data, and may be gone for good, so it is only named.
+func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
+	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
+	switch {
+	case err != nil && req.Force:
+		a.Note("warning: it is unknown which hosts and agents are cut off: %v", err)
+	case err != nil:
+		return err
+	case hosts != nil && !req.Force:
+		return admin.ErrRotation.Because("the fleet is not ready: these hosts have not connected with a new certificate, "+
+			"and would stop their services that have volumes: %s", strings.Join(hosts, ", ")).
+			Hinted("switch them on, and renew their certificates with forgeyard pki renew; --force cuts them off")
+	}
+	a.NoteNames("warning: these are cut off unless they have a new certificate: %s", slices.Concat(hosts, agents))
+	return nil
+}
+
+// checkRotation makes a dry run of a step. In a fleet of forgeyard init, it waits for a moment, and advises that fleet's commands.
+func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateRequest) (admin.Rotated, error) {
+	req.DryRun = true
+	for deadline := time.Now().Add(reloadWait); ; {
+		doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, req)
+		if err == nil && req.Retire != 0 {
+			err = a.checkHosts(ctx, req)
+		}
+		if err == nil || folderOfAuthority(dir) == "" {
+			return doc, err
+		}
+		_, problem := shell.Explain(err)
+		if problem.Code != admin.ErrRotation.Code {
+			return doc, err
+		}
+		if time.Now().After(deadline) {
+			return doc, a.adviseFleetCommand(ctx, problem, req)
+		}
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return doc, err
+		}
+	}
+}
+
+// adviseFleetCommand replaces the advice of a refused step, which is written for a fleet that was set up by hand.
+func (a *app) adviseFleetCommand(ctx context.Context, problem access.Problem, req admin.RotateRequest) error {
+	refusal := admin.ErrRotation.Because("%s", problem.Message)
+	if req.Retire == 0 {
+		return refusal.Hinted("switch every machine on, and repeat this command after: forgeyard fleet apply")
+	}
+	if list, err := shell.Call(ctx, a.App, (*client.Client).Certificates); err == nil && len(list.Revoked) >= fsm.MaxRevoked {
+		return refusal.Hinted("%s", problem.Hint) // A renewal does not help against a full list of revocations.
+	}
+	return refusal.Hinted("switch every machine on, and repeat this command after: forgeyard fleet renew")
+}
