@@ -35,11 +35,16 @@ func (p *diskProbe) run(r *replica) {
 	defer tick.Stop()
 	for !r.life.closed() {
 		var result vitals.Probe
-		if len(r.view().Members) > 1 {
-			began := r.cfg.Now()
+		began, alone := r.cfg.Now(), len(r.view().Members) <= 1
+		if !alone {
 			p.running.start(began)
 			result.Err = r.cfg.ProbeDisk()
 			result.Took = max(time.Nanosecond, r.cfg.Now().Sub(began)) // 0 would mean that nothing was measured.
+		}
+		lost := r.store.LostFile()
+		r.lostFile.Store(&lost)
+		if !alone { // The only member keeps working, because no other could take over.
+			result.LostFile = lost
 		}
 		p.last.Store(&result)
 		p.running.stop()

@@ -88,6 +88,15 @@ func (n *Node) start(store *storage.Store) error {
 	return nil
 }
 
+// LostFile returns the path of a file of the store that was deleted or replaced while the node ran, or "". The node could not
+// start again without it. The files are checked every few seconds if Config.ProbeDisk is set.
+func (n *Node) LostFile() string {
+	if path := n.replica.lostFile.Load(); path != nil {
+		return *path
+	}
+	return ""
+}
+
 // Close implements [cluster.Backend]. If the disk hangs, it returns ErrStoreStalled after a timeout, and the files are
 // closed in the background once the disk recovers.
 func (n *Node) Close() error {

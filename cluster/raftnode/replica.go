@@ -28,6 +28,8 @@ type replica struct {
 	published chan struct{}
 	// snapshotFailures counts the snapshots that were begun and not completed.
 	snapshotFailures atomic.Uint64
+	// lostFile is the result of store.LostFile at the last probe of the disk.
+	lostFile atomic.Pointer[string]
 }
 
 // newReplica returns the replica of an opened store. It calls applied, on the library's apply goroutine, whenever every

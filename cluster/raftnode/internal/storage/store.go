@@ -77,6 +77,7 @@ type Store struct {
 	Snapshots *Snapshots
 	High      *HighWater
 	Found     contents
+	needed    []neededFile
 }
 
 func (s *Store) Close() error { return errors.Join(s.Bolt.Close(), s.Log.tail.close()) }
@@ -147,7 +148,7 @@ func Open(cfg Options) (*Store, error) {
 			return nil, cluster.ErrStoreFailed.Wrap(err, "write the marks in %s", cfg.IdentityDir)
 		}
 	}
-	return openForWriting(cfg, path, &Store{Snapshots: snapshots, High: high, Found: found})
+	return openForWriting(cfg, path, &Store{Snapshots: snapshots, High: high, Found: found, needed: neededFiles(cfg)})
 }
 
 // writeIdentity writes the files outside the Raft directory, the marker last.

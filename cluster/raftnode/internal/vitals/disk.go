@@ -15,6 +15,8 @@ const probeLimit = 4 * time.Second
 type Probe struct {
 	Took time.Duration
 	Err  error
+	// LostFile is a file of the store that was deleted or replaced, or "".
+	LostFile string
 }
 
 // DiskState classifies a disk by its probes.
@@ -25,6 +27,7 @@ const (
 	DiskHealthy DiskState = iota
 	DiskHung
 	DiskFailed
+	DiskLostFile
 )
 
 // DiskHealth is the state of a disk. The zero value is healthy.
@@ -32,6 +35,8 @@ type DiskHealth struct {
 	State DiskState
 	// Cause is the error of the last probe. It is set only for DiskFailed.
 	Cause error
+	// File is set only for DiskLostFile.
+	File string
 }
 
 // Faulty reports whether the daemon could not store a vote now.
@@ -43,6 +48,8 @@ func (h DiskHealth) Next(last Probe, running time.Duration) DiskHealth {
 	switch {
 	case running > probeLimit, h.Faulty() && last.Took > probeLimit:
 		return DiskHealth{State: DiskHung}
+	case last.LostFile != "":
+		return DiskHealth{State: DiskLostFile, File: last.LostFile}
 	case last.Err != nil:
 		return DiskHealth{State: DiskFailed, Cause: last.Err}
 	}
@@ -54,6 +61,8 @@ func (h DiskHealth) Describe() string {
 	switch h.State {
 	case DiskHung:
 		return "a write to its disk has not finished within " + probeLimit.String()
+	case DiskLostFile:
+		return h.File + " was deleted or replaced"
 	case DiskFailed:
 		cause := h.Cause
 		if path, ok := errors.AsType[*fs.PathError](cause); ok {

@@ -85,6 +85,8 @@ var coverage = map[string]struct {
 	"FY-CHECK-070":   {note, "", "", advice},
 	"FY-CHECK-071":   {warning, model.FleetWarning, otherFinding, ""},
 	"FY-CHECK-072":   {warning, "", "", advice},
+	"FY-CHECK-073":   {failure, model.FleetFailing, otherFinding, ""},
+	"FY-CHECK-074":   {warning, "", "", advice},
 	"FY-AUTH-012":    {warning, model.FleetWarning, otherFinding, ""},
 	"FY-DB-030":      {failure, model.FleetFailing, "DatabaseRefused", ""},
 	"FY-DOMAIN-020":  {failure, model.ServiceFailing, "DomainFailing", ""},

@@ -212,6 +212,9 @@ func TestRebootRefusesOrAsksIfSomethingWouldStop(t *testing.T) {
 		w.machines["c"].power = power{reboots: 1, staysDown: true}
 		w.refuses(dir, "a cannot be rebooted now: the quorum needs 2", reboot)
 		w.machines["c"].power = power{}
+		w.machines["c"].LostLog = true
+		w.refuses(dir, "the daemon on c could not start again", reboot)
+		w.machines["c"].LostLog = false
 		owner := w.machines["h"].Owner
 		w.machines["h"].Owner = "h of another fleet"
 		w.refuses(dir, "installed already", reboot)

@@ -67,6 +67,7 @@ type State struct {
 	Owner    string        // see setup.HostFiles.Owner; the first releases recorded none
 	Platform string        // such as linux/amd64
 	Member   bool          // its daemon has joined, and has its data
+	LostLog  bool          // its daemon has run, and its Raft log has been deleted since
 	Node     string        // the id in its daemon's certificate
 	Version  setup.Version // of the folder that was last applied
 
@@ -142,6 +143,8 @@ func parseState(out []byte) State {
 			s.Feature = fsm.FeatureVersion(feature)
 		case "command-is-copy":
 			s.CommandIsCopy = true
+		case "lost-log":
+			s.LostLog = true
 		case "member":
 			s.Member = true
 		case "file":

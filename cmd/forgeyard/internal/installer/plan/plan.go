@@ -215,7 +215,11 @@ func (p Plan) Host(host string) HostPlan {
 	return HostPlan{Host: host}
 }
 
+// add appends a step. It refuses the plan if the step would stop a daemon that cannot start again.
 func (p *Plan) add(kind Kind, host string, r setup.Role) {
+	if r == setup.Daemon && (kind == Restart || kind == SwitchImage) {
+		p.refuse(p.Host(host).machine.checkRestart())
+	}
 	p.Steps = append(p.Steps, Step{Kind: kind, Host: host, Role: r})
 }
 

@@ -135,7 +135,9 @@ func TestPlans(t *testing.T) {
 		"a machine that has missed a rotation": {apply, func(f *fleet) {
 			f.h.Certificates[0].Due, f.h.Certificates[0].Retired, f.h.Files[3].Content = true, true, []byte("new")
 		}, "renew-certificates h, install-certificates h"},
-		"a renewal": {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
+		"a restart without a Raft log":  {apply, func(f *fleet) { f.b.State.LostLog = true; f.b.changeInFolder() }, "^the daemon on b could not start again"},
+		"an upgrade without a Raft log": {upgrade(UpgradeRequest{}), func(f *fleet) { f.b.State.LostLog = true }, "^the daemon on b could not start again"},
+		"a renewal":                     {func(f Facts) Plan { return Renew(f, true) }, func(f *fleet) { f.h.wipe() }, "install-certificates b, renew-certificates h$"},
 		"a rotation": {RotateKey, func(f *fleet) { f.Machines = f.Daemons },
 			"add-key, install-keys a, install-keys b, prefer-key, install-keys a, install-keys b, encrypt-secrets$"},
 		"a removal":             {remove(Removal{}), unchanged, "^new-version, record-version .*, leave a daemons, drain a trusted_agents, uninstall a, revoke.*forget a$"},

@@ -31,10 +31,22 @@ func CheckReboots(machines []Machine) error {
 		if cause, advice := m.obstacle(); cause != "" {
 			return ErrBlocked.Because("no machine was rebooted: %s: %s. %s", m.Host, cause, advice)
 		}
+		if err := m.checkRestart(); err != nil {
+			return err
+		}
 		if !m.isOurs() {
 			return ErrBlocked.Because("this folder has installed nothing on %s; no machine was rebooted", m.Host).
 				Hinted("install it first with forgeyard fleet apply, or name the other machines")
 		}
+	}
+	return nil
+}
+
+// checkRestart refuses to stop a daemon whose state exists only in its memory.
+func (m Machine) checkRestart() error {
+	if m.State.LostLog && m.State.Runs(setup.DaemonUnit) {
+		return ErrBlocked.Because("the daemon on %s could not start again, because its raft.db was deleted; no machine was changed", m.Host).
+			Hinted("leave it running, and see: forgeyard explain FY-CHECK-073")
 	}
 	return nil
 }
