@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,7 +31,7 @@ type fleetApp struct {
 	jobWait       time.Duration
 	overwrite     bool
 	useThisFolder bool
-	allowAbsent   bool
+	absent        uint     // absent is how many machines may be left out without a failure.
 	leftOut       []string // leftOut lists the machines that the command has skipped, because they are off.
 }
 
@@ -60,11 +61,11 @@ func (a *app) fleetCommand() *cobra.Command {
 	c.PersistentFlags().BoolVar(&f.useThisFolder, useThisFolderFlag, false,
 		"go on although another copy of the folder has changed the fleet, and undo its changes")
 	for _, leavesOut := range []*cobra.Command{f.applyCommand(), f.addCommand(), f.moveCommand(), f.renewCommand()} {
-		c.AddCommand(f.allowAbsentFlag(leavesOut))
+		c.AddCommand(f.absentFlag(leavesOut))
 	}
 	c.AddCommand(f.upgradeCommand(), f.removeCommand())
 	a.backUpFolderAfter(c, "dir", ".")
-	c.AddCommand(f.planCommand(), f.allowAbsentFlag(f.rebootCommand()), f.backupCommand(), f.restoreCommand())
+	c.AddCommand(f.planCommand(), f.absentFlag(f.rebootCommand()), f.backupCommand(), f.restoreCommand())
 	return c
 }
 
@@ -116,15 +117,15 @@ var errLeftOut = &access.Fault{Code: "FY-FLEET-008"}
 
 // checkLeftOut fails a command that has left out a machine, unless the user accepts that.
 func (f *fleetApp) checkLeftOut() error {
-	if f.leftOut == nil || f.allowAbsent {
+	if uint(len(f.leftOut)) <= f.absent {
 		return nil
 	}
 	return errLeftOut.Because("the command has not reached %s; it has finished on all other machines", strings.Join(f.leftOut, ", ")).
 		Hinted("switch each of them on, and run the command in its warning above")
 }
 
-func (f *fleetApp) allowAbsentFlag(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.allowAbsent, "allow-absent", false, "exit with 0 although a machine is off and was left out")
+func (f *fleetApp) absentFlag(c *cobra.Command) *cobra.Command {
+	c.Flags().UintVar(&f.absent, "absent", 0, "succeed although this `number` of machines are off and were left out")
 	return c
 }
 
@@ -307,7 +308,9 @@ func (f *fleetApp) addCommand() *cobra.Command {
 				return shell.Usagef("for example --label env=production", "%s", err.Error())
 			}
 			// Only a new daemon concerns the other machines. A new host is often the replacement of one that is off.
-			f.allowAbsent = f.allowAbsent || more.Hosts == nil
+			if more.Hosts == nil && !c.Flags().Changed("absent") {
+				f.absent = math.MaxUint
+			}
 			return f.apply(c.Context(), nil, more, labels)
 		},
 	}

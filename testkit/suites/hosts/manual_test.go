@@ -185,7 +185,7 @@ func replace(l *lab) {
 	l.boot(14)
 	l.root(14, "useradd --system --user-group forgeyard") // with another id than the store's owner
 	l.refuses("forgeyard fleet apply 10.0.0.13", "10.0.0.13")
-	l.await(`forgeyard fleet apply --allow-absent >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`) // once the daemons have lost it too
+	l.await(`forgeyard fleet apply --absent 1 >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`) // once the daemons have lost it too
 	l.run(l.manual("operations", "Replace a node", "sh"))
 	l.await(healthy)
 	_, image := l.process(14, daemonUnit)

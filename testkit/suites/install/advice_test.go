@@ -77,7 +77,7 @@ func TestAdviceOfARotationKeepsAnAbsentHome(t *testing.T) {
 	switchOff()
 	s.refuses(admin+s.nextCommands(switched), "FY-FLEET-008")
 	s.refuses(admin+"forgeyard fleet apply", "FY-FLEET-008")
-	s.run(admin + "forgeyard fleet apply --allow-absent")
+	s.run(admin + "forgeyard fleet apply --absent 1")
 	const finish = admin + "forgeyard pki rotate finish --yes" + authority
 	refusal := s.fails(finish)
 	require.Contains(t, refusal, "would stop their services that have volumes: "+s.subnet+"31")
@@ -89,7 +89,7 @@ func TestAdviceOfARotationKeepsAnAbsentHome(t *testing.T) {
 	t.Log("a host that --force has cut off comes back by doctor's advice")
 	s.run(s.nextCommands(s.run("forgeyard pki rotate start" + authority)))
 	switchOff()
-	s.run(admin + "forgeyard fleet renew --allow-absent; " + finish + " --force")
+	s.run(admin + "forgeyard fleet renew --absent 1; " + finish + " --force")
 	switchOn()
 	s.await(admin + "forgeyard cluster doctor | tee report | grep FY-SVC-055 && ! " + hasRows)
 	s.run(admin + s.advised(s.run("cat report"), `so run:\s+([a-z ]+)`))
