@@ -63,6 +63,28 @@ func TestCommandsInAShellWithTwoFleets(t *testing.T) {
 	require.Contains(t, run("token revoke ci --endpoint "+named).err.String(), "no such path", "the named daemon has answered")
 }
 
+func TestVariablesFromBeforeAMoveStillNameTheFolder(t *testing.T) {
+	dir := t.TempDir()
+	variables := writeFleet(t, dir, "127.250.0.1")
+	folder, err := setup.Open(dir)
+	require.NoError(t, err)
+	require.NoError(t, folder.Tickets().Refound())
+	require.NoError(t, setup.Move(folder, "127.250.0.1", "127.250.0.2"))
+	_, err = setup.Open(dir)
+	require.NoError(t, err)
+	s := invoke(t, nil, func(s *screen) { s.Environ = variables }, "fleet", "apply", "typo")
+	require.Contains(t, s.err.String(), "it has 127.250.0.2")
+}
+
+func TestConsequencesArePrintedLineByLine(t *testing.T) {
+	for _, yes := range []bool{true, false} {
+		var shown strings.Builder
+		f := fleetApp{app: &app{&shell.App{IO: shell.IO{In: strings.NewReader("y\n"), Err: &shown, InTTY: true, OutTTY: true}}}}
+		require.NoError(t, f.confirm(t.Context(), yes, "stops the daemon\nstops the shop", "Reboot?"))
+		require.Contains(t, shown.String(), "stops the daemon\nstops the shop\n")
+	}
+}
+
 func TestCertificatesOfAnotherFleetAreRefused(t *testing.T) {
 	t.Chdir(t.TempDir())
 	other := []string{fleet{"GET /v1/cluster/status": map[string]string{"cluster_id": cluster.NewClusterID().String()}}.serve(t)}

@@ -4,6 +4,7 @@ package shell
 
 import (
 	"cmp"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -61,11 +63,25 @@ func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile
 		_, f.Cluster, _ = strings.Cut(strings.TrimSpace(string(owner)), " of cluster ")
 	}
 	if dir := filepath.Dir(filepath.Dir(authorityFile)); authorityFile != "" && IsFolder(dir) {
-		if folder := folderFleet(source, dir); f.Same(folder) {
+		folder := folderFleet(source, dir)
+		folder.Endpoints = append(folder.Endpoints, formerEndpoints(dir)...)
+		if f.Same(folder) {
 			f.Dir, f.Cluster = folder.Dir, folder.Cluster
 		}
 	}
 	return f
+}
+
+// formerEndpoints returns the first addresses of the machines that have moved. The shell that repeats an interrupted fleet move
+// still has such an address in its variables.
+func formerEndpoints(dir string) (endpoints []string) {
+	machines, _ := os.ReadDir(filepath.Join(dir, "hosts"))
+	for _, m := range machines {
+		if name := (setup.Fleet{Dir: dir}).NameOf(m.Name()); name != m.Name() {
+			endpoints = append(endpoints, net.JoinHostPort(name, "7480"))
+		}
+	}
+	return endpoints
 }
 
 // onInstalledHost reports whether this user can reach the daemon that forgeyard init has installed here. Its API has
