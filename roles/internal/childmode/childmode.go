@@ -43,7 +43,7 @@ const (
 	Exec
 	// Confine runs a program in a user namespace that has only the given folders (roles/service/internal/host/confine).
 	Confine
-	// Proxy serves the public ports of a host (roles/service/internal/host/front).
+	// Proxy serves the public ports of a host (roles/service/internal/host/proxy).
 	Proxy
 	// PrintFormats prints the formats of a keeper's state that this binary can take over
 	// (roles/service/internal/host/machine).

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -43,22 +43,21 @@ func newBalancers(cfg KeeperConfig) (*balancers, error) {
 }
 
 // follow applies the settings before it returns, and again after each change of the file, until stop is called.
-func (b *balancers) follow(file string, hub *proxy.Hub) (stop func()) {
-	trust, _ := proxy.NewTrust(b.flags) // newBalancers has checked the flags
-	hub.SetTrust(trust)
-	b.reload(file, hub)
+func (b *balancers) follow(file string, proxy *front.Front) (stop func()) {
+	_ = proxy.SetBalancers(b.flags) // newBalancers has checked the flags
+	b.reload(file, proxy)
 	ctx, cancel := context.WithCancel(context.Background())
 	var reader tasks.Children
 	reader.Go(func() {
 		for backoff.Sleep(ctx, readBalancersEvery) == nil {
-			b.reload(file, hub)
+			b.reload(file, proxy)
 		}
 	})
 	return func() { cancel(); reader.Wait() }
 }
 
 // reload keeps the present settings if the file is invalid. Refusing to run would stop the services.
-func (b *balancers) reload(file string, hub *proxy.Hub) {
+func (b *balancers) reload(file string, proxy *front.Front) {
 	text, err := os.ReadFile(file)
 	seen := string(text)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -70,27 +69,28 @@ func (b *balancers) reload(file string, hub *proxy.Hub) {
 		return
 	}
 	b.seen = seen
-	var trust proxy.Trust
+	var now model.Balancers
 	if err == nil {
-		trust, err = b.parse(text)
+		now, err = b.parse(text)
+	}
+	if err == nil {
+		err = proxy.SetBalancers(now)
 	}
 	if err != nil {
 		b.log.Error("the proxy keeps its settings, because their file cannot be used; correct or delete it", "file", file, "err", err)
 		return
 	}
-	hub.SetTrust(trust)
-	now := hub.HostState().Balancers
 	b.log.Info("the proxy has new settings", "trusted_proxies", now.TrustedProxies, "proxy_protocol", now.ProxyProtocol)
 }
 
-// parse returns the trust that results from the file's text. A list that the file lacks comes from the flags.
-func (b *balancers) parse(text []byte) (proxy.Trust, error) {
+// parse returns the settings that result from the file's text. A list that the file lacks comes from the flags.
+func (b *balancers) parse(text []byte) (model.Balancers, error) {
 	var settings model.Balancers
 	if text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff"))); len(text) > 0 {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.DisallowUnknownFields()
 		if err := decoder.Decode(&settings); err != nil {
-			return proxy.Trust{}, err
+			return model.Balancers{}, err
 		}
 	}
 	if settings.TrustedProxies == nil {
@@ -99,5 +99,5 @@ func (b *balancers) parse(text []byte) (proxy.Trust, error) {
 	if settings.ProxyProtocol == nil {
 		settings.ProxyProtocol = b.flags.ProxyProtocol
 	}
-	return proxy.NewTrust(settings)
+	return settings, nil
 }

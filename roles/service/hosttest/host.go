@@ -1,4 +1,4 @@
-// Package hosttest runs a real keeper and a real link in a testing/synctest bubble, on a real folder, with simulated
+// Package hosttest runs a real keeper, proxy and link in a testing/synctest bubble, on a real folder, with simulated
 // processes and ports.
 //
 // A simulated program's behaviour comes from its argv. The first word is one of
@@ -41,7 +41,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -141,10 +141,12 @@ func (h *Host) StartKeeper() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done, stop := make(chan error, 1), make(chan struct{})
 	go func() {
-		done <- keeper.Keep(ctx, keeper.Config{
+		err := keeper.Keep(ctx, keeper.Config{
 			Host: h.Name, Dir: h.cfg.Dir, Secrets: filepath.Join(h.cfg.Dir, "secrets"), Machine: m, Logger: h.cfg.Logger,
-			Private: privateAddress(h.cfg.Address), Stop: stop,
+			Private: privateAddress(h.cfg.Address), Stop: stop, Proxy: m.front,
 		}, m.socket)
+		m.front.Close()
+		done <- err
 	}()
 	h.stopKeeper = func(planned bool) {
 		defer cancel()
@@ -249,7 +251,7 @@ func (h *Host) Request(environment string) (status int, version string) {
 
 // Visit is Request for a URL on the HTTP port of the host's domains.
 func (h *Host) Visit(url string) (status int, version string) {
-	return h.get(string(proxy.HTTPPort), url)
+	return h.get(string(routes.HTTPPort), url)
 }
 
 // CheckReadiness does what a balancer's check does. It returns status 0 if the port is closed.
@@ -260,7 +262,7 @@ func (h *Host) CheckReadiness() (status int) {
 
 // Send is Request for a request of the caller's own. It returns nil if the port is closed.
 func (h *Host) Send(environment string, req *http.Request) *httptest.ResponseRecorder {
-	handler := h.booted().handler(environment)
+	handler := h.booted().system.handler(environment)
 	if handler == nil {
 		return nil
 	}

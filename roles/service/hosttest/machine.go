@@ -1,4 +1,4 @@
-// The simulated machine of one boot: its processes and its ports.
+// The simulated machine of one boot, and its processes.
 
 package hosttest
 
@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -27,19 +28,23 @@ const versionHeader = "Version"
 type machine struct {
 	host   *Host
 	socket *socket
+	front  *front.Front
+	system *system
 	off    chan struct{} // closed when the power is cut
 
 	mu        sync.Mutex
 	lastPort  int
 	processes map[string]*process // by private address
-	ports     []*port
 }
 
 func newMachine(h *Host) *machine {
-	return &machine{
+	m := &machine{
 		host: h, off: make(chan struct{}), processes: map[string]*process{},
 		socket: newSocket(h.hidden),
 	}
+	m.system = &system{files: filepath.Join(h.cfg.Dir, "environments"), transport: m, addresses: map[int]string{}}
+	m.front = front.New(m.system, h.cfg.Logger)
+	return m
 }
 
 // program is an argv: each word, with the value after its "=".
@@ -262,39 +267,3 @@ func (m *machine) DiskFree(string) (int64, error) {
 	}
 	return 100 << 30, nil
 }
-
-type port struct {
-	machine              *machine
-	environment, address string
-	handler              http.Handler
-}
-
-func (m *machine) Listen(environment, address string, h http.Handler) (ports.Port, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if slices.ContainsFunc(m.ports, func(p *port) bool { return p.address == address }) {
-		return nil, fmt.Errorf("listen tcp %s: %w", address, syscall.EADDRINUSE)
-	}
-	p := &port{machine: m, environment: environment, address: address, handler: h}
-	m.ports = append(m.ports, p)
-	return p, nil
-}
-
-func (m *machine) handler(environment string) http.Handler {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, p := range m.ports {
-		if p.environment == environment {
-			return p.handler
-		}
-	}
-	return nil
-}
-
-func (p *port) Close() {
-	p.machine.mu.Lock()
-	defer p.machine.mu.Unlock()
-	p.machine.ports = slices.DeleteFunc(p.machine.ports, func(other *port) bool { return other == p })
-}
-
-func (p *port) Drain(context.Context) {}

@@ -8,8 +8,9 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
@@ -25,13 +26,13 @@ const (
 
 // Listeners is safe for concurrent use.
 type Listeners struct {
-	Proxy   *proxy.Hub
+	Proxy   *front.Front
 	Network ports.Network
 	Bind    string // an IP address; "": all
 	Ports   wire.Ports
 
 	mu     sync.Mutex
-	open   map[proxy.PortName]ports.Port
+	open   map[routes.PortName]ports.Port
 	users  map[string]portUser // by environment
 	closed bool
 }
@@ -42,7 +43,7 @@ type portUser struct {
 	secure  bool // one of its domains needs the HTTPS port
 }
 
-func (u portUser) needs(port proxy.PortName) bool { return port == proxy.HTTPPort || u.secure }
+func (u portUser) needs(port routes.PortName) bool { return port == routes.HTTPPort || u.secure }
 
 // Expect counts an environment as starting until its Set has read the stored domains, or is closed.
 func (l *Listeners) Expect(environment string) {
@@ -65,7 +66,7 @@ func (l *Listeners) setUser(environment string, user *portUser) {
 
 // delays reports whether a port must stay closed, because one of its environments is starting and none answers yet. A balancer
 // that only checks TCP would otherwise send visitors too early. The caller holds the mutex.
-func (l *Listeners) delays(port proxy.PortName) (awaited bool) {
+func (l *Listeners) delays(port routes.PortName) (awaited bool) {
 	for _, user := range l.users {
 		if !user.needs(port) {
 			continue
@@ -87,20 +88,20 @@ func (l *Listeners) Close() {
 }
 
 // sync keeps exactly those ports open that the proxy's domains need. It returns the ports whose opening it has delayed.
-func (l *Listeners) sync() (delayed []proxy.PortName, err error) {
+func (l *Listeners) sync() (delayed []routes.PortName, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.open == nil {
-		l.open = map[proxy.PortName]ports.Port{}
+		l.open = map[routes.PortName]ports.Port{}
 	}
 	needed := l.Proxy.NeededPorts()
 	if l.closed {
 		clear(needed)
 	}
 	for _, listener := range []struct {
-		name proxy.PortName
+		name routes.PortName
 		port int
-	}{{proxy.HTTPSPort, l.Ports.HTTPS}, {proxy.HTTPPort, l.Ports.HTTP}} {
+	}{{routes.HTTPSPort, l.Ports.HTTPS}, {routes.HTTPPort, l.Ports.HTTP}} {
 		switch name, p := listener.name, l.open[listener.name]; {
 		case p != nil && !needed[name]:
 			p.Close()
@@ -109,7 +110,7 @@ func (l *Listeners) sync() (delayed []proxy.PortName, err error) {
 		case l.delays(name):
 			delayed = append(delayed, name)
 		default:
-			p, failed := l.Network.Listen(string(name), net.JoinHostPort(l.Bind, strconv.Itoa(listener.port)), l.Proxy.Handler(name))
+			p, failed := l.Network.Listen(string(name), net.JoinHostPort(l.Bind, strconv.Itoa(listener.port)))
 			if failed != nil {
 				err = fmt.Errorf("the port of its domains cannot be opened: %w; free it, or move it with the keeper's --%s-port", failed, name)
 			} else {

@@ -1,131 +1,136 @@
-// The keeper's side: its listeners, and the proxies that it keeps running and up to date.
-
+// Package front is the keeper's side of the proxy. It holds the wanted table, publishes each change, and receives the proxy's
+// counts. It handles no request.
+//
+// The proxy is a child of the keeper, so that the process which parses public traffic is not root and has no secret of a
+// service. The keeper owns the listening sockets, so a proxy can be replaced without a gap.
+//
+// This file opens the ports, and keeps the proxies running and up to date.
 package front
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
-	"os"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Config is what the proxy needs.
-type Config struct {
-	Files      string // the folder below which static folders lie; it exists
-	SecurePort int
-	User       int // 0: the keeper's own
-	Logger     *slog.Logger
+// System provides listening sockets and proxies. OS is the real one.
+type System interface {
+	// Listen returns the descriptor of a new listening socket.
+	Listen(address string) (fd int, err error)
+	// StopListening closes such a descriptor, and frees its address at once.
+	StopListening(fd int)
+	// StartProxy starts a proxy.
+	StartProxy() (Process, error)
 }
 
-// Front implements proxy.Mirror. It starts the proxy with the first port.
+// Front controls the proxy of one host, which it starts with the first port. It is safe for concurrent use. A method that
+// changes something returns once all proxies have confirmed the change.
 type Front struct {
-	Hub *proxy.Hub
-
-	cfg   Config
-	ctx   context.Context
-	end   func()
-	tasks sync.WaitGroup
+	system System
+	log    *slog.Logger
+	ctx    context.Context
+	cancel func()
+	tasks  sync.WaitGroup
+	state  state
 
 	mu        sync.Mutex // held during each exchange with the proxies
 	seq       int64
 	ports     []*Port
-	current   *process
-	former    []*process     // of the keeper's earlier binaries
-	inherited map[string]int // listeners by address; not nil until Resume
+	current   *child
+	former    []*child       // the proxies of the keeper's earlier binaries
+	inherited map[string]int // the listeners by address; it is set from Inherit until Resume
 }
 
 // New returns a front without ports.
-func New(cfg Config) *Front {
-	f := &Front{cfg: cfg, seq: time.Now().UnixNano()} // higher than the numbers of the last binary, whose answers may still arrive
-	f.ctx, f.end = context.WithCancel(context.Background())
-	f.Hub = proxy.NewHub(proxy.Trust{}, f)
+func New(system System, log *slog.Logger) *Front {
+	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}}}
+	f.seq = time.Now().UnixNano() // higher than the numbers of the last binary, whose answers may still arrive
+	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
-// Close ends the proxies.
+// Close stops the proxies.
 func (f *Front) Close() {
 	f.mu.Lock()
-	f.end()
-	for _, p := range f.processes() {
-		_ = p.orders.Close()
-		defer time.AfterFunc(2*lastWords, func() { _ = p.Kill() }).Stop()
+	f.cancel()
+	for _, p := range f.children() {
+		p.CloseOrders()
+		defer time.AfterFunc(2*routes.ExitGrace, p.Kill).Stop()
 	}
 	f.mu.Unlock()
 	f.tasks.Wait()
 }
 
-func (f *Front) processes() []*process {
+func (f *Front) children() []*child {
 	if f.current == nil {
 		return slices.Clone(f.former)
 	}
-	return append([]*process{f.current}, f.former...)
+	return append([]*child{f.current}, f.former...)
 }
 
 // Port is an open public port.
 type Port struct {
-	port
-	front   *Front
+	port    routes.Port
 	address string
 	fd      int
+	close   func()
 }
 
 // Listen opens a port, and returns once the proxy serves it.
-func (f *Front) Listen(portName proxy.PortName, address string) (*Port, error) {
+func (f *Front) Listen(portName routes.PortName, address string) (*Port, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fd, found := f.inherited[address]
 	delete(f.inherited, address)
 	if !found {
-		listener, err := net.Listen("tcp", address)
-		if err != nil {
-			return nil, err
-		}
-		defer listener.Close()
-		if fd, err = inherit.Copy(listener.(*net.TCPListener)); err != nil {
+		var err error
+		if fd, err = f.system.Listen(address); err != nil {
 			return nil, err
 		}
 	}
 	f.seq++
-	p := &Port{port: port{ID: f.seq, Name: portName}, front: f, address: address, fd: fd}
+	p := &Port{port: routes.Port{ID: f.seq, Name: portName}, address: address, fd: fd}
+	p.close = func() { f.closePort(p) }
 	f.ports = append(f.ports, p)
 	if err := f.publish(); err != nil {
 		f.ports = f.ports[:len(f.ports)-1]
-		stopListening(fd)
+		f.system.StopListening(fd)
 		return nil, err
 	}
 	return p, nil
 }
 
-// stopListening frees the address at once, although a child that is being forked may hold a copy of the socket.
-func stopListening(fd int) { _, _ = syscall.Shutdown(fd, syscall.SHUT_RDWR), syscall.Close(fd) }
+// Close frees the address. Open connections continue.
+func (p *Port) Close() { p.close() }
 
-// Close frees the address. Open connections go on.
-func (p *Port) Close() {
-	f := p.front
+func (f *Front) closePort(p *Port) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ports = slices.DeleteFunc(f.ports, func(other *Port) bool { return other == p })
 	_ = f.publish() // without a proxy nothing is left to close
-	stopListening(p.fd)
+	f.system.StopListening(p.fd)
 }
 
 // Drain returns at once: the proxy drains a closed port by itself, and the keeper waits for its backends.
 func (*Port) Drain(context.Context) {}
 
-// Publish sends the routes to the proxies.
-func (f *Front) Publish() {
+// update applies a change to the state, and publishes it if change returns true.
+func (f *Front) update(change func(*state) bool) {
+	f.state.mu.Lock()
+	changed := change(&f.state)
+	f.state.mu.Unlock()
+	if !changed {
+		return
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_ = f.publish() // restart tries again, and logs
+	_ = f.publish() // watch tries again, and logs
 }
 
 func (f *Front) publish() error {
@@ -133,22 +138,24 @@ func (f *Front) publish() error {
 		return nil
 	}
 	if f.current == nil && len(f.ports) > 0 {
-		p, err := start(settings{Files: f.cfg.Files, SecurePort: f.cfg.SecurePort, User: f.cfg.User})
+		started, err := f.system.StartProxy()
 		if err != nil {
 			return errors.Join(errors.New("the proxy cannot be started"), err)
 		}
+		p := newChild(started)
 		f.current = p
 		f.tasks.Go(func() { f.watch(p) })
 	}
 	f.seq++
-	o := order{Seq: f.seq, Table: f.Hub.Table(), Host: f.Hub.HostState()}
+	o := routes.Order{Seq: f.seq}
+	o.Table, o.Host = f.state.snapshot()
 	if p := f.current; p != nil {
 		var listeners []int
 		had := p.has
 		p.has = map[int64]bool{}
 		for _, open := range f.ports {
-			o.Ports, p.has[open.ID] = append(o.Ports, open.port), true
-			if !had[open.ID] {
+			o.Ports, p.has[open.port.ID] = append(o.Ports, open.port), true
+			if !had[open.port.ID] {
 				listeners = append(listeners, open.fd)
 			}
 		}
@@ -161,28 +168,27 @@ func (f *Front) publish() error {
 		if p.ignoresRules {
 			table = table.WithoutGuarded()
 		}
-		p.ask(order{Seq: o.Seq, Table: table, Host: o.Host, Retire: true}, nil)
+		p.ask(routes.Order{Seq: o.Seq, Table: table, Host: o.Host, Retire: true}, nil)
 	}
 	return nil
 }
 
 // watch replaces a proxy that has died. Connections wait in the listeners' queues meanwhile.
-func (f *Front) watch(p *process) {
+func (f *Front) watch(p *child) {
 	began := time.Now()
-	p.read(f.Hub)
+	p.read(f.state.addUsage)
 	f.mu.Lock()
-	f.former = slices.DeleteFunc(f.former, func(other *process) bool { return other == p })
+	f.former = slices.DeleteFunc(f.former, func(other *child) bool { return other == p })
 	died := f.current == p && f.ctx.Err() == nil
 	if f.current == p {
 		f.current = nil
 	}
 	f.mu.Unlock()
-	how, _ := p.Wait()
-	_, _ = p.orders.Close(), p.events.Close()
+	how := p.Wait()
 	if !died {
 		return
 	}
-	f.cfg.Logger.Error("the proxy has ended, and is started again", "how", how.String())
+	f.log.Error("the proxy has ended, and is started again", "how", how)
 	for pause := time.Second - time.Since(began); backoff.Sleep(f.ctx, max(pause, 0)) == nil; pause = time.Second {
 		f.mu.Lock()
 		err := f.publish()
@@ -191,76 +197,30 @@ func (f *Front) watch(p *process) {
 		if err == nil || started {
 			return
 		}
-		f.cfg.Logger.Error("the public ports are not served", "err", err)
+		f.log.Error("the public ports are not served", "err", err)
 	}
 }
 
-// Busy reports whether any proxy has an open request to the backend at an address.
-func (f *Front) Busy(address string) bool {
+// flush collects the pending usage of all proxies, and returns the addresses of their busy backends.
+func (f *Front) flush() (busy []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.seq++
-	return slices.ContainsFunc(f.processes(), func(p *process) bool { return slices.Contains(p.ask(order{Seq: f.seq}, nil).Busy, address) })
-}
-
-// Estate is the state that a front passes to the keeper's next binary.
-type Estate struct {
-	Listeners map[string]int `json:"listeners"` // by address
-	Proxies   []Proxy        `json:"proxies"`
-}
-
-// Proxy is a running proxy, with the keeper's descriptors for it.
-type Proxy struct {
-	PID    int `json:"pid"`
-	Orders int `json:"orders"`
-	Events int `json:"events"`
-	// KnowsRules is false for a proxy from before access rules and maintenance existed.
-	KnowsRules bool `json:"knows_rules,omitempty"`
-}
-
-// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to will, and passes their numbers to leave.
-// The front stays locked until leave returns, so the numbers stay valid.
-func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	e := Estate{Listeners: map[string]int{}}
-	for _, p := range f.ports {
-		e.Listeners[p.address] = will.AddFD(p.fd)
+	for _, p := range f.children() {
+		busy = append(busy, p.ask(routes.Order{Seq: f.seq}, nil).Busy...)
 	}
-	for _, p := range f.processes() {
-		e.Proxies = append(e.Proxies, Proxy{PID: p.Pid, Orders: will.Add(p.orders), Events: will.Add(p.events), KnowsRules: !p.ignoresRules})
-	}
-	return leave(e)
+	return busy
 }
 
-// Inherit takes over an estate. Its proxies go on serving by their last routes until Resume.
-func (f *Front) Inherit(e Estate) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.inherited = e.Listeners
-	for _, old := range e.Proxies {
-		events, err := packetConn(old.Events)
-		if err != nil {
-			return err
-		}
-		found, _ := os.FindProcess(old.PID) // it never fails on Linux
-		p := newProcess(found, os.NewFile(uintptr(old.Orders), "orders"), events)
-		p.ignoresRules = !old.KnowsRules
-		f.former = append(f.former, p)
-		f.tasks.Go(func() { f.watch(p) })
-	}
-	return nil
-}
+// Flush returns once the front has all that the proxies have counted and recorded so far.
+func (f *Front) Flush() { f.flush() }
 
-// Resume starts this binary's proxy, and retires the earlier ones once it serves.
-func (f *Front) Resume() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	unused := f.inherited
-	f.inherited = nil
-	err := f.publish()
-	for _, fd := range unused {
-		stopListening(fd)
+// Busy reports whether any proxy has an open request to a backend.
+func (f *Front) Busy(b *Backend) bool { return slices.Contains(f.flush(), b.address) }
+
+// Drain waits until a backend has no open request, or ctx is done. New requests must already go elsewhere.
+func (f *Front) Drain(ctx context.Context, b *Backend) {
+	for pause := (backoff.Pause{First: 2 * time.Millisecond, Limit: 200 * time.Millisecond}); ctx.Err() == nil && f.Busy(b); {
+		_ = pause.Sleep(ctx) // the loop's condition sees the cancellation
 	}
-	return err
 }

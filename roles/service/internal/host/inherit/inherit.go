@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"strconv"
 	"syscall"
@@ -109,4 +110,15 @@ func Receive[T any]() (*T, error) {
 		syscall.CloseOnExec(fd)
 	}
 	return &doc.Estate, nil
+}
+
+// UnixConn takes over the descriptor of a Unix socket.
+func UnixConn(fd int) (*net.UnixConn, error) {
+	f := os.NewFile(uintptr(fd), "socket")
+	defer f.Close()
+	conn, err := net.FileConn(f)
+	if err != nil {
+		return nil, err
+	}
+	return conn.(*net.UnixConn), nil
 }

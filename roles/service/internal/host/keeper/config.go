@@ -11,16 +11,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Config is what a keeper needs. The first three fields, Machine and Logger are required.
+// Config is what a keeper needs. The first three fields, Proxy, Machine and Logger are required.
 type Config struct {
 	Host    string     // its name
 	Dir     string     // absolute
@@ -28,8 +28,8 @@ type Config struct {
 	Bind    string     // the IP address of public ports whose `listen` names none
 	Private string     // the IP address of public ports whose `listen` says private; "": there is none
 	Ports   wire.Ports // of domains; zero: the usual ones
-	Proxy   *proxy.Hub // nil: one that serves in this process
-	LogSize int64      // in bytes, of each log of each environment; 0: the default
+	Proxy   *front.Front
+	LogSize int64 // in bytes, of each log of each environment; 0: the default
 	Machine Machine
 	Logger  *slog.Logger
 	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.

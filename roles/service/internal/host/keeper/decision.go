@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -299,7 +299,7 @@ func (d *decision) judgeWatch() {
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
 	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "": // only time tells a busy process from one that hangs
-	case w.trial.awaitsRequests() && time.Since(w.until) < proxy.LongestPoll:
+	case w.trial.awaitsRequests() && time.Since(w.until) < routes.LongestPoll:
 		d.loop.WakeAt(time.Now().Add(time.Second))
 	default:
 		d.endWatch()

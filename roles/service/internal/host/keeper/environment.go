@@ -69,7 +69,7 @@ type environment struct {
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
-	loop, log, router := eventloop.New(ctx), h.Logger.With("environment", name), h.Proxy.Router(name)
+	loop, log := eventloop.New(ctx), h.Logger.With("environment", name)
 	limits := output.Limits{Keep: h.LogSize, DiskFree: h.Machine.DiskFree}
 	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
@@ -81,10 +81,10 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		Host: h.Host, Environment: name, Folder: dir, Machine: h.Machine, Secrets: e.secrets, Output: out, Inherited: h.inherited,
 		PrivateAddress: h.addresses.current,
 	}
-	e.processes = process.NewSet(process.Config{Loop: loop, Runner: runner, Inherited: h.inherited, Logger: log})
+	e.processes = process.NewSet(process.Config{Loop: loop, Proxy: h.Proxy, Runner: runner, Inherited: h.inherited, Logger: log})
 	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
-	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Router: router}
+	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Proxy: h.Proxy}
 	e.data = data.New(data.Config{
 		Folder: dir, Loop: loop, Machine: h.Machine, Daemon: h.link, Runner: runner, Files: secrets.Files(h.Secrets), Output: out, Logger: log, Save: e.save,
 	})
@@ -93,14 +93,14 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		Environment: name, Loop: loop, Daemon: h.link, Runner: runner, Backups: e.data.Backups,
 		Stage: func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
 	})
-	public := h.ports.NewSet(name, loop, router)
+	public := h.ports.NewSet(name, loop)
 	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, save: e.save}
 	e.decision = &decision{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, environment: name}
 	e.serving = &serving{
-		environment: name, folder: dir, loop: loop, log: log, output: out, router: router,
+		environment: name, folder: dir, loop: loop, log: log, output: out, proxy: h.Proxy,
 		processes: e.processes, ports: public,
 	}
-	e.recorder = recorder{hub: h.Proxy, router: router, output: out, requests: requests, masks: runner}
+	e.recorder = recorder{environment: name, proxy: h.Proxy, recorded: h.Proxy.Recorded(name), output: out, requests: requests, masks: runner}
 	return e
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -26,7 +25,7 @@ import (
 // Keep runs a keeper, which the link reaches through listener. When ctx ends, or after cfg.Stop, it drains and stops the
 // services, and closes listener. No other keeper may use the folder, and no process of an earlier one may be left.
 func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
-	cfg.Ports, cfg.Proxy = cmp.Or(cfg.Ports, wire.UsualPorts()), cmp.Or(cfg.Proxy, proxy.NewHub(proxy.Trust{}, nil))
+	cfg.Ports = cmp.Or(cfg.Ports, wire.UsualPorts())
 	h := &host{
 		Config: cfg, link: uplink.New(), ports: &ports.Host{Network: cfg.Machine, Bind: cfg.Bind},
 		listeners: &domains.Listeners{Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports},

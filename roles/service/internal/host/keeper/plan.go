@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -103,9 +103,9 @@ func (p plan) workersTarget() *wire.Instance {
 }
 
 // route returns how the proxy treats the requests for an instance. With hold they wait briefly for its process.
-func (in intent) route(environment string, i *wire.Instance, hold bool) proxy.Route {
+func (in intent) route(environment string, i *wire.Instance, hold bool) routes.Route {
 	rev := i.Revision
-	return proxy.Route{
+	return routes.Route{
 		Hold: hold, Static: in.mounts(environment, i), Protocol: rev.Service.Protocol,
 		Version: rev.Version, Settings: rev.Service.Proxy, RedirectTo: rev.RedirectTo,
 		HealthPath: rev.Service.Health.HTTP,
@@ -114,7 +114,7 @@ func (in intent) route(environment string, i *wire.Instance, hold bool) proxy.Ro
 
 // mounts returns the static folders of the instance that serves. A page may come from an earlier revision, or from a
 // candidate that another host serves already, so the files of those revisions are found too.
-func (in intent) mounts(environment string, i *wire.Instance) (mounts []proxy.Mount) {
+func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.Mount) {
 	others := slices.Clone(in.recent)
 	slices.Reverse(others)
 	if in.staged {
@@ -122,7 +122,7 @@ func (in intent) mounts(environment string, i *wire.Instance) (mounts []proxy.Mo
 	}
 	folder := func(id string) string { return path.Join(environment, "revisions", id) }
 	for _, m := range i.Revision.Service.Mounts() {
-		mount := proxy.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
+		mount := routes.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
 		for _, id := range others {
 			if m.Prefix != "/" && id != i.Revision.ID { // a page that was deleted must be gone
 				mount.Revisions = append(mount.Revisions, folder(id))

@@ -9,16 +9,17 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // recorder writes for one environment.
 type recorder struct {
-	hub              *proxy.Hub
-	router           *proxy.Router
+	environment      string
+	proxy            *front.Front
+	recorded         <-chan struct{}
 	output, requests *output.Log
 	masks            *process.Runner // knows the environment's secrets
 }
@@ -29,17 +30,17 @@ func (r recorder) hide(text string) string { return r.masks.Hide(text) }
 func (r recorder) start() (stop func()) {
 	stopping, stopped := make(chan struct{}), make(chan struct{})
 	go func() { defer close(stopped); r.run(stopping) }()
-	return func() { r.hub.Flush(); close(stopping); <-stopped }
+	return func() { r.proxy.Flush(); close(stopping); <-stopped }
 }
 
 func (r recorder) run(stopping <-chan struct{}) {
 	for last := false; !last; {
 		select {
-		case <-r.router.Recorded():
+		case <-r.recorded:
 		case <-stopping:
 			last = true
 		}
-		for _, record := range r.router.TakeRecords() {
+		for _, record := range r.proxy.TakeRecords(r.environment) {
 			for _, note := range record.Notes {
 				r.output.Note(output.Source(note.Version, "proxy"), r.hide(note.Text))
 			}

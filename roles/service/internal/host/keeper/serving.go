@@ -9,10 +9,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -24,7 +25,7 @@ type serving struct {
 	loop        *eventloop.Loop
 	log         *slog.Logger
 	output      *output.Log
-	router      *proxy.Router
+	proxy       *front.Front
 	processes   *process.Set
 	ports       *ports.Set
 
@@ -108,16 +109,16 @@ func (s *serving) close() {
 func (s *serving) route(in intent) {
 	switch u, target := s.unit, s.plan(in).target(); {
 	case in.closed:
-		s.router.Route(nil)
+		s.proxy.SetRoute(s.environment, nil, routes.Route{})
 	case u == nil && answers(target): // its predecessor is still stopping
-		s.router.Set(nil, in.route(s.environment, target, true))
+		s.proxy.SetRoute(s.environment, nil, in.route(s.environment, target, true))
 	case u == nil:
-		s.router.Route(nil)
+		s.proxy.SetRoute(s.environment, nil, routes.Route{})
 	default:
 		status := u.Status()
 		route := in.route(s.environment, &u.Instance, status.Backend == nil && isHTTP(&u.Instance))
 		route.Unresponsive = status.Unresponsive != ""
-		s.router.Set(status.Backend, route)
+		s.proxy.SetRoute(s.environment, status.Backend, route)
 	}
 }
 

@@ -192,11 +192,7 @@ func (s server) sendTraffic(ctx context.Context, session *uplink.Session) {
 			return
 		case <-tick.C:
 		}
-		all := map[string]wire.Traffic{}
-		for _, u := range s.Proxy.TakeUsage() {
-			all[u.Environment] = u.Traffic
-		}
-		if len(all) > 0 {
+		if all := s.Proxy.TakeTraffic(); len(all) > 0 {
 			s.link.Send(session, wire.FromHost{Traffic: all})
 		}
 	}

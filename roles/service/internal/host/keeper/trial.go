@@ -3,8 +3,8 @@
 package keeper
 
 import (
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -16,7 +16,7 @@ type trial struct {
 	// exitsOnly overlooks failed probes. A tcp service that is live is never stopped for them, since it may be a database
 	// that is recovering.
 	exitsOnly bool
-	tally     *proxy.Tally
+	tally     *front.Tally
 }
 
 // newCandidateTrial judges a rollout's candidate.

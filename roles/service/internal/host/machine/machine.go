@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/usage"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -63,14 +64,14 @@ type Config struct {
 // this binary in its own place, Open takes its processes over instead.
 func Open(cfg Config) (*Machine, error) {
 	m := &Machine{dir: cfg.Dir, images: cfg.Images, log: cfg.Logger, running: running{lasting: map[string]*supervised{}, inherited: map[string]*supervised{}}}
-	public := front.Config{Files: environmentsDir(cfg.Dir), SecurePort: cfg.SecurePort, Logger: cfg.Logger}
+	public := routes.Settings{Files: environmentsDir(cfg.Dir), SecurePort: cfg.SecurePort}
 	if os.Geteuid() == 0 && (cfg.Users || isMapped(proxyUser)) {
 		public.User = proxyUser
 	}
 	if cfg.Users {
 		m.users = &users{dir: public.Files}
 	}
-	m.front = front.New(public)
+	m.front = front.New(front.OS{Settings: public}, cfg.Logger)
 	left, err := inherit.Receive[estate]()
 	if err = errors.Join(err, os.MkdirAll(public.Files, 0o755)); err != nil {
 		return nil, err
@@ -133,12 +134,12 @@ func (m *Machine) endLeftovers() error {
 	return supervisor.KillMarked([]string{m.mark()}, killTimeout)
 }
 
-// Proxy returns the routes that the proxy's process serves.
-func (m *Machine) Proxy() *proxy.Hub { return m.front.Hub }
+// Proxy returns the keeper's side of the proxy.
+func (m *Machine) Proxy() *front.Front { return m.front }
 
 // Listen opens a public port, which the proxy's process serves.
-func (m *Machine) Listen(portName, address string, _ http.Handler) (ports.Port, error) {
-	p, err := m.front.Listen(proxy.PortName(portName), address)
+func (m *Machine) Listen(portName, address string) (ports.Port, error) {
+	p, err := m.front.Listen(routes.PortName(portName), address)
 	if err != nil {
 		return nil, err
 	}

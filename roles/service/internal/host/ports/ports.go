@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,9 +16,8 @@ import (
 
 // Network opens public ports.
 type Network interface {
-	// Listen opens the port of an environment, or one that domains share. If the proxy is another process, that process
-	// does what h would do.
-	Listen(environment, address string, h http.Handler) (Port, error)
+	// Listen opens the port of an environment, or one that domains share.
+	Listen(environment, address string) (Port, error)
 }
 
 // Port is an open public port.
@@ -57,7 +55,6 @@ type Set struct {
 	host        *Host
 	environment string
 	loop        *eventloop.Loop
-	handler     http.Handler
 	open        map[portKey]openPort
 	move        *Move
 }
@@ -77,8 +74,8 @@ type Move struct {
 }
 
 // NewSet returns a set without open ports, which the caller must close.
-func (h *Host) NewSet(environment string, loop *eventloop.Loop, handler http.Handler) *Set {
-	s := &Set{host: h, environment: environment, loop: loop, handler: handler, open: map[portKey]openPort{}}
+func (h *Host) NewSet(environment string, loop *eventloop.Loop) *Set {
+	s := &Set{host: h, environment: environment, loop: loop, open: map[portKey]openPort{}}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.awaited == nil {
@@ -183,5 +180,5 @@ func (s *Set) listen(address string) (Port, error) {
 	if model.ListensPrivately(address) { // "private" is neither a DNS name nor a wildcard address
 		return nil, errors.New("this host has no private address; start its keeper with --private-address")
 	}
-	return s.host.Network.Listen(s.environment, address, s.handler)
+	return s.host.Network.Listen(s.environment, address)
 }

@@ -4,7 +4,6 @@ package ports
 
 import (
 	"context"
-	"net/http"
 	"syscall"
 	"testing"
 
@@ -21,7 +20,7 @@ type port struct {
 	address string
 }
 
-func (n network) Listen(environment, address string, _ http.Handler) (Port, error) {
+func (n network) Listen(environment, address string) (Port, error) {
 	if n[address] != "" {
 		return nil, syscall.EADDRINUSE
 	}
@@ -45,7 +44,7 @@ func TestAPortIsYieldedOnlyByAnOutdatedInstance(t *testing.T) {
 	} {
 		n := network{}
 		h := &Host{Network: n, Bind: "10.0.0.1"}
-		shop, blog := h.NewSet("shop", eventloop.New(t.Context()), nil), h.NewSet("blog", eventloop.New(t.Context()), nil)
+		shop, blog := h.NewSet("shop", eventloop.New(t.Context())), h.NewSet("blog", eventloop.New(t.Context()))
 		require.NoError(t, shop.Open(":80", 0))
 		require.NoError(t, blog.Open(":81", 0))
 		blog.Retain(map[string]bool{":80": true, ":81": true}, c.blog)
@@ -58,7 +57,7 @@ func TestAPortIsYieldedOnlyByAnOutdatedInstance(t *testing.T) {
 func TestAPortStaysOpenOnTheFormerPrivateAddress(t *testing.T) {
 	n := network{}
 	h := &Host{Network: n}
-	db := h.NewSet("db", eventloop.New(t.Context()), nil)
+	db := h.NewSet("db", eventloop.New(t.Context()))
 	require.ErrorContains(t, db.Open("private:5432", 0), "no private address")
 	h.SetPrivate([]string{"198.18.0.1"})
 	require.NoError(t, db.Open("private:5432", 0))

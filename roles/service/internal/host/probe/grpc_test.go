@@ -11,10 +11,12 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/stretchr/testify/require"
+	"gitp.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
-	"github.com/forgeyard/forgeyard/roles/service/model"
+	"gitp.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"gitp.com/forgeyard/forgeyard/roles/service/model"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
 // python is Debian's, which has the package python3-grpcio that make programs installs.
@@ -35,16 +37,16 @@ func TestPythonGRPC(t *testing.T) {
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	hub := proxy.NewHub(proxy.Trust{}, nil)
-	public := hub.Serve(l, "shop/api", 0)
+	p := proxy.New(proxy.Config{})
+	public := p.Serve(l, "shop/api")
 	defer func() { public.Close(); public.Drain(context.Background(), 0) }()
-	hub.Apply(proxy.Table{"shop/api": {Backend: target.Address, Route: proxy.Route{Protocol: model.ProtocolH2C}}}, proxy.Files{})
+	p.Apply(routes.Table{"shop/api": {Backend: target.Address, Route: routes.Route{Protocol: model.ProtocolH2C}}})
 
 	// The client keeps each stream open and silent, so it is the server that ends the call.
 	out, err := exec.Command(python, "testdata/shop.py", l.Addr().String(), "reply reply", "", "NOT_FOUND", "INTERNAL", "reply UNKNOWN", "die").Output()
 	require.NoError(t, err)
 	require.Equal(t, "2 OK\n0 OK\nNOT_FOUND\nINTERNAL\nUNKNOWN\nUNAVAILABLE\n", string(out))
-	usage := hub.TakeUsage()[0]
+	usage := p.TakeCounts()[0]
 	require.Equal(t, []int64{3, 3}, []int64{usage.Answered, usage.Failed}, "what a canary and the watch count")
 	require.EqualValues(t, 3, usage.Traffic.Errors)
 }

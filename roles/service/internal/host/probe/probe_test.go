@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -60,11 +61,12 @@ func (r *recorder) Silent(bool)         {}
 func (r *recorder) Unresponsive(error)  {}
 func (r *recorder) Warn(warning string) { r.warning = warning }
 
-func probed(health model.Health) (*recorder, Probe, *proxy.Router) {
+func probed(health model.Health) (*recorder, Probe, http.Handler) {
 	f, r := framework{worker: make(chan struct{}, 1)}, new(recorder)
-	backend, router := proxy.NewBackend("127.0.0.1:1", f), proxy.NewRouter(proxy.Trust{})
-	router.Route(backend)
-	return r, Port(f, Target{Address: "127.0.0.1:1", Health: health, Busy: backend.Busy}, r), router
+	p := proxy.New(proxy.Config{Transport: f})
+	p.Apply(routes.Table{"shop/production": {Backend: "127.0.0.1:1"}})
+	busy := func() bool { return len(p.Busy()) > 0 }
+	return r, Port(f, Target{Address: "127.0.0.1:1", Health: health, Busy: busy}, r), p.Handler("shop/production")
 }
 
 func TestProbesReachTheHealthPath(t *testing.T) {

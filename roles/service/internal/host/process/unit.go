@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -35,6 +35,7 @@ const (
 
 // Config is what the units of one environment share.
 type Config struct {
+	Proxy     *front.Front
 	Loop      *eventloop.Loop
 	Runner    *Runner
 	Inherited *Inherited // may be nil
@@ -51,7 +52,7 @@ type Status struct {
 	Unresponsive string
 	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
 	Blocked   string
-	Backend   *proxy.Backend // from the first health of an HTTP process until its end
+	Backend   *front.Backend // from the first health of an HTTP process until its end
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
 	Exits     int            // those of Faults that were not a loss of health
 	Problem   string         // the last fault
@@ -181,7 +182,7 @@ func (u *Unit) keep(ctx context.Context) {
 	}
 }
 
-func (u *Unit) assumeSteady(backend *proxy.Backend) {
+func (u *Unit) assumeSteady(backend *front.Backend) {
 	u.cfg.Loop.Post(func() {
 		u.status.Healthy, u.status.Steady, u.status.WasSteady, u.status.Backend = true, true, true, backend
 	})
@@ -282,17 +283,18 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		died(fmt.Errorf("run: %w", err))
 	}()
 
-	var backend *proxy.Backend
+	var backend *front.Backend
 	if rev.Kind() == model.HTTP {
-		backend = proxy.NewBackend(target.Address, r.Machine.Transport(target.Protocol))
-		target.Busy, target.Answers = backend.Busy, backend.Answers
+		backend = front.NewBackend(target.Address, target.Protocol)
+		target.Busy = func() bool { return u.cfg.Proxy.Busy(backend) }
+		target.Answers = backend.Answers
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
 			defer cancel()
 			if ctx.Err() == nil {
 				cancel() // the process is dead or hangs, and its successor must not wait
 			}
-			backend.Drain(limit)
+			u.cfg.Proxy.Drain(limit, backend)
 		}()
 	}
 	select {
@@ -327,7 +329,7 @@ func (u *Unit) limits() model.Limits {
 // observer passes the results of one process's probes to the loop.
 type observer struct {
 	*Unit
-	backend *proxy.Backend
+	backend *front.Backend
 }
 
 func (o observer) Healthy() {

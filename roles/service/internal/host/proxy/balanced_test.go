@@ -6,6 +6,8 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"io"
 	"net"
 	"net/http"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -33,8 +36,9 @@ const (
 
 // balancedSite serves shop.test, whose answer is the X-Forwarded-For that the service has received.
 type balancedSite struct {
-	*Hub
-	t *testing.T
+	*Proxy
+	t     *testing.T
+	state *routes.HostState
 }
 
 func newBalancedSite(t *testing.T) balancedSite {
@@ -42,26 +46,38 @@ func newBalancedSite(t *testing.T) balancedSite {
 		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
 	}))
 	t.Cleanup(service.Close)
-	h := NewHub(Trust{}, nil)
-	h.Apply(Table{"shop/production": {
-		Route: Route{Version: "1"}, Backend: service.Listener.Addr().String(),
-		Domains: []wire.Domain{{Name: "shop.test", TLS: model.TLSNone}, {Name: "www.shop.test", TLS: model.TLSAuto, Thumbprint: "print"}},
-	}}, Files{})
-	secure := httptest.NewTLSServer(nil) // only for its certificate
-	secure.Close()
-	h.names.Load().find("www.shop.test").certificate = &secure.TLS.Certificates[0]
-	return balancedSite{h, t}
+	h := New(Config{})
+	h.Apply(routes.Table{"shop/production": {
+		Route: routes.Route{Version: "1"}, Backend: service.Listener.Addr().String(),
+		Domains: []wire.Domain{{Name: "shop.test", TLS: model.TLSNone}, {Name: "www.shop.test", TLS: model.TLSAuto, Thumbprint: "print", PEM: testCertificate(t)}},
+	}})
+	return balancedSite{h, t, new(routes.HostState)}
+}
+
+// testCertificate returns a certificate with its key.
+func testCertificate(t *testing.T) string {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+	require.NoError(t, err)
+	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	return string(certificate) + string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+}
+
+func (s balancedSite) setReadiness(r routes.Readiness) {
+	s.state.Readiness = r
+	require.NoError(s.t, s.host.Apply(*s.state))
 }
 
 func (s balancedSite) trust(trusted, senders string) {
-	balancers := model.Balancers{TrustedProxies: strings.Fields(trusted), ProxyProtocol: strings.Fields(senders)}
-	require.NoError(s.t, s.ApplyHostState(HostState{Balancers: balancers}))
+	s.state.Balancers = model.Balancers{TrustedProxies: strings.Fields(trusted), ProxyProtocol: strings.Fields(senders)}
+	require.NoError(s.t, s.host.Apply(*s.state))
 }
 
-func (s balancedSite) open(port PortName) (address string) {
+func (s balancedSite) open(port routes.PortName) (address string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)
-	server := s.Serve(listener, port, 443)
+	server := s.Serve(listener, port)
 	s.t.Cleanup(func() { server.Close(); server.Drain(context.Background(), 0) })
 	return listener.Addr().String()
 }
@@ -101,9 +117,9 @@ func (s balancedSite) secureClient(address, header string, dials *int) *http.Cli
 func TestReadinessNeedsNoHostHeader(t *testing.T) {
 	s := newBalancedSite(t)
 	s.trust("", "127.0.0.1")
-	address := s.open(HTTPPort)
-	for readiness, want := range map[Readiness]string{Ready: "200 ready", Starting: "503 starting", Stopping: "503 stopping", Degraded: "503 degraded"} {
-		s.SetReadiness(readiness)
+	address := s.open(routes.HTTPPort)
+	for readiness, want := range map[routes.Readiness]string{routes.Ready: "200 ready", routes.Starting: "503 starting", routes.Stopping: "503 stopping", routes.Degraded: "503 degraded"} {
+		s.setReadiness(readiness)
 		for _, check := range []string{
 			"GET PATH HTTP/1.0", "OPTIONS PATH HTTP/1.0", "GET PATH HTTP/1.1", "GET PATH?from=lb HTTP/1.0", "GET PATH HTTP/1.1\r\nHost: 10.0.0.31",
 			"GET PATH HTTP/1.1\r\nHost: www.shop.test", "GET PATH HTTP/1.1\r\nX-Forwarded-Host: a",
@@ -112,14 +128,14 @@ func TestReadinessNeedsNoHostHeader(t *testing.T) {
 			require.Equal(t, want, s.exchange(address, strings.Replace(check, "PATH", model.ReadyPath, 1)+"\r\n\r\n"), "%q", check)
 		}
 	}
-	require.Equal(t, Visits{Checks: 36}, s.Visits())
+	require.Equal(t, routes.Visits{Checks: 36}, s.host.TakeVisits())
 	require.Contains(t, s.exchange(address, "GET / HTTP/1.1\r\n\r\n"), "400")
-	require.Empty(t, s.TakeRecords(), "checks are not in the request log")
+	require.Empty(t, s.takeRecords(), "checks are not in the request log")
 }
 
 func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
 	s := newBalancedSite(t)
-	ports := []string{s.open(HTTPPort), s.open("shop/production")}
+	ports := []string{s.open(routes.HTTPPort), s.open("shop/production")}
 	extended := signatureV2 + "\x21\x11\x02\x0c" + addressesV2 + "\x04\x01\xfd" + strings.Repeat("x", 509)
 	const refused = "400 400 Bad Request"
 	for _, c := range []struct{ name, trusted, senders, header, want string }{
@@ -145,11 +161,11 @@ func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
 	}
 	s.trust("", "127.0.0.1")
 	require.Equal(t, "200 token.print", s.exchange(ports[0], headerV2+"GET "+challengePath+"token HTTP/1.1\r\nHost: www.shop.test\r\n\r\n"))
-	records := s.TakeRecords()
+	records := s.takeRecords()
 	require.Contains(t, string(records[0].Record.Requests), `"client":"192.168.7.7"`)
 
 	for _, wrong := range []string{"private", "lb.example.org", "10.0.0.1:80", "0.0.0.0/0", "::/0"} {
-		_, err := NewTrust(model.Balancers{ProxyProtocol: []string{wrong}})
+		err := s.host.Apply(routes.HostState{Balancers: model.Balancers{ProxyProtocol: []string{wrong}}})
 		require.Error(t, err, wrong)
 	}
 }
@@ -158,7 +174,7 @@ func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
 	s := newBalancedSite(t)
 	s.trust("", "127.0.0.1")
 	var dials int
-	client := s.secureClient(s.open(HTTPSPort), headerV2, &dials)
+	client := s.secureClient(s.open(routes.HTTPSPort), headerV2, &dials)
 	get := func(path string) string {
 		res, err := client.Get("https://www.shop.test" + path)
 		require.NoError(t, err)
@@ -177,22 +193,22 @@ func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
 		return dials > before
 	}
 	require.False(t, reconnects())
-	s.SetReadiness(Degraded)
+	s.setReadiness(routes.Degraded)
 	require.False(t, reconnects(), "without a balancer they would only come back")
-	s.SetReadiness(Stopping)
+	s.setReadiness(routes.Stopping)
 	require.True(t, reconnects())
-	s.SetReadiness(Degraded)
+	s.setReadiness(routes.Degraded)
 	require.Equal(t, "degraded\n", get(model.ReadyPath))
 	require.True(t, reconnects())
 }
 
 func TestAFailedRequestClosesItsConnectionOnceTheHostHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, w := NewHub(Trust{}, nil), httptest.NewRecorder()
-		h.Router("shop/production").Set(nil, Route{Hold: true})
-		h.serveReadiness(httptest.NewRecorder())
-		time.AfterFunc(holdLimit/2, func() { h.SetReadiness(Degraded) })
-		h.Router("shop/production").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+		h, w := New(Config{}), httptest.NewRecorder()
+		h.environment("shop/production").upstream.Set("", routes.Route{Hold: true})
+		visitWith(h.Handler(routes.HTTPPort), http.MethodGet, model.ReadyPath, nil)
+		time.AfterFunc(routes.HoldLimit/2, func() { require.NoError(t, h.host.Apply(routes.HostState{Readiness: routes.Degraded})) })
+		h.environment("shop/production").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 		require.Equal(t, http.StatusServiceUnavailable, w.Code)
 		require.Equal(t, "close", w.Header().Get("Connection"))
 	})
@@ -200,28 +216,28 @@ func TestAFailedRequestClosesItsConnectionOnceTheHostHasLeft(t *testing.T) {
 
 func TestUnresponsiveProcessGetsRequestsUntilItsHostLeavesTheBalancer(t *testing.T) {
 	for name, c := range map[string]struct {
-		readiness              Readiness
+		readiness              routes.Readiness
 		balanced, unresponsive bool
 		recovers               bool // while the request waits
 		want                   int
 	}{
-		"the host has left":       {Degraded, true, true, false, http.StatusServiceUnavailable},
-		"the process recovers":    {Degraded, true, true, true, http.StatusOK},
-		"another application":     {Degraded, true, false, false, http.StatusOK},
-		"there is no balancer":    {Degraded, false, true, false, http.StatusOK},
-		"no other host is better": {Ready, true, true, false, http.StatusOK},
+		"the host has left":       {routes.Degraded, true, true, false, http.StatusServiceUnavailable},
+		"the process recovers":    {routes.Degraded, true, true, true, http.StatusOK},
+		"another application":     {routes.Degraded, true, false, false, http.StatusOK},
+		"there is no balancer":    {routes.Degraded, false, true, false, http.StatusOK},
+		"no other host is better": {routes.Ready, true, true, false, http.StatusOK},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h, w := NewHub(Trust{}, nil), httptest.NewRecorder()
-				r, b := h.Router("shop/production"), NewBackend("shop", http.NewFileTransportFS(fstest.MapFS{"page": {}}))
-				r.Set(b, Route{Unresponsive: c.unresponsive})
-				h.SetReadiness(c.readiness)
+				h, w := New(Config{Transport: http.NewFileTransportFS(fstest.MapFS{"page": {}})}), httptest.NewRecorder()
+				r := h.environment("shop/production")
+				r.upstream.Set("shop", routes.Route{Unresponsive: c.unresponsive})
+				require.NoError(t, h.host.Apply(routes.HostState{Readiness: c.readiness}))
 				if c.balanced {
-					h.serveReadiness(httptest.NewRecorder())
+					visitWith(h.Handler(routes.HTTPPort), http.MethodGet, model.ReadyPath, nil)
 				}
 				if c.recovers {
-					time.AfterFunc(holdLimit/2, func() { r.Set(b, Route{}) })
+					time.AfterFunc(routes.HoldLimit/2, func() { r.upstream.Set("shop", routes.Route{}) })
 				}
 				r.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/page", nil))
 				require.Equal(t, c.want, w.Code)
@@ -229,15 +245,4 @@ func TestUnresponsiveProcessGetsRequestsUntilItsHostLeavesTheBalancer(t *testing
 			})
 		})
 	}
-}
-
-func TestAnIncompleteProxyHeaderIsCutOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ours, theirs := net.Pipe()
-		go func() { _, _ = io.WriteString(ours, signatureV2) }()
-		began := time.Now()
-		_, err := (&proxiedConn{Conn: theirs}).Read(make([]byte, 1))
-		require.Error(t, err)
-		require.Equal(t, headerTimeout, time.Since(began))
-	})
 }

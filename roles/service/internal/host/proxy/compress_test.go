@@ -16,6 +16,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
 var longText = strings.Repeat("a line of a long page\n", 5000)
@@ -24,8 +26,8 @@ var longText = strings.Repeat("a line of a long page\n", 5000)
 func compressing(t *testing.T, process http.HandlerFunc) func(method, path string, headers ...string) *http.Response {
 	backend := httptest.NewServer(process)
 	t.Cleanup(backend.Close)
-	h, r := shopBehind(t, backend.Listener.Addr().String(), func(e *Entry) { e.Settings.Compress = true })
-	require.NoError(t, h.Router("shop/production").files.Load().WriteFile("shop/2/assets/long.js", []byte(longText), 0o644))
+	h, r := shopBehind(t, backend.Listener.Addr().String(), func(e *routes.Entry) { e.Settings.Compress = true })
+	require.NoError(t, h.cfg.Files.WriteFile("shop/2/assets/long.js", []byte(longText), 0o644))
 	front := httptest.NewServer(r)
 	t.Cleanup(front.Close)
 	client := &http.Client{Transport: &http.Transport{DisableCompression: true, DisableKeepAlives: true}, Timeout: time.Minute}
@@ -43,12 +45,12 @@ func compressing(t *testing.T, process http.HandlerFunc) func(method, path strin
 }
 
 func decoded(t *testing.T, res *http.Response) io.Reader {
-	switch encoding(res.Header.Get("Content-Encoding")) {
-	case encodingGzip:
+	switch res.Header.Get("Content-Encoding") {
+	case "gzip":
 		r, err := gzip.NewReader(res.Body)
 		require.NoError(t, err)
 		return r
-	case encodingZstd:
+	case "zstd":
 		r, err := zstd.NewReader(res.Body, zstd.WithDecoderConcurrency(1))
 		require.NoError(t, err)
 		t.Cleanup(r.Close)
@@ -61,15 +63,6 @@ func decodedText(t *testing.T, res *http.Response) string {
 	text, err := io.ReadAll(decoded(t, res))
 	require.NoError(t, err)
 	return string(text)
-}
-
-func TestChooseEncoding(t *testing.T) {
-	for accepted, want := range map[string]encoding{
-		"": "", "identity": "", "br, *": "", "GZIP": "gzip", "gzip, deflate, br, zstd": "zstd", "zstd;q=0, gzip": "gzip", "gzip; q=0": "",
-		"zstd;q=0.5, gzip;q=0.9": "gzip", "gzip;q=x": "",
-	} {
-		require.Equal(t, want, chooseEncoding([]string{accepted}), accepted)
-	}
 }
 
 func TestCompressionKeepsValidatorsAndRangesCorrect(t *testing.T) {
@@ -174,9 +167,9 @@ func (h headerHook) WriteHeader(status int) {
 }
 
 func TestCompressedFileThatShrinksDoesNotLookComplete(t *testing.T) {
-	_, r := shopBehind(t, "127.0.0.1:1", func(e *Entry) { e.Settings.Compress = true })
+	h, r := shopBehind(t, "127.0.0.1:1", func(e *routes.Entry) { e.Settings.Compress = true })
 	write := func(text string) {
-		require.NoError(t, r.files.Load().WriteFile("shop/2/assets/long.js", []byte(text), 0o644))
+		require.NoError(t, h.cfg.Files.WriteFile("shop/2/assets/long.js", []byte(text), 0o644))
 	}
 	write(longText)
 	req := httptest.NewRequest(http.MethodGet, "/assets/long.js", nil)

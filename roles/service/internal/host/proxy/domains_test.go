@@ -18,11 +18,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func twoSites(t *testing.T) *Hub {
+const challengePath = "/.well-known/acme-challenge/"
+
+func twoSites(t *testing.T) *Proxy {
 	dir := t.TempDir()
 	for _, name := range []string{
 		"shop/2/public/index.html", "shop/2/public/.env", "shop/2/public/docs/index.html", "shop/2/public/empty/a.txt", "shop/2/assets/new.js", "shop/2/private.txt",
@@ -36,15 +39,19 @@ func twoSites(t *testing.T) *Hub {
 	root, err := os.OpenRoot(dir)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, root.Close()) })
-	h := NewHub(Trust{}, nil)
-	h.Apply(Table{
+	h := New(Config{Files: root})
+	h.Apply(tableOfTwoSites())
+	return h
+}
+
+func tableOfTwoSites() routes.Table {
+	return routes.Table{
 		"shop/production": {
-			Route:   Route{Static: []Mount{{Prefix: "/assets/", Folder: "assets", Revisions: []string{"shop/2", "shop/1"}}, {Prefix: "/", Folder: "public", Revisions: []string{"shop/2"}}}},
+			Route:   routes.Route{Static: []routes.Mount{{Prefix: "/assets/", Folder: "assets", Revisions: []string{"shop/2", "shop/1"}}, {Prefix: "/", Folder: "public", Revisions: []string{"shop/2"}}}},
 			Domains: []wire.Domain{{Name: "shop.test", TLS: model.TLSAuto, Thumbprint: "print"}, {Name: "www.shop.test", TLS: model.TLSAuto}},
 		},
-		"blog/production": {Route: Route{Static: []Mount{{Prefix: "/", Folder: ".", Revisions: []string{"blog/1"}}}}, Domains: []wire.Domain{{Name: "*.shop.test", TLS: model.TLSNone}}},
-	}, Files{root})
-	return h
+		"blog/production": {Route: routes.Route{Static: []routes.Mount{{Prefix: "/", Folder: ".", Revisions: []string{"blog/1"}}}}, Domains: []wire.Domain{{Name: "*.shop.test", TLS: model.TLSNone}}},
+	}
 }
 
 func TestARequestGetsOnlyItsOwn(t *testing.T) {
@@ -79,7 +86,7 @@ func TestARequestGetsOnlyItsOwn(t *testing.T) {
 		if req.Host = c.host; c.sni != "" {
 			req.TLS = &tls.ConnectionState{ServerName: c.sni}
 		}
-		h.Handler(HTTPPort).ServeHTTP(w, req)
+		h.Handler(routes.HTTPPort).ServeHTTP(w, req)
 		require.Equal(t, c.status, w.Code, "%+v", c)
 		if c.body != "" {
 			require.Equal(t, c.body, w.Body.String())
@@ -88,7 +95,7 @@ func TestARequestGetsOnlyItsOwn(t *testing.T) {
 }
 
 func TestStaticFilesHaveValidatorsAndRanges(t *testing.T) {
-	router := twoSites(t).Router("shop/production")
+	router := twoSites(t).environment("shop/production")
 	ask := func(name, value string) *httptest.ResponseRecorder {
 		req, w := httptest.NewRequest(http.MethodGet, "/assets/new.js", nil), httptest.NewRecorder()
 		req.Header.Set(name, value)
@@ -116,12 +123,12 @@ func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestSlowAndOversizedHeadersAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for portName, sent := range map[PortName]map[string]time.Duration{
-			HTTPPort:  {"GET / HTTP/1.1\r\nHost: a": 10 * time.Second, "GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10): 0},
-			HTTPSPort: {"\x16\x03\x01": 10 * time.Second},
+		for portName, sent := range map[routes.PortName]map[string]time.Duration{
+			routes.HTTPPort:  {"GET / HTTP/1.1\r\nHost: a": 10 * time.Second, "GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10): 0},
+			routes.HTTPSPort: {"\x16\x03\x01": 10 * time.Second},
 		} {
 			listener := make(pipes)
-			s := NewHub(Trust{}, nil).Serve(listener, portName, 443)
+			s := New(Config{}).Serve(listener, portName)
 			for text, limit := range sent {
 				ours, theirs := net.Pipe()
 				listener <- theirs

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -36,13 +37,13 @@ func passwordOrOffice(t *testing.T) *wire.Access {
 }
 
 // guarded serves shop/production with rules. Its process answers with the Authorization header that it got.
-func guarded(t *testing.T, rules wire.Rules) (*Hub, *Router) {
+func guarded(t *testing.T, rules wire.Rules) (*Proxy, *environment) {
 	process := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		w.Header().Set("Cache-Control", "public, max-age=60, s-maxage=600")
 		fmt.Fprintf(w, "process %q", req.Header["Authorization"])
 	}))
 	t.Cleanup(process.Close)
-	return shopBehind(t, process.Listener.Addr().String(), func(e *Entry) { e.Rules = rules })
+	return shopBehind(t, process.Listener.Addr().String(), func(e *routes.Entry) { e.Rules = rules })
 }
 
 // visitFrom sends a GET from a peer. Headers are pairs of name and value.
@@ -63,7 +64,7 @@ func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 		http.StatusServiceUnavailable: {Maintenance: &wire.Maintenance{Addresses: []string{office}}},
 	} {
 		h, r := guarded(t, rules)
-		ways := map[string]PortName{"https://shop.test": HTTPSPort, "https://www.shop.test": HTTPSPort, "http://192.0.2.1:8080": "shop/production"}
+		ways := map[string]routes.PortName{"https://shop.test": routes.HTTPSPort, "https://www.shop.test": routes.HTTPSPort, "http://192.0.2.1:8080": "shop/production"}
 		for site, port := range ways {
 			for _, path := range []string{"/", "/assets/new.js", "/docs", "/orders", "/.well-known/acme-challenge/../../orders", model.ReadyPath + "/../x"} {
 				for _, peer := range []string{stranger, balancer} {
@@ -71,7 +72,7 @@ func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 						nil, {"Upgrade", "websocket", "Connection", "Upgrade"}, {"X-Forwarded-For", office}, {"X-Real-Ip", office}, {"Forwarded", "for=" + office},
 					} {
 						w := visitFrom(h.Handler(port), peer, site+path, headers...)
-						if w.Code != http.StatusNotFound || port != HTTPSPort || path != "/.well-known/acme-challenge/../../orders" {
+						if w.Code != http.StatusNotFound || port != routes.HTTPSPort || path != "/.well-known/acme-challenge/../../orders" {
 							require.Equal(t, status, w.Code, "%s%s from %s with %q", site, path, peer, headers)
 						}
 						require.NotRegexp(t, "process|shop/2", w.Body.String())
@@ -79,23 +80,25 @@ func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 				}
 			}
 		}
-		require.Empty(t, h.TakeUsage(), "refusals are neither requests nor errors")
+		require.Empty(t, h.TakeCounts(), "refusals are neither requests nor errors")
 		requests, notes := recorded(t, r)
 		require.Equal(t, status, requests[0].Status)
 		require.Empty(t, notes)
 
-		require.Equal(t, "ready\n", visitFrom(h.Handler(HTTPPort), stranger, "http://shop.test"+model.ReadyPath).Body.String())
-		require.Equal(t, "token.print", visitFrom(h.Handler(HTTPPort), stranger, "http://shop.test"+challengePath+"token").Body.String())
-		require.Equal(t, "blog/1/index.html", visitFrom(h.Handler(HTTPPort), stranger, "http://blog.shop.test/").Body.String())
+		require.Equal(t, "ready\n", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://shop.test"+model.ReadyPath).Body.String())
+		require.Equal(t, "token.print", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://shop.test"+challengePath+"token").Body.String())
+		require.Equal(t, "blog/1/index.html", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://blog.shop.test/").Body.String())
 		require.Equal(t, "private, max-age=60", visitFrom(r, office, "/orders").Header().Get("Cache-Control"))
-		require.True(t, r.admitsConnection(office+":1"))
-		require.False(t, r.admitsConnection(stranger+":1"))
-		require.Equal(t, Entry{Domains: h.Table()["shop/production"].Domains}, h.Table().WithoutGuarded()["shop/production"])
+		require.True(t, r.gate.AdmitsConnection(office+":1"))
+		require.False(t, r.gate.AdmitsConnection(stranger+":1"))
+		domains := []wire.Domain{{Name: "shop.test"}}
+		require.Equal(t, routes.Table{"shop": {Domains: domains}}, routes.Table{"shop": {Backend: "process", Domains: domains, Rules: rules}}.WithoutGuarded())
 	}
 }
 
 func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
-	h, r := guarded(t, wire.Rules{Access: passwordOrOffice(t)})
+	rules := wire.Rules{Access: passwordOrOffice(t)}
+	_, r := guarded(t, rules)
 	for range 2 { // before and after the right password has been seen
 		for _, wrong := range []string{basic("team", password+"\x00"), basic("team", ""), "Basic !", "Bearer " + password, basic("other", password)} {
 			w := visitFrom(r, stranger, "/orders", "Authorization", wrong)
@@ -108,11 +111,11 @@ func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 	}
 	require.Equal(t, `process ["Bearer own"]`, visitFrom(r, "[2001:db8::1]", "/orders", "Authorization", "Bearer own").Body.String())
 	requests, notes := recorded(t, r)
-	kept, err := json.Marshal(h.Table())
+	kept, err := json.Marshal(rules)
 	require.NoError(t, err)
 	require.NotRegexp(t, "sésame|"+basic("team", password)[6:20], fmt.Sprint(requests, notes, string(kept)))
 
-	r.SetRules(wire.Rules{Access: &wire.Access{Password: &wire.Verifier{}}})
+	r.gate.SetRules(wire.Rules{Access: &wire.Access{Password: &wire.Verifier{}}})
 	for _, given := range []string{"", password} {
 		require.Equal(t, http.StatusUnauthorized, visitFrom(r, stranger, "/", "Authorization", basic("team", given)).Code, "the secret is not stored")
 	}
@@ -121,7 +124,7 @@ func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 func TestRulesBelieveOnlyNamedBalancers(t *testing.T) {
 	h, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office, "10.0.0.0/8"}}})
 	require.Equal(t, http.StatusForbidden, visitFrom(r, balancer, "/", "X-Forwarded-For", stranger).Code, "the balancer's address is not the visitor's")
-	require.NoError(t, h.ApplyHostState(HostState{Balancers: model.Balancers{TrustedProxies: []string{balancer}}}))
+	require.NoError(t, h.host.Apply(routes.HostState{Balancers: model.Balancers{TrustedProxies: []string{balancer}}}))
 	for forwarded, want := range map[string]int{
 		office: 200, stranger + ", " + office: 200, office + ":4711": 200, "::ffff:" + office: 200, office + ", " + stranger: 403, "unknown": 403,
 	} {
@@ -141,10 +144,10 @@ func TestMaintenancePageIsBehindTheAccessRule(t *testing.T) {
 
 func TestRequestsWaitForRulesThatAreBeingFetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := twoSites(t).Router("shop/production")
-		r.SetRules(wire.Rules{Unknown: true})
+		r := twoSites(t).environment("shop/production")
+		r.gate.SetRules(wire.Rules{Unknown: true})
 		require.Equal(t, http.StatusServiceUnavailable, visitFrom(r, office, "/").Code)
-		time.AfterFunc(time.Second, func() { r.SetRules(wire.Rules{Access: &wire.Access{Addresses: []string{office}}}) })
+		time.AfterFunc(time.Second, func() { r.gate.SetRules(wire.Rules{Access: &wire.Access{Addresses: []string{office}}}) })
 		require.Equal(t, http.StatusOK, visitFrom(r, office, "/").Code)
 	})
 }

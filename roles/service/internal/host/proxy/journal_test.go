@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -44,14 +45,15 @@ func rawProcess(t *testing.T, answer string, linger bool) string {
 }
 
 // shopBehind routes shop/production of twoSites to a process.
-func shopBehind(t *testing.T, backend string, change func(*Entry)) (*Hub, *Router) {
-	h := twoSites(t)
-	r, entry := h.Router("shop/production"), h.Table()["shop/production"]
+func shopBehind(t *testing.T, backend string, change func(*routes.Entry)) (*Proxy, *environment) {
+	h, table := twoSites(t), tableOfTwoSites()
+	r, entry := h.environment("shop/production"), table["shop/production"]
 	entry.Backend, entry.Version = backend, "1.4"
 	if change != nil {
 		change(&entry)
 	}
-	h.Apply(Table{"shop/production": entry}, *r.files.Load())
+	table["shop/production"] = entry
+	h.Apply(table)
 	return h, r
 }
 
@@ -67,9 +69,9 @@ func visitWith(h http.Handler, method, url string, header http.Header) *httptest
 	return w
 }
 
-func recorded(t *testing.T, r *Router) (requests []model.Request, notes []string) {
-	for _, record := range r.TakeRecords() {
-		require.LessOrEqual(t, len(record.Requests), maxRecordBytes)
+func recorded(t *testing.T, r *environment) (requests []model.Request, notes []string) {
+	for _, record := range r.journal.TakeRecords("") {
+		require.LessOrEqual(t, len(record.Requests), routes.MaxRecord)
 		for line := range strings.Lines(string(record.Requests)) {
 			requests = append(requests, model.Request{})
 			require.NoError(t, json.Unmarshal([]byte(line), &requests[len(requests)-1]), line)
@@ -92,7 +94,7 @@ func TestEachAnswerOfTheProxyHasItsCause(t *testing.T) {
 		"add protocol: h2c":                       {"\x00\x00\x00\x04\x00\x00\x00\x00\x00", false, 502},
 		"within proxy.timeout (500ms)":            {"", true, 504},
 	} {
-		_, r := shopBehind(t, rawProcess(t, c.answer, c.linger), func(e *Entry) {
+		_, r := shopBehind(t, rawProcess(t, c.answer, c.linger), func(e *routes.Entry) {
 			if e.Settings.ErrorPage = "/assets/new.js"; c.linger {
 				e.Settings.Timeout = model.Duration(500 * time.Millisecond)
 			}
@@ -107,11 +109,12 @@ func TestEachAnswerOfTheProxyHasItsCause(t *testing.T) {
 		require.Contains(t, notes[0], cause)
 		require.NotRegexp(t, "secret|hidden", notes[0])
 	}
-	r := NewRouter(Trust{})
+	r := New(Config{}).environment("shop/production")
 	for range 100 {
 		require.Equal(t, 503, visitWith(r, http.MethodGet, "/", nil).Code)
 	}
 	_, notes := recorded(t, r)
+	const notesPerWindow = 10
 	require.Less(t, len(notes), 3*notesPerWindow)
 	require.Contains(t, notes[notesPerWindow], "more answers of the proxy follow")
 }
@@ -133,15 +136,15 @@ func TestRequestLog(t *testing.T) {
 	t.Log("nobody takes the lines, and no request waits")
 	long := "/assets/new.js/" + strings.Repeat("x", 2000)
 	_, r = shopBehind(t, "", nil)
-	for range 2 * maxWaiting / len(long) {
+	for range 2 * routes.MaxBacklog / len(long) {
 		require.Equal(t, 404, visitWith(r, http.MethodGet, long, nil).Code)
 	}
 	_, notes := recorded(t, r)
 	require.Contains(t, notes[0], "requests are missing in the request log")
 
-	_, r = shopBehind(t, service.Listener.Addr().String(), func(e *Entry) { e.Settings.RequestLog = new(false) })
+	_, r = shopBehind(t, service.Listener.Addr().String(), func(e *routes.Entry) { e.Settings.RequestLog = new(false) })
 	require.Empty(t, visitWith(r, http.MethodGet, "/orders", nil).Body.String())
-	require.Empty(t, r.TakeRecords())
+	require.Empty(t, r.journal.TakeRecords(""))
 }
 
 func TestNoPostIsLostOnAConnectionThatTheProcessCloses(t *testing.T) {
@@ -169,7 +172,7 @@ func TestConnectionsAreReusedOnceThatHasWorked(t *testing.T) {
 		"told to":     {new(true), []string{"POST"}, true},
 		"told not to": {new(false), []string{"GET", "POST"}, false},
 	} {
-		_, r := shopBehind(t, service.Listener.Addr().String(), func(e *Entry) { e.Settings.KeepAlive = c.keepAlive })
+		_, r := shopBehind(t, service.Listener.Addr().String(), func(e *routes.Entry) { e.Settings.KeepAlive = c.keepAlive })
 		posted := map[string]bool{}
 		for i := range 40 {
 			if method := c.methods[i%len(c.methods)]; method == "GET" {
@@ -190,7 +193,7 @@ func TestNoContentHasNoLength(t *testing.T) {
 }
 
 func TestSinglePageApplication(t *testing.T) {
-	_, r := shopBehind(t, "", func(e *Entry) { e.Settings.SinglePage = true })
+	_, r := shopBehind(t, "", func(e *routes.Entry) { e.Settings.SinglePage = true })
 	for _, c := range []struct{ path, accept, want string }{
 		{"/orders/7", "text/html,*/*", "shop/2/public/index.html"},
 		{"/users/a.b@shop.test", "text/html", "shop/2/public/index.html"},
@@ -211,10 +214,10 @@ func TestOtherDomainsRedirect(t *testing.T) {
 		{"shop.test", "GET", "http://shop.test/", "200 "},
 		{"removed.test", "GET", "http://www.shop.test/", "200 "},
 	} {
-		h, _ := shopBehind(t, "", func(e *Entry) {
+		h, _ := shopBehind(t, "", func(e *routes.Entry) {
 			e.RedirectTo, e.Domains = c.to, []wire.Domain{{Name: "shop.test", TLS: model.TLSNone}, {Name: "www.shop.test", TLS: model.TLSNone}}
 		})
-		w := visitWith(h.Handler(HTTPPort), c.method, c.url, nil)
+		w := visitWith(h.Handler(routes.HTTPPort), c.method, c.url, nil)
 		require.Equal(t, c.want, w.Result().Status[:4]+w.Header().Get("Location"))
 	}
 }

@@ -14,17 +14,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
 // servePort opens the port of one environment, and returns its address and a function that routes it to a process.
 func servePort(t *testing.T) (address string, route func(backend string, protocol model.Protocol)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	hub := NewHub(Trust{}, nil)
-	server := hub.Serve(l, "shop/db", 0)
+	p := New(Config{})
+	server := p.Serve(l, "shop/db")
 	t.Cleanup(func() { server.Close(); server.Drain(context.Background(), 0) })
 	return l.Addr().String(), func(backend string, protocol model.Protocol) {
-		hub.Apply(Table{"shop/db": {Backend: backend, Route: Route{Protocol: protocol}}}, Files{})
+		p.Apply(routes.Table{"shop/db": {Backend: backend, Route: routes.Route{Protocol: protocol}}})
 	}
 }
 

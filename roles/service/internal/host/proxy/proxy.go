@@ -1,155 +1,131 @@
-// Package proxy sends the requests of a service's public port to one of its processes, and switches between processes
-// without losing a request.
+// Package proxy serves the public ports of a host. It runs as a child process of the keeper, and follows the table that package
+// front sends to it. A request passes package edge, and then its environment's chain, which environment.go builds.
 //
-// This file: routing.
+// This file applies the table, and collects what the keeper is to learn.
 package proxy
 
 import (
+	"maps"
+	"net"
 	"net/http"
-	"reflect"
-	"sync/atomic"
-	"time"
+	"os"
+	"slices"
+	"sync"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/upstream"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// holdLimit is how long a request waits for a process that is being restarted or replaced.
-const holdLimit = 2 * time.Second
-
-// Router is the handler of a public port. One goroutine changes its route.
-type Router struct {
-	trust   *atomic.Pointer[Trust] // shared with the hub
-	hub     *Hub                   // nil for a router by itself
-	route   atomic.Pointer[route]
-	files   atomic.Pointer[Files] // nil in the keeper's own hub
-	guard   atomic.Pointer[guard] // nil: the environment has no rules
-	meter   meter
-	journal journal
-
-	endpoints endpoints
+// Config holds the settings that do not change while a proxy runs.
+type Config struct {
+	// Files is the folder that contains all static files.
+	Files *os.Root
+	// SecurePort is the port to which redirects to HTTPS lead.
+	SecurePort int
+	// Transport reaches the processes. It defaults to TCP connections.
+	Transport http.RoundTripper
 }
 
-// Route is how requests are treated, apart from the process that gets them.
-type Route struct {
-	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for the next route
-	Static     []Mount        `json:"static,omitempty"` // their files answer before any process is asked
-	Protocol   model.Protocol `json:"protocol,omitempty"`
-	Version    string         `json:"version,omitempty"` // "": nothing is served, and nothing is recorded
-	Settings   model.Proxy    `json:"settings,omitzero"`
-	RedirectTo string         `json:"redirect_to,omitempty"`
-	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
-	// Unresponsive says that the process answers neither probes nor visitors.
-	Unresponsive bool `json:"unresponsive,omitempty"`
+// Proxy serves the environments of one host. It is safe for concurrent use.
+type Proxy struct {
+	cfg     Config
+	pending journal.Pending
+	host    *edge.Host
+	sites   *edge.Sites
+
+	mu           sync.Mutex
+	environments map[string]*environment
 }
 
-type route struct {
-	Route
-	backend  *Backend
-	replaced chan struct{}
+// New returns a proxy with an empty table.
+func New(cfg Config) *Proxy {
+	pending := make(journal.Pending, 1)
+	host := edge.NewHost(pending)
+	return &Proxy{cfg: cfg, pending: pending, host: host, sites: edge.NewSites(host, cfg.SecurePort), environments: map[string]*environment{}}
 }
 
-// NewRouter returns a router that answers 503.
-func NewRouter(trust Trust) *Router {
-	r := &Router{trust: new(atomic.Pointer[Trust]), journal: journal{ready: make(chan struct{}, 1)}}
-	r.trust.Store(&trust)
-	r.route.Store(&route{replaced: make(chan struct{})})
-	return r
+// NewTransport returns a transport that connects to a process in the same way as the proxy.
+func NewTransport(protocol model.Protocol) *http.Transport { return upstream.NewTransport(protocol) }
+
+// environment returns the environment with a name, and creates it if it is new.
+func (p *Proxy) environment(name string) *environment {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.environments[name] == nil {
+		p.environments[name] = newEnvironment(p.cfg, p.host, p.pending)
+	}
+	return p.environments[name]
 }
 
-// Route sends new requests to b. With nil they are answered with 503.
-func (r *Router) Route(b *Backend) { r.Set(b, Route{}) }
-
-// Set replaces the process and the route in one step. b may be nil.
-func (r *Router) Set(b *Backend, next Route) {
-	old := r.route.Load()
-	if old.backend == b && reflect.DeepEqual(old.Route, next) {
-		return
-	}
-	if b != nil {
-		b.hub.Store(r.hub)
-	}
-	r.route.Store(&route{Route: next, backend: b, replaced: make(chan struct{})})
-	close(old.replaced)
-	r.hub.publish()
+func (p *Proxy) all() map[string]*environment {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.environments)
 }
 
-func (r *Router) ServeHTTP(raw http.ResponseWriter, req *http.Request) {
-	r.trust.Load().dropForged(req)
-	w, req := beginExchange(raw, req, r)
-	if w.route.Version != "" && w.route.Settings.LogsRequests() {
-		defer r.record(w, req, identify(req)) // also when the answer breaks off, which net/http does with a panic
-	}
-	if r.guard.Load() != nil && !r.admit(w, req) {
-		return
-	}
-	if !w.route.Settings.Compress {
-		r.forward(w, req)
-		return
-	}
-	c := newCompressor(raw, req)
-	defer c.release()
-	w.ResponseWriter = c
-	r.forward(w, req)
-	if c.encoder != nil && w.written < w.length { // A file has shrunk or cannot be read, and the client has no length that would show it.
-		panic(http.ErrAbortHandler)
-	}
-	c.finish()
-}
-
-// forward answers from a static file or from the process, and waits for a process that is being replaced.
-func (r *Router) forward(w *answer, req *http.Request) {
-	var limit <-chan time.Time
-	for repeated := false; ; {
-		now := r.route.Load()
-		w.route = now
-		if files := r.files.Load(); files != nil && now.Static != nil {
-			w.own = true
-			if serveStatic(w, req, *files, now.Route) {
-				return
-			}
-			w.own = false
+// Apply makes the proxy follow a table. Only one goroutine may call it.
+func (p *Proxy) Apply(table routes.Table) {
+	var sites []edge.Site
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		e, entry := p.environment(name), table[name]
+		e.apply(entry)
+		for _, domain := range entry.Domains {
+			sites = append(sites, edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: e})
 		}
-		if now.Static != nil && now.backend == nil && !now.Hold { // a site without a process
-			http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
-			return
-		}
-		var err error
-		again := now.Hold
-		if now.Unresponsive && r.hub.leftBalancer() {
-			// Only an answer can ask a client to reconnect, so a request that hangs would keep its client on this host.
-			again = true
-		} else if b := now.backend; b != nil {
-			// Count first and look again, or a drain could miss a request that has already chosen this backend.
-			b.open.Add(1)
-			if r.route.Load() != now {
-				b.leave()
-				continue
-			}
-			if err = b.serve(w, req); err == nil {
-				r.countFailedCall(w)
-				return
-			}
-			if again = neverSent(err); !again && !repeated && isSafe(req) && !timedOut(err) {
-				again, repeated = true, true // only once: this request may be what kills the process
-			}
-		}
-		if again {
-			if limit == nil {
-				limit = time.After(holdLimit)
-			}
-			select {
-			case <-now.replaced:
-				continue
-			case <-limit:
-			case <-req.Context().Done():
-			}
-		}
-		r.fail(w, req, err)
-		return
 	}
+	p.sites.Replace(sites)
 }
 
-// isSafe reports whether a request may reach the service twice.
-func isSafe(req *http.Request) bool {
-	return req.ContentLength == 0 && (req.Method == http.MethodGet || req.Method == http.MethodHead || req.Method == http.MethodOptions)
+// Handler returns the handler of a port.
+func (p *Proxy) Handler(port routes.PortName) http.Handler {
+	if port.Shared() {
+		return p.sites
+	}
+	return p.environment(string(port))
+}
+
+// Serve starts the server of a port.
+func (p *Proxy) Serve(listener net.Listener, port routes.PortName) Server {
+	if port.Shared() {
+		return edge.ServeSites(listener, port, p.sites)
+	}
+	return edge.ServeService(listener, port, p.host, p.environment(string(port)))
+}
+
+// Busy returns the value of routes.Ack.Busy.
+func (p *Proxy) Busy() (addresses []string) {
+	for _, e := range p.all() {
+		addresses = append(addresses, e.upstream.Busy()...)
+	}
+	return addresses
+}
+
+// TakeCounts returns the counts of the environments that had requests, and resets them.
+func (p *Proxy) TakeCounts() (list []routes.Usage) {
+	for name, e := range p.all() {
+		u := routes.Usage{Environment: name, Traffic: e.journal.TakeTraffic(), Outcomes: e.upstream.TakeOutcomes()}
+		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 || u.Suspects != 0 {
+			list = append(list, u)
+		}
+	}
+	return list
+}
+
+func (p *Proxy) takeRecords() (list []routes.Usage) {
+	for name, e := range p.all() {
+		for _, record := range e.journal.TakeRecords(e.upstream.Route().Version) {
+			list = append(list, routes.Usage{Environment: name, Record: record})
+		}
+	}
+	return list
+}
+
+func (p *Proxy) takeVisits() []routes.Usage {
+	if visits := p.host.TakeVisits(); visits != (routes.Visits{}) {
+		return []routes.Usage{{Visits: visits}}
+	}
+	return nil
 }

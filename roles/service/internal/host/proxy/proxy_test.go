@@ -24,6 +24,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -33,8 +34,8 @@ var noise = func() []byte {
 	return append([]byte("<html>"), b...)
 }()
 
-// exchange is a request and its answer, drawn from a seed. The client and the service draw the same one.
-type exchange struct {
+// drawnExchange is a request and its answer, drawn from a seed. The client and the service draw the same one.
+type drawnExchange struct {
 	method, target, headers  string
 	up, down, status         int
 	upChunk, downChunk       int // 0: with a Content-Length
@@ -42,7 +43,7 @@ type exchange struct {
 	trailers, early, dribble bool
 }
 
-func draw(seed uint64) exchange {
+func draw(seed uint64) drawnExchange {
 	r := rand.New(rand.NewPCG(seed, 1))
 	of := func(all ...string) string { return all[r.IntN(len(all))] }
 	among := func(all ...int) int { return all[r.IntN(len(all))] }
@@ -52,7 +53,7 @@ func draw(seed uint64) exchange {
 		}
 		return among(0, 1, 100, 2000, 4096, 5000)
 	}
-	x := exchange{
+	x := drawnExchange{
 		method: of("GET", "GET", "HEAD", "POST", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PROPFIND"),
 		target: of("/", "/a%2Fb", "/a%2fb/sso|42", "//a//b%2F", "/a/../b/./", "/caf%C3%A9", "/café", "/{x}^`\"", "/a;b=c", "/%41+%20", "/*") +
 			of("", "", "?", "?a=1;b=2", "?q=%zz&&x", "?a|b=%2F?"),
@@ -147,8 +148,9 @@ func rawService(t *testing.T, serve func(net.Conn, *http.Request) (more bool)) s
 }
 
 func front(t *testing.T, service string) string {
-	router, transport := NewRouter(Trust{}), NewTransport("")
-	router.Route(NewBackend(service, transport))
+	transport := NewTransport("")
+	router := New(Config{Transport: transport}).environment("shop/production")
+	router.apply(routes.Entry{Backend: service})
 	server := httptest.NewServer(router)
 	t.Cleanup(transport.CloseIdleConnections)
 	t.Cleanup(server.Close)
@@ -162,7 +164,7 @@ type visitor struct {
 	in      *bufio.Reader
 }
 
-func (v *visitor) do(seed uint64, x exchange) (got string, err error) {
+func (v *visitor) do(seed uint64, x drawnExchange) (got string, err error) {
 	if v.conn == nil {
 		if v.conn, err = net.Dial("tcp", v.address); err != nil {
 			return "", err
@@ -288,10 +290,7 @@ func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
 		{"203.0.113.0/24", "203.0.113.9", true}, {"203.0.113.0/24", "10.0.0.1", false},
 		{"private, 100.64.0.1", "100.64.0.1", true}, {"private,2001:db8::/32", "2001:db8::1", true}, {"private,100.64.0.1", "10.0.0.1", true},
 	} {
-		trust, err := parseTrust(c.list)
-		require.NoError(t, err)
-		router := NewRouter(trust)
-		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))
+		router := trusting(t, c.list, service)
 		req, got := httptest.NewRequest(http.MethodGet, "/", nil), httptest.NewRecorder()
 		req.RemoteAddr = net.JoinHostPort(c.peer, "1")
 		req.Header = http.Header{"X-Forwarded-Proto": {"https"}, "X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Ssl": {"on"}}
@@ -303,7 +302,7 @@ func TestOnlyTrustedPeersSayWhereARequestCameFrom(t *testing.T) {
 		require.Equal(t, want, got.Body.String(), "%+v", c)
 	}
 	for _, wrong := range []string{"cloudflare", "10.0.0.0/33", "none,10.0.0.1"} {
-		_, err := parseTrust(wrong)
+		err := New(Config{}).host.Apply(stateTrusting(wrong))
 		require.Error(t, err, wrong)
 	}
 }

@@ -11,11 +11,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func parseTrust(list string) (Trust, error) {
-	return NewTrust(model.Balancers{TrustedProxies: strings.Fields(strings.ReplaceAll(list, ",", " "))})
+func stateTrusting(list string) routes.HostState {
+	return routes.HostState{Balancers: model.Balancers{TrustedProxies: strings.Fields(strings.ReplaceAll(list, ",", " "))}}
+}
+
+// trusting returns a handler that trusts the listed peers, and forwards to a service.
+func trusting(t *testing.T, list string, service *httptest.Server) http.Handler {
+	p := New(Config{Transport: service.Client().Transport})
+	require.NoError(t, p.host.Apply(stateTrusting(list)))
+	p.Apply(routes.Table{"shop/production": {Backend: service.Listener.Addr().String()}})
+	return p.Handler("shop/production")
 }
 
 func TestAVisitorBehindATCPBalancerCannotChooseTheHost(t *testing.T) {
@@ -36,10 +45,7 @@ func TestAVisitorBehindATCPBalancerCannotChooseTheHost(t *testing.T) {
 		{"10.0.0.1", "https", "10.0.0.2", false, false},
 		{"private", "https", "10.0.0.2", true, true},
 	} {
-		trust, err := parseTrust(c.list)
-		require.NoError(t, err)
-		router := NewRouter(trust)
-		router.Route(NewBackend(service.Listener.Addr().String(), service.Client().Transport))
+		router := trusting(t, c.list, service)
 		req := httptest.NewRequest(http.MethodGet, c.scheme+"://shop.example/", nil)
 		req.RemoteAddr = net.JoinHostPort(c.peer, "1")
 		rest := []string{"X-Forwarded-Host", "X-Forwarded-Proto", "X-Forwarded-Port", "X-Forwarded-Prefix", "Forwarded"}

@@ -13,7 +13,7 @@ package readiness
 import (
 	"slices"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
@@ -30,7 +30,7 @@ type Facts struct {
 
 // Verdict is the result of Decide.
 type Verdict struct {
-	Answer proxy.Readiness
+	Answer routes.Readiness
 	// Claims says that the host must publish a claim, or keep the one that it has.
 	Claims bool
 }
@@ -40,20 +40,20 @@ func Decide(f Facts) Verdict {
 	active := slices.DeleteFunc(slices.Clone(f.Peers.Others), func(p wire.Peer) bool { return p.Absent || p.Unready })
 	switch {
 	case f.Stopping:
-		return Verdict{Answer: proxy.Stopping}
+		return Verdict{Answer: routes.Stopping}
 	case f.awaitsACopy(active):
-		return Verdict{Answer: proxy.Starting}
+		return Verdict{Answer: routes.Starting}
 	}
 	// The wish to leave ignores the claims of others. Otherwise two hosts could make and withdraw their claims in turn for ever.
 	better := f.betterHosts(active)
 	if !f.replacedBy(better) {
-		return Verdict{Answer: proxy.Ready}
+		return Verdict{Answer: routes.Ready}
 	}
 	staying := slices.DeleteFunc(better, func(p wire.Peer) bool { return p.Claim != "" })
 	if f.Claim != "" && f.Claim == f.Peers.Claim && f.replacedBy(staying) {
-		return Verdict{Answer: proxy.Degraded, Claims: true}
+		return Verdict{Answer: routes.Degraded, Claims: true}
 	}
-	return Verdict{Answer: proxy.Ready, Claims: true}
+	return Verdict{Answer: routes.Ready, Claims: true}
 }
 
 // damage orders the states of copies by their harm to visitors.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
@@ -41,48 +41,56 @@ func describe(text string) (p wire.Peer) {
 func TestDecide(t *testing.T) {
 	for _, c := range []struct {
 		name, own, others string
-		want              proxy.Readiness
+		want              routes.Readiness
 	}{
-		{"all is well", "shop blog", "shop blog", proxy.Ready},
-		{"everything is stopped", "", "shop", proxy.Ready},
-		{"starting without contact", "shop:starting blog", "", proxy.Starting},
-		{"starting with all others", "shop:starting", "shop:starting unready", proxy.Starting},
-		{"starting beside a host that serves", "shop:starting", "shop | shop:broken", proxy.Starting},
-		{"starting what is broken everywhere", "shop:starting blog", "shop:broken blog", proxy.Ready},
-		{"a broken copy", "shop:broken blog", "shop blog", proxy.Degraded},
-		{"a state of a later release", "shop:broken", "shop:unknown", proxy.Ready},
-		{"an outdated copy", "shop:outdated", "shop", proxy.Degraded},
-		{"outdated is better than broken", "shop:outdated", "shop:broken", proxy.Ready},
-		{"broken is worse than outdated", "shop:broken", "shop:outdated", proxy.Degraded},
-		{"outdated everywhere", "shop:outdated", "shop:outdated", proxy.Ready},
-		{"broken without contact", "shop:broken", "", proxy.Ready},
-		{"broken everywhere", "shop:broken blog", "shop:broken blog | shop:broken blog", proxy.Ready},
-		{"broken beside an application that is broken everywhere", "shop:broken blog:broken", "shop blog:broken", proxy.Degraded},
-		{"the other host's own application is broken", "shop:broken", "shop wiki:broken", proxy.Degraded},
-		{"the other host is absent", "shop:broken", "shop absent", proxy.Ready},
-		{"the other host is stopping", "shop:broken", "shop unready", proxy.Ready},
-		{"two hosts with different faults", "shop:broken blog", "shop blog:broken", proxy.Ready},
-		{"two hosts with different faults, and an intact one", "shop:broken blog", "shop blog:broken claims | shop blog", proxy.Degraded},
-		{"three hosts with different faults", "shop:broken blog wiki", "shop blog:broken wiki | shop blog wiki:broken", proxy.Ready},
-		{"more faults than the other host", "shop:broken blog:broken wiki", "shop:broken blog wiki | shop blog wiki:broken", proxy.Degraded},
-		{"the last copy of another application", "shop:broken blog", "shop | shop blog absent", proxy.Ready},
-		{"two hosts replace it together", "shop:broken blog", "shop | blog", proxy.Degraded},
-		{"an application that is only here", "shop:broken staging", "shop", proxy.Degraded},
-		{"the other host wants to leave too", "shop:broken", "shop claims", proxy.Ready},
+		{"all is well", "shop blog", "shop blog", routes.Ready},
+		{"everything is stopped", "", "shop", routes.Ready},
+		{"starting without contact", "shop:starting blog", "", routes.Starting},
+		{"starting with all others", "shop:starting", "shop:starting unready", routes.Starting},
+		{"starting beside a host that serves", "shop:starting", "shop | shop:broken", routes.Starting},
+		{"starting what is broken everywhere", "shop:starting blog", "shop:broken blog", routes.Ready},
+		{"a broken copy", "shop:broken blog", "shop blog", routes.Degraded},
+		{"a state of a later release", "shop:broken", "shop:unknown", routes.Ready},
+		{"an outdated copy", "shop:outdated", "shop", routes.Degraded},
+		{"outdated is better than broken", "shop:outdated", "shop:broken", routes.Ready},
+		{"broken is worse than outdated", "shop:broken", "shop:outdated", routes.Degraded},
+		{"outdated everywhere", "shop:outdated", "shop:outdated", routes.Ready},
+		{"broken without contact", "shop:broken", "", routes.Ready},
+		{"broken everywhere", "shop:broken blog", "shop:broken blog | shop:broken blog", routes.Ready},
+		{"broken beside an application that is broken everywhere", "shop:broken blog:broken", "shop blog:broken", routes.Degraded},
+		{"the other host's own application is broken", "shop:broken", "shop wiki:broken", routes.Degraded},
+		{"the other host is absent", "shop:broken", "shop absent", routes.Ready},
+		{"the other host is stopping", "shop:broken", "shop unready", routes.Ready},
+		{"two hosts with different faults", "shop:broken blog", "shop blog:broken", routes.Ready},
+		{"two hosts with different faults, and an intact one", "shop:broken blog", "shop blog:broken claims | shop blog", routes.Degraded},
+		{"three hosts with different faults", "shop:broken blog wiki", "shop blog:broken wiki | shop blog wiki:broken", routes.Ready},
+		{"more faults than the other host", "shop:broken blog:broken wiki", "shop:broken blog wiki | shop blog wiki:broken", routes.Degraded},
+		{"the last copy of another application", "shop:broken blog", "shop | shop blog absent", routes.Ready},
+		{"two hosts replace it together", "shop:broken blog", "shop | blog", routes.Degraded},
+		{"an application that is only here", "shop:broken staging", "shop", routes.Degraded},
+		{"the other host wants to leave too", "shop:broken", "shop claims", routes.Ready},
 	} {
 		f := Facts{Copies: describe(c.own).Copies, Claim: "ours", Peers: wire.Peers{Claim: "ours"}}
 		for other := range strings.FieldsFuncSeq(c.others, func(r rune) bool { return r == '|' }) {
 			f.Peers.Others = append(f.Peers.Others, describe(other))
 		}
 		require.Equal(t, c.want, Decide(f).Answer, c.name)
-		if c.want == proxy.Degraded {
+		if c.want == routes.Degraded {
 			f.Peers.Claim = "an earlier one"
-			require.Equal(t, Verdict{Answer: proxy.Ready, Claims: true}, Decide(f), "%s, before the claim is stored", c.name)
+			require.Equal(t, Verdict{Answer: routes.Ready, Claims: true}, Decide(f), "%s, before the claim is stored", c.name)
 		}
 		f.Stopping = true
-		require.Equal(t, Verdict{Answer: proxy.Stopping}, Decide(f), c.name)
+		require.Equal(t, Verdict{Answer: routes.Stopping}, Decide(f), c.name)
 	}
 }
+
+// lastAnswer is a Proxy that only stores its readiness.
+type lastAnswer struct {
+	Proxy
+	routes.Readiness
+}
+
+func (a *lastAnswer) SetReadiness(r routes.Readiness) { a.Readiness = r }
 
 // modelHost is a real monitor whose messages the test delivers at random moments.
 type modelHost struct {
@@ -94,7 +102,7 @@ type modelHost struct {
 
 type modelFleet []*modelHost
 
-func (h *modelHost) out() bool { return h.hub.HostState().Readiness != proxy.Ready }
+func (h *modelHost) out() bool { return h.proxy.(*lastAnswer).Readiness != routes.Ready }
 
 func (h *modelHost) copies() map[string]wire.CopyState {
 	published, _ := h.Published()
@@ -189,7 +197,7 @@ func TestNoFaultsTakeEveryHostOut(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			fleet, environments := make(modelFleet, 2+random.IntN(3)), 1+random.IntN(3)
 			for i := range fleet {
-				h := &modelHost{Monitor: NewMonitor(proxy.NewHub(proxy.Trust{}, nil), slog.New(slog.DiscardHandler))}
+				h := &modelHost{Monitor: NewMonitor(new(lastAnswer), slog.New(slog.DiscardHandler))}
 				for e := range environments {
 					if e == 0 || seed%2 == 0 || random.IntN(3) > 0 { // the hosts of odd seeds have different environments
 						h.environments = append(h.environments, fmt.Sprint("app", e))

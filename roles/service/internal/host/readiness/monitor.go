@@ -10,18 +10,26 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Monitor keeps a hub's readiness up to date. It is safe for concurrent use.
+// Proxy answers the balancer's checks. *front.Front implements it.
+type Proxy interface {
+	SetReadiness(routes.Readiness)
+	Flush()
+	Balanced() bool
+	Visits() routes.Visits
+}
+
+// Monitor keeps a proxy's readiness up to date. It is safe for concurrent use.
 type Monitor struct {
-	hub *proxy.Hub
-	log *slog.Logger
+	proxy Proxy
+	log   *slog.Logger
 
 	mu        sync.Mutex
 	facts     Facts
-	answer    proxy.Readiness
+	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
 	expiry    *time.Timer // nil until the first snapshot
 	published wire.Readiness
@@ -29,8 +37,8 @@ type Monitor struct {
 }
 
 // NewMonitor returns the monitor of a host without environments. The caller must close it.
-func NewMonitor(hub *proxy.Hub, log *slog.Logger) *Monitor {
-	return &Monitor{hub: hub, log: log, facts: Facts{Copies: map[string]wire.CopyState{}}, changed: make(chan struct{})}
+func NewMonitor(proxy Proxy, log *slog.Logger) *Monitor {
+	return &Monitor{proxy: proxy, log: log, facts: Facts{Copies: map[string]wire.CopyState{}}, changed: make(chan struct{})}
 }
 
 // Close stops the monitor's timer.
@@ -95,10 +103,10 @@ func (m *Monitor) decide() {
 	}
 	if verdict.Answer != m.answer {
 		m.answer = verdict.Answer
-		m.hub.SetReadiness(m.answer) // first, so that a claim is withdrawn only after the host answers 200 again
+		m.proxy.SetReadiness(m.answer) // first, so that a claim is withdrawn only after the host answers 200 again
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}
-	now := wire.Readiness{Copies: maps.Clone(m.facts.Copies), Unready: m.answer == proxy.Starting || m.answer == proxy.Stopping, Claim: m.facts.Claim}
+	now := wire.Readiness{Copies: maps.Clone(m.facts.Copies), Unready: m.answer == routes.Starting || m.answer == routes.Stopping, Claim: m.facts.Claim}
 	if !reflect.DeepEqual(now, m.published) {
 		m.published = now
 		close(m.changed)

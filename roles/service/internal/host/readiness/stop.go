@@ -40,15 +40,15 @@ func (m *Monitor) Leave(ctx context.Context) (balanced bool) {
 	m.decide()
 	m.mu.Unlock()
 
-	m.hub.Flush()
-	if !m.hub.Balanced() {
+	m.proxy.Flush()
+	if !m.proxy.Balanced() {
 		return false
 	}
 	m.log.Info("waiting for the balancer to remove this host", "limit", longestWait)
-	began, before := time.Now(), m.hub.Visits()
+	began, before := time.Now(), m.proxy.Visits()
 	requests, lastRequest := before.Requests, began
 	for backoff.Sleep(ctx, 250*time.Millisecond) == nil {
-		now := m.hub.Visits()
+		now := m.proxy.Visits()
 		if now.Requests != requests {
 			requests, lastRequest = now.Requests, time.Now()
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -35,7 +35,7 @@ type Set struct {
 	Folder      folder.Folder
 	Loop        *eventloop.Loop
 	Daemon      Daemon
-	Router      *proxy.Router
+	Proxy       *front.Front
 
 	loaded   bool
 	wanted   string
@@ -68,7 +68,7 @@ func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	case mayFetch && !s.fetching && s.Loop.Due(s.retryAt):
 		s.startFetch()
 	}
-	s.Router.SetRules(s.current())
+	s.Proxy.SetRules(s.Environment, s.current())
 }
 
 func (s *Set) current() wire.Rules {

@@ -1,0 +1,72 @@
+// This file passes the listeners and the proxies to the keeper's next binary. That works only with the system OS.
+
+package front
+
+import (
+	"os"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
+)
+
+// Estate is the state that a front passes to the keeper's next binary.
+type Estate struct {
+	Listeners map[string]int `json:"listeners"` // by address
+	Proxies   []Proxy        `json:"proxies"`
+}
+
+// Proxy is a running proxy, with the keeper's descriptors for it.
+type Proxy struct {
+	PID    int `json:"pid"`
+	Orders int `json:"orders"`
+	Events int `json:"events"`
+	// KnowsRules is false for a proxy of 0.8.0 or older, which ignores access rules and maintenance.
+	KnowsRules bool `json:"knows_rules,omitempty"`
+}
+
+// Bequeath prepares a keeper upgrade. It adds the descriptors of the listeners and proxies to will, and passes their numbers to leave.
+// The front stays locked until leave returns, so the numbers stay valid.
+func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	e := Estate{Listeners: map[string]int{}}
+	for _, p := range f.ports {
+		e.Listeners[p.address] = will.AddFD(p.fd)
+	}
+	for _, p := range f.children() {
+		own := p.Process.(*osProcess)
+		e.Proxies = append(e.Proxies, Proxy{PID: own.process.Pid, Orders: will.Add(own.orders), Events: will.Add(own.events), KnowsRules: !p.ignoresRules})
+	}
+	return leave(e)
+}
+
+// Inherit takes over an estate. Its proxies continue to serve by their last routes until Resume.
+func (f *Front) Inherit(e Estate) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.inherited = e.Listeners
+	for _, old := range e.Proxies {
+		events, err := inherit.UnixConn(old.Events)
+		if err != nil {
+			return err
+		}
+		found, _ := os.FindProcess(old.PID) // it never fails on Linux
+		p := newChild(&osProcess{found, os.NewFile(uintptr(old.Orders), "orders"), events})
+		p.ignoresRules = !old.KnowsRules
+		f.former = append(f.former, p)
+		f.tasks.Go(func() { f.watch(p) })
+	}
+	return nil
+}
+
+// Resume starts this binary's proxy, and retires the earlier ones once it serves.
+func (f *Front) Resume() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	unused := f.inherited
+	f.inherited = nil
+	err := f.publish()
+	for _, fd := range unused {
+		f.system.StopListening(fd)
+	}
+	return err
+}

@@ -1,0 +1,175 @@
+// This file holds the wanted table, and the totals of what the proxies have reported.
+
+package front
+
+import (
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// state has its own mutex, because usage arrives while an order waits for its acknowledgement.
+type state struct {
+	mu           sync.Mutex
+	environments map[string]*environment
+	host         routes.HostState
+	visits       routes.Visits
+	lastCheck    time.Time
+}
+
+type environment struct {
+	entry    routes.Entry
+	backend  *Backend // the process at entry.Backend, or nil
+	traffic  wire.Traffic
+	backlog  routes.Backlog
+	recorded chan struct{}
+}
+
+// environment returns the environment with a name, and creates it if it is new. The caller holds the mutex.
+func (s *state) environment(name string) *environment {
+	if s.environments[name] == nil {
+		s.environments[name] = &environment{recorded: make(chan struct{}, 1)}
+	}
+	return s.environments[name]
+}
+
+func (s *state) snapshot() (routes.Table, routes.HostState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	table := routes.Table{}
+	for name, e := range s.environments {
+		table[name] = e.entry
+	}
+	return table, s.host
+}
+
+func (s *state) addUsage(u routes.Usage) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.visits.Add(u.Visits)
+	if u.Visits.Checks > 0 {
+		s.lastCheck = time.Now()
+	}
+	e := s.environments[u.Environment]
+	if e == nil {
+		return
+	}
+	e.traffic.Add(u.Traffic)
+	if e.backend != nil && e.backend.address == u.Backend {
+		e.backend.add(u.Outcomes)
+	}
+	if len(u.Record.Requests)+len(u.Record.Notes) > 0 {
+		e.backlog.Add(u.Record)
+		select {
+		case e.recorded <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// replace sets a field, and reports whether that has changed it.
+func replace[T any](field *T, value T) bool {
+	changed := !reflect.DeepEqual(*field, value)
+	*field = value
+	return changed
+}
+
+// SetRoute replaces an environment's process and its route in one step. The backend is nil if there is no process.
+func (f *Front) SetRoute(environment string, b *Backend, route routes.Route) {
+	f.update(func(s *state) bool {
+		e := s.environment(environment)
+		switched := e.backend != b
+		e.backend, e.entry.Backend = b, ""
+		if b != nil {
+			e.entry.Backend = b.address
+		}
+		return replace(&e.entry.Route, route) || switched
+	})
+}
+
+// SetRules replaces an environment's access rule and its maintenance.
+func (f *Front) SetRules(environment string, rules wire.Rules) {
+	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Rules, rules) })
+}
+
+// SetDomains replaces an environment's domains. The caller must not change the list afterwards.
+func (f *Front) SetDomains(environment string, list []wire.Domain) {
+	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Domains, list) })
+}
+
+// SetReadiness changes the answer to a balancer's checks.
+func (f *Front) SetReadiness(r routes.Readiness) {
+	f.update(func(s *state) bool { return replace(&s.host.Readiness, r) })
+}
+
+// SetBalancers replaces the trusted peers. If an entry is invalid, it returns an error and changes nothing.
+func (f *Front) SetBalancers(b model.Balancers) error {
+	if _, err := b.TrustedRanges(); err != nil {
+		return err
+	}
+	if _, err := b.ProxyProtocolRanges(); err != nil {
+		return err
+	}
+	f.update(func(s *state) bool { return replace(&s.host.Balancers, b) })
+	return nil
+}
+
+// NeededPorts reports which of the two shared ports the current domains need.
+func (f *Front) NeededPorts() map[routes.PortName]bool {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	needed := map[routes.PortName]bool{}
+	for _, e := range f.state.environments {
+		for _, d := range e.entry.Domains {
+			needed[routes.HTTPPort] = true
+			needed[routes.HTTPSPort] = needed[routes.HTTPSPort] || d.TLS != model.TLSNone
+		}
+	}
+	return needed
+}
+
+// Balanced reports whether a balancer has checked the host recently.
+func (f *Front) Balanced() bool {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	return time.Since(f.state.lastCheck) <= routes.BalancedFor
+}
+
+// Visits returns the totals so far.
+func (f *Front) Visits() routes.Visits {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	return f.state.visits
+}
+
+// TakeTraffic returns the counts of the environments that had requests, and resets them.
+func (f *Front) TakeTraffic() map[string]wire.Traffic {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	all := map[string]wire.Traffic{}
+	for name, e := range f.state.environments {
+		if e.traffic != (wire.Traffic{}) {
+			all[name], e.traffic = e.traffic, wire.Traffic{}
+		}
+	}
+	return all
+}
+
+// Recorded returns a channel that has a value when TakeRecords may have something to return.
+func (f *Front) Recorded(environment string) <-chan struct{} {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	return f.state.environment(environment).recorded
+}
+
+// TakeRecords removes and returns the log lines of an environment.
+func (f *Front) TakeRecords(environment string) []routes.Record {
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	e := f.state.environment(environment)
+	return e.backlog.Take(e.entry.Version)
+}

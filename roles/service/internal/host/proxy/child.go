@@ -1,0 +1,88 @@
+// This file starts the proxy's process.
+
+package proxy
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forgeyard/forgeyard/roles/internal/childmode"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/inherit"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+)
+
+func init() { childmode.Proxy.Enter(runProxy) }
+
+// runProxy runs before main, so the proxy reads no configuration, and a program that embeds the keeper needs no command for it.
+func runProxy() int {
+	if err := serve(os.Getenv(childmode.ProxyVariable)); err != nil {
+		fmt.Fprintln(os.Stderr, "the proxy has failed:", err)
+		return 1
+	}
+	return 0
+}
+
+func serve(text string) error {
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // the keeper drains the services first
+	// The live heap is a few megabytes, so by default the collector would run many times a second under load.
+	debug.SetGCPercent(400)
+	var settings routes.Settings
+	if err := json.Unmarshal([]byte(text), &settings); err != nil {
+		return err
+	}
+	files, err := os.OpenRoot(settings.Files) // before changing the user, who may be unable to enter the parent folders
+	if err != nil {
+		return err
+	}
+	if err := becomeUser(settings.User); err != nil {
+		return fmt.Errorf("become the user %d: %w", settings.User, err)
+	}
+	events, err := inherit.UnixConn(routes.EventsFD)
+	if err != nil {
+		return err
+	}
+	p := New(Config{Files: files, SecurePort: settings.SecurePort}) // the first order brings the real trust, before any port
+	open := func(port routes.PortName) (Server, error) {
+		listener, err := receiveListener(events)
+		if err != nil {
+			return nil, err
+		}
+		return p.Serve(listener, port), nil
+	}
+	return (&Session{Proxy: p, Orders: os.NewFile(routes.OrdersFD, "orders"), Events: events, Open: open}).Run()
+}
+
+func becomeUser(id int) error {
+	if id == 0 {
+		return nil
+	}
+	// Linux also forbids tracing a process that has changed its user.
+	return errors.Join(syscall.Setgroups(nil), syscall.Setgid(id), syscall.Setuid(id))
+}
+
+func receiveListener(events *net.UnixConn) (net.Listener, error) {
+	control := make([]byte, unix.CmsgSpace(4))
+	_, n, _, _, err := events.ReadMsgUnix(make([]byte, 1), control)
+	if err != nil {
+		return nil, err
+	}
+	messages, err := unix.ParseSocketControlMessage(control[:n])
+	if err != nil || len(messages) != 1 {
+		return nil, errors.Join(err, syscall.EMFILE)
+	}
+	fds, err := unix.ParseUnixRights(&messages[0])
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fds[0]), "listener")
+	defer f.Close()
+	return net.FileListener(f)
+}

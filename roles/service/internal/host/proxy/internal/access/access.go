@@ -1,0 +1,174 @@
+// Package access enforces an environment's access rule and its maintenance, before a request reaches a file or a process.
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"io"
+	"net/http"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const defaultMaintenancePage = `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>Down for maintenance</title>
+<body style="font-family: system-ui, sans-serif; text-align: center; margin: 20vh 1em">
+<h1>Down for maintenance</h1>
+<p>This site will be back soon. Please try again later.</p>
+`
+
+// Gate holds the current rules of one environment. Its zero value admits everybody.
+type Gate struct {
+	guard atomic.Pointer[guard] // nil if the environment has no rules
+}
+
+// Handler returns the stage that applies the access rule, and then the maintenance. One stage does both, so that a request
+// is judged by one version of the rules.
+func (gate *Gate) Handler(host *edge.Host, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if g := gate.knownGuard(req.Context()); g == nil || g.admit(exchange.Of(w), req, host.Trust().VisitorOf(req)) {
+			next.ServeHTTP(w, req)
+		}
+	})
+}
+
+// guard holds the rules of one environment in the form that requests need.
+type guard struct {
+	wire.Rules
+	admitted, exempt []netip.Prefix // by the access rule, and from the maintenance
+	replaced         chan struct{}
+
+	// verifying has room for one slow verification, so that wrong passwords cannot occupy more than one core.
+	verifying chan struct{}
+	// verified is a quick hash of the password, once a visitor has given it. It exists only in memory.
+	verified atomic.Pointer[[sha256.Size]byte]
+}
+
+// SetRules replaces the rules. One goroutine calls it.
+func (gate *Gate) SetRules(rules wire.Rules) {
+	if reflect.DeepEqual(gate.rules(), rules) {
+		return
+	}
+	var next *guard
+	if rules != (wire.Rules{}) {
+		next = &guard{Rules: rules, replaced: make(chan struct{}), verifying: make(chan struct{}, 1)}
+		if a := rules.Access; a != nil {
+			next.admitted, _ = model.ParseRanges(a.Addresses) // an invalid list admits nobody
+		}
+		if m := rules.Maintenance; m != nil {
+			next.exempt, _ = model.ParseRanges(m.Addresses)
+		}
+	}
+	if old := gate.guard.Swap(next); old != nil {
+		close(old.replaced)
+	}
+}
+
+func (gate *Gate) rules() wire.Rules {
+	if g := gate.guard.Load(); g != nil {
+		return g.Rules
+	}
+	return wire.Rules{}
+}
+
+// knownGuard waits up to routes.HoldLimit for rules that the keeper is still fetching. It returns nil if there are no rules.
+func (gate *Gate) knownGuard(ctx context.Context) *guard {
+	g := gate.guard.Load()
+	if g != nil && g.Unknown {
+		select {
+		case <-g.replaced:
+		case <-time.After(routes.HoldLimit):
+		case <-ctx.Done():
+		}
+		return gate.guard.Load()
+	}
+	return g
+}
+
+// admit reports whether a request may continue. Otherwise it has answered it.
+func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor netip.Addr) bool {
+	switch a, m := g.Access, g.Maintenance; {
+	case g.Unknown:
+		w.Note("503 for a request, because the host has not got the environment's access rule or maintenance yet")
+		w.Local = true
+		http.Error(w, http.StatusText(http.StatusServiceUnavailable), http.StatusServiceUnavailable)
+	case a != nil && !edge.Contains(g.admitted, visitor) && a.Password == nil:
+		refuse(w, http.StatusForbidden, "text/plain", "This site is not open to your address.\n")
+	case a != nil && !edge.Contains(g.admitted, visitor) && !g.hasPassword(req):
+		w.Header().Set("WWW-Authenticate", `Basic realm="private site", charset="UTF-8"`)
+		refuse(w, http.StatusUnauthorized, "text/plain", "This site needs a password.\n")
+	case m != nil && !edge.Contains(g.exempt, visitor):
+		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
+		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
+	default:
+		if a != nil && a.Password != nil { // a browser sends the password from a listed address too
+			dropBasicCredentials(req.Header)
+		}
+		w.Private = true
+		return true
+	}
+	return false
+}
+
+// refuse sends an answer that counts neither as a request nor as an error. It appears only in the request log.
+func refuse(w *exchange.Exchange, status int, contentType, body string) {
+	w.Local = true
+	w.SkipCount()
+	w.Header().Set("Content-Type", contentType+"; charset=utf-8")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, body) // the client may have gone
+}
+
+// AdmitsConnection applies the rules to a tcp service, which has no way to ask for a password.
+func (gate *Gate) AdmitsConnection(remote string) bool {
+	g, peer := gate.knownGuard(context.Background()), edge.AddressOf(remote)
+	return g == nil || !g.Unknown && (g.Access == nil || edge.Contains(g.admitted, peer)) && (g.Maintenance == nil || edge.Contains(g.exempt, peer))
+}
+
+func (g *guard) hasPassword(req *http.Request) bool {
+	user, password, given := req.BasicAuth()
+	if !given || g.Access.Password.Hash == nil {
+		return false
+	}
+	quick := sha256.Sum256([]byte(g.Access.Password.Salt + password))
+	if g.verified.Load() == nil {
+		select {
+		case g.verifying <- struct{}{}:
+		case <-req.Context().Done():
+			return false
+		}
+		// HMAC pads its key with zeros, so a password with a NUL at its end would match too, and then lock the right one out.
+		if g.verified.Load() == nil && !strings.ContainsRune(password, 0) && g.Access.Password.Matches(password) {
+			g.verified.Store(&quick)
+		}
+		<-g.verifying
+	}
+	right := g.verified.Load()
+	return right != nil && subtle.ConstantTimeCompare(right[:], quick[:]) == 1 && (g.Access.User == "" || user == g.Access.User)
+}
+
+func dropBasicCredentials(h http.Header) {
+	h["Authorization"] = slices.DeleteFunc(h["Authorization"], func(value string) bool { return strings.HasPrefix(strings.ToLower(value), "basic ") })
+	if len(h["Authorization"]) == 0 {
+		delete(h, "Authorization")
+	}
+}

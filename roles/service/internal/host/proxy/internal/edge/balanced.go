@@ -1,0 +1,118 @@
+// This file reads the two things that a balancer may send at the start of a connection, and that net/http refuses: a header of
+// the PROXY protocol, and a readiness check without a Host header.
+
+package edge
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/pires/go-proxyproto"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// balancedListener wraps the connections that may come from a balancer. It reads nothing, so a silent peer delays no other.
+type balancedListener struct {
+	net.Listener
+	host *Host
+	port routes.PortName
+}
+
+func (l balancedListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	if peer, ok := conn.RemoteAddr().(*net.TCPAddr); ok && Contains(l.host.Trust().senders, peer.AddrPort().Addr().Unmap().WithZone("")) {
+		conn = &proxiedConn{Conn: conn}
+	}
+	if l.port == routes.HTTPPort {
+		conn = &checkedConn{Conn: conn}
+	}
+	return conn, nil
+}
+
+// proxiedConn is a connection from a peer that may use the PROXY protocol. The header is optional, because many balancers
+// send none with their checks.
+type proxiedConn struct {
+	net.Conn
+	once     sync.Once
+	visitor  net.Addr
+	buffered *bufio.Reader // holds the bytes that were read beyond the header
+	err      error
+}
+
+// readHeader runs before the HTTP server sets any deadline, because the server first asks for the remote address.
+func (c *proxiedConn) readHeader() {
+	const bufferSize = 256 // the longest header of version 1 has 107 bytes
+	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
+	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // it fails only if the read below does
+	header, err := proxyproto.Read(c.buffered)
+	_ = c.SetReadDeadline(time.Time{})
+	switch {
+	case errors.Is(err, proxyproto.ErrNoProxyProtocol):
+	case err != nil:
+		c.err = err
+		_ = c.Close()
+	case header.Command.IsProxy(): // the addresses of a LOCAL header must be ignored
+		if source, ok := header.SourceAddr.(*net.TCPAddr); ok {
+			c.visitor = source
+		}
+	}
+}
+
+// RemoteAddr returns the address that the header names, or else that of the peer.
+func (c *proxiedConn) RemoteAddr() net.Addr {
+	c.once.Do(c.readHeader)
+	return c.visitor
+}
+
+func (c *proxiedConn) Read(p []byte) (int, error) {
+	c.once.Do(c.readHeader)
+	switch {
+	case c.err != nil:
+		return 0, c.err
+	case c.buffered.Buffered() > 0:
+		return c.buffered.Read(p)
+	}
+	return c.Conn.Read(p)
+}
+
+// CloseWrite passes on a half close.
+func (c *proxiedConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+// checkedConn turns a readiness check at the start of a connection into a request of HTTP/1.0, which needs no Host header.
+// The server would otherwise answer 400 before it calls any handler.
+type checkedConn struct {
+	net.Conn
+	begun bool
+}
+
+func (c *checkedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.begun {
+		return n, err
+	}
+	c.begun = true
+	line, rest, _ := bytes.Cut(p[:n], []byte("\r"))
+	if bytes.HasSuffix(line, []byte(" "+model.ReadyPath+" HTTP/1.1")) && !bytes.Contains(bytes.ToLower(rest), []byte("\nhost:")) {
+		line[len(line)-1] = '0'
+	}
+	return n, err
+}
+
+// CloseWrite passes on a half close.
+func (c *checkedConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func closeWrite(conn net.Conn) error {
+	if half, ok := conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

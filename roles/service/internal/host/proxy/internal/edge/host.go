@@ -1,0 +1,99 @@
+// Package edge handles a connection before its requests reach an environment: the PROXY protocol, the visitor's address,
+// readiness checks, certificates by SNI, ACME challenges and redirects.
+//
+// This file holds the state of the host, and answers readiness checks.
+package edge
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+)
+
+// Host is the proxy's copy of a routes.HostState. It is safe for concurrent use.
+type Host struct {
+	pending   journal.Pending
+	trust     atomic.Pointer[Trust]
+	readiness atomic.Int32
+
+	mu        sync.Mutex
+	visits    routes.Visits
+	lastCheck time.Time
+}
+
+// NewHost returns a host that is ready, and has the default trust.
+func NewHost(pending journal.Pending) *Host {
+	h := &Host{pending: pending}
+	h.trust.Store(&Trust{})
+	return h
+}
+
+// Apply replaces the state. An open connection keeps the address that its PROXY header has named.
+func (h *Host) Apply(s routes.HostState) error {
+	trust, err := newTrust(s.Balancers)
+	if err != nil {
+		return err
+	}
+	h.trust.Store(&trust)
+	h.readiness.Store(int32(s.Readiness))
+	return nil
+}
+
+// Trust returns the peers that are trusted now.
+func (h *Host) Trust() *Trust { return h.trust.Load() }
+
+func (h *Host) answer() routes.Readiness { return routes.Readiness(h.readiness.Load()) }
+
+// ShedsClients reports whether answers must ask their clients to close the connection. A TCP balancer keeps the open
+// connections of a host that it has removed. Without a balancer the clients would only come back to this host.
+func (h *Host) ShedsClients() bool {
+	readiness := h.answer()
+	return readiness == routes.Stopping || readiness != routes.Ready && h.balanced()
+}
+
+// LeftBalancer reports whether the host tells a balancer to use the better copies of other hosts.
+func (h *Host) LeftBalancer() bool {
+	return h.answer() == routes.Degraded && h.balanced()
+}
+
+// balanced reports whether a balancer has checked the host within the last minute.
+func (h *Host) balanced() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Since(h.lastCheck) <= routes.BalancedFor
+}
+
+// serveReadiness accepts every method, because HAProxy checks with OPTIONS by default.
+func (h *Host) serveReadiness(w http.ResponseWriter) {
+	h.addVisits(routes.Visits{Checks: 1})
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	readiness := h.answer()
+	if readiness != routes.Ready {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_, _ = io.WriteString(w, readiness.String()+"\n") // the balancer notices a broken connection
+}
+
+func (h *Host) addVisits(more routes.Visits) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.visits.Add(more)
+	if more.Checks > 0 {
+		h.lastCheck = time.Now()
+	}
+	h.pending.Signal()
+}
+
+// TakeVisits returns the counts and resets them.
+func (h *Host) TakeVisits() (taken routes.Visits) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	taken, h.visits = h.visits, routes.Visits{}
+	return taken
+}

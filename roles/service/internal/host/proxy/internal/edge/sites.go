@@ -1,0 +1,151 @@
+// This file routes by name. It chooses certificates by SNI, answers ACME challenges, and redirects to HTTPS or to the main domain.
+
+package edge
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Sites is the handler of the two ports that all domains share.
+type Sites struct {
+	host       *Host
+	securePort string // the port to which redirects to HTTPS lead
+	names      atomic.Pointer[names]
+}
+
+// Site is one domain of an environment.
+type Site struct {
+	wire.Domain
+	Environment string
+	// RedirectTo is the environment's main domain, if the others redirect to it.
+	RedirectTo string
+	Handler    http.Handler
+
+	certificate *tls.Certificate // nil until the domain has one
+}
+
+// names maps each domain to its site. It never changes once it is published.
+type names map[string]*Site
+
+// NewSites returns a handler without sites.
+func NewSites(host *Host, securePort int) *Sites {
+	ss := &Sites{host: host, securePort: strconv.Itoa(securePort)}
+	ss.names.Store(&names{})
+	return ss
+}
+
+// Replace replaces all sites. If two have the same name, the one that got it last wins. Only one goroutine may call it.
+func (ss *Sites) Replace(list []Site) {
+	before, all := *ss.names.Load(), names{}
+	for _, s := range list {
+		if other := all[s.Name]; other != nil && other.Since.After(s.Since) {
+			continue
+		}
+		if old := before[s.Name]; old != nil && old.PEM == s.PEM {
+			s.certificate = old.certificate
+		} else if pair, err := tls.X509KeyPair([]byte(s.PEM), []byte(s.PEM)); err == nil {
+			s.certificate = &pair
+		}
+		all[s.Name] = &s
+	}
+	ss.names.Store(&all)
+}
+
+// find returns the site of a Host header or a server name, or nil if there is none.
+func (n names) find(host string) *Site {
+	name, _, _ := strings.Cut(host, ":") // an IPv6 address is no domain either way
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	if s := n[name]; s != nil {
+		return s
+	}
+	return n[model.Wildcard(name)]
+}
+
+// tlsConfig returns the configuration of HTTPSPort. An unknown name gets the alert unrecognized_name.
+func (ss *Sites) tlsConfig() *tls.Config {
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if s := ss.names.Load().find(hello.ServerName); s != nil {
+			return s.certificate, nil
+		}
+		return nil, nil
+	}}
+}
+
+const challengePath = "/.well-known/acme-challenge/"
+
+var challengeToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
+
+func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if req.URL.Path == model.ReadyPath {
+		ss.host.serveReadiness(w)
+		return
+	}
+	if ss.host.answer() == routes.Stopping {
+		ss.host.addVisits(routes.Visits{Requests: 1})
+	}
+	all := ss.names.Load()
+	s := all.find(req.Host)
+	if s == nil {
+		http.NotFound(w, req)
+		return
+	}
+	if req.TLS != nil {
+		// A browser reuses a connection for every name of its certificate, and opens another one after this answer.
+		if asked := all.find(req.TLS.ServerName); asked == nil || asked.Environment != s.Environment {
+			http.Error(w, "this connection was opened for another name", http.StatusMisdirectedRequest)
+			return
+		}
+	}
+	token, challenged := strings.CutPrefix(req.URL.Path, challengePath)
+	secure := req.TLS != nil || ss.host.Trust().fromBalancer(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https")
+	switch main := (*all)[s.RedirectTo]; {
+	case challenged && s.Thumbprint != "" && challengeToken.MatchString(token):
+		w.Header().Set("Content-Type", "text/plain")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		_, _ = io.WriteString(w, token+"."+s.Thumbprint) // the authority reports a broken connection
+	case challenged && s.Thumbprint != "":
+		http.NotFound(w, req)
+	case main != nil && main != s && main.Environment == s.Environment && (main.certificate != nil || main.TLS == model.TLSNone):
+		ss.redirect(w, req, main.Name, secure || main.TLS != model.TLSNone)
+	case secure, s.TLS == model.TLSNone:
+		s.Handler.ServeHTTP(w, req)
+	case s.certificate == nil:
+		w.Header().Set("Retry-After", "10")
+		http.Error(w, "this name has no certificate yet", http.StatusServiceUnavailable)
+	default:
+		name, _, _ := strings.Cut(req.Host, ":")
+		ss.redirect(w, req, name, true)
+	}
+}
+
+// redirect names a port only if the request did. Otherwise something in front maps the usual ports to this host's.
+func (ss *Sites) redirect(w http.ResponseWriter, req *http.Request, host string, secure bool) {
+	_, port, _ := strings.Cut(req.Host, ":")
+	scheme := "http://"
+	if secure {
+		scheme = "https://"
+	}
+	if secure && req.TLS == nil && port != "" && port != "80" {
+		port = ss.securePort
+	}
+	if port != "" && port != "80" {
+		host = net.JoinHostPort(host, port)
+	}
+	status := http.StatusPermanentRedirect // keeps the method and the body
+	if req.Method == http.MethodGet || req.Method == http.MethodHead {
+		status = http.StatusMovedPermanently
+	}
+	w.Header().Set("Location", scheme+host+"/"+strings.TrimPrefix(req.URL.RequestURI(), "/"))
+	w.WriteHeader(status)
+}

@@ -1,0 +1,112 @@
+// This file finds the visitor's address. It decides which peers may name it in X-Forwarded-*, Forwarded or X-Real-IP, or with the
+// PROXY protocol.
+
+package edge
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Trust says which peers are the team's own balancers. The zero value trusts private and loopback addresses,
+// but over TLS only for the visitor's address, and accepts the PROXY protocol from nobody.
+type Trust struct {
+	explicit   bool // an operator has named the peers
+	notPrivate bool
+	ranges     []netip.Prefix
+	senders    []netip.Prefix // the peers that may use the PROXY protocol
+}
+
+// newTrust returns the trust that b describes, or an error for an invalid entry.
+func newTrust(b model.Balancers) (t Trust, err error) {
+	t = Trust{explicit: len(b.TrustedProxies) > 0}
+	// With the PROXY protocol a private address may be that of a visitor, so it is not trusted by default.
+	t.notPrivate = (t.explicit || len(b.ProxyProtocol) > 0) && !slices.Contains(b.TrustedProxies, "private")
+	if t.ranges, err = b.TrustedRanges(); err != nil {
+		return t, err
+	}
+	t.senders, err = b.ProxyProtocolRanges()
+	return t, err
+}
+
+// fromBalancer reports whether the request comes from a trusted balancer.
+func (t *Trust) fromBalancer(req *http.Request) bool {
+	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an address that is none is not trusted
+	return t.covers(peer.Addr())
+}
+
+func (t *Trust) covers(ip netip.Addr) bool {
+	ip = ip.Unmap().WithZone("")
+	return !t.notPrivate && (ip.IsPrivate() || ip.IsLoopback()) || Contains(t.ranges, ip)
+}
+
+// Contains reports whether one of the ranges contains ip.
+func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(ip) })
+}
+
+// DropForged removes the headers about a request's origin that a visitor may have written.
+func (t *Trust) DropForged(req *http.Request) {
+	trustAddress := t.fromBalancer(req)
+	// A TCP balancer has a private address too, and cannot write into a TLS connection that ends here.
+	trustRest := trustAddress && (req.TLS == nil || t.explicit)
+	for name := range req.Header {
+		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") { // net/http has made the first letter a capital
+			continue
+		}
+		// CGI, WSGI and Rack read an underscore as a hyphen. No balancer writes one, and most pass it on.
+		spelled := strings.ReplaceAll(name, "_", "-")
+		var trusted bool
+		switch canonical := http.CanonicalHeaderKey(spelled); {
+		case canonical == "X-Forwarded-For", canonical == "X-Real-Ip":
+			trusted = trustAddress
+		case canonical == "Forwarded", strings.HasPrefix(canonical, "X-Forwarded-"):
+			trusted = trustRest
+		default:
+			continue
+		}
+		if !trusted || spelled != name {
+			delete(req.Header, name)
+		}
+	}
+}
+
+// ClientOf returns the last address on the request's way that is not a trusted balancer's. Forged headers have been dropped.
+func (t *Trust) ClientOf(req *http.Request) string {
+	client, _, _ := net.SplitHostPort(req.RemoteAddr)
+	for hops := strings.Join(req.Header["X-Forwarded-For"], ","); hops != ""; {
+		i := strings.LastIndexByte(hops, ',')
+		client, hops = strings.TrimSpace(hops[i+1:]), hops[:max(i, 0)]
+		if address, err := netip.ParseAddr(client); err != nil || !t.covers(address) {
+			break
+		}
+	}
+	return client
+}
+
+// VisitorOf returns the address that rules apply to, or the zero value if it is in doubt. Unlike ClientOf, it believes
+// X-Forwarded-For only from peers that an operator has named, because a TCP balancer with a private address passes a forged one on.
+func (t *Trust) VisitorOf(req *http.Request) netip.Addr {
+	if req.Header["X-Forwarded-For"] == nil {
+		return AddressOf(req.RemoteAddr)
+	}
+	if !t.explicit {
+		return netip.Addr{}
+	}
+	return AddressOf(t.ClientOf(req))
+}
+
+// AddressOf reads an IP address with or without a port. It returns the zero value for any other text.
+func AddressOf(text string) netip.Addr {
+	address, err := netip.ParseAddr(text)
+	if err != nil {
+		withPort, _ := netip.ParseAddrPort(text)
+		address = withPort.Addr()
+	}
+	return address.Unmap().WithZone("")
+}

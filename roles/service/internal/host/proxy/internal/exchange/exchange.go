@@ -1,0 +1,185 @@
+// Package exchange holds the state of one request, which the stages of an environment's chain share. An Exchange is the
+// http.ResponseWriter that each stage receives. It also keeps net/http from changing the answer of a process.
+package exchange
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+)
+
+// statusClientGone is logged for a client that did not wait for its answer, as in nginx.
+const statusClientGone = 499
+
+// Exchange is one request and its answer.
+type Exchange struct {
+	// ResponseWriter receives the answer. The compression stage wraps it.
+	http.ResponseWriter
+	Journal *journal.Journal
+	Began   time.Time
+	// Route is the route by which the request is served. It changes if the request is retried.
+	Route *routes.Route
+	Retry Retry
+	// Local is set if the proxy makes the answer itself, for example from a file.
+	Local bool
+	// Private is set if rules have admitted the request, so that shared caches must not store the answer.
+	Private bool
+
+	upload  *upload // nil if the request has no body
+	http1   bool
+	counted bool
+	status  int
+	written int64
+	length  int64 // the Content-Length, or -1
+}
+
+// Retry is the state of a request that may be served again by the next route.
+type Retry struct {
+	// Wanted is set when the route has changed before anything was written.
+	Wanted bool
+	// Repeated is set once a process has received the request without answering it.
+	Repeated bool
+	// Limit fires when the request has waited too long. It is nil until the first wait.
+	Limit <-chan time.Time
+}
+
+// Begin returns the writer and the request to pass to the chain.
+func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *journal.Journal) (*Exchange, *http.Request) {
+	x := &Exchange{ResponseWriter: w, Journal: j, Began: time.Now(), Route: route, http1: req.ProtoMajor == 1, status: statusClientGone}
+	if req.ContentLength != 0 {
+		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
+		x.upload = &upload{body: req.Body}
+		req = req.WithContext(req.Context())
+		req.Body = x.upload
+	}
+	return x, req
+}
+
+// Unwrap lets httputil flush.
+func (x *Exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// Hijack is how httputil passes an upgrade on.
+func (x *Exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	x.status = http.StatusSwitchingProtocols
+	return http.NewResponseController(x.ResponseWriter).Hijack()
+}
+
+// Of returns the exchange of a stage's writer.
+func Of(w http.ResponseWriter) *Exchange { return w.(*Exchange) }
+
+// Status returns the status of the answer.
+func (x *Exchange) Status() int { return x.status }
+
+// Written returns the number of bytes of the body so far, before compression.
+func (x *Exchange) Written() int64 { return x.written }
+
+// Truncated reports whether the body is shorter than its Content-Length.
+func (x *Exchange) Truncated() bool { return x.written < x.length }
+
+// Note records a line for the environment's output.
+func (x *Exchange) Note(text string) { x.Journal.Note(x.Route.Version, text) }
+
+// Waited returns for how long a process has had the whole request, if forwarding began at sent.
+func (x *Exchange) Waited(sent, now time.Time) time.Duration {
+	switch u := x.upload; {
+	case u == nil:
+		return now.Sub(sent)
+	case u.ended.Load():
+		return now.Sub(u.endedAt)
+	}
+	return 0
+}
+
+// SkipCount keeps the request out of the environment's metrics.
+func (x *Exchange) SkipCount() { x.counted = true }
+
+// CountOnce adds the request to the environment's metrics, unless it was counted while it hung.
+func (x *Exchange) CountOnce(status int) {
+	if !x.counted {
+		x.counted = true
+		x.Journal.Count(status, time.Since(x.Began))
+	}
+}
+
+// WriteHeader counts the answer, and sends its header.
+func (x *Exchange) WriteHeader(status int) {
+	if h := x.Header(); status >= http.StatusOK {
+		x.CountOnce(status)
+		x.status, x.length = status, -1
+		if status == http.StatusNoContent { // frameworks send a length with it, which is an error in HTTP/2
+			delete(h, "Content-Length")
+		} else if length := h["Content-Length"]; len(length) == 1 {
+			x.length, _ = strconv.ParseInt(length[0], 10, 64) // the transport has checked it
+		}
+		for _, guessed := range []string{"Content-Type", "Date"} {
+			if _, sent := h[guessed]; !sent && !x.Local {
+				h[guessed] = nil // the server adds neither then
+			}
+		}
+		if x.Private {
+			keepFromSharedCaches(h)
+		}
+		// The rest of the upload may never be read, and must not be taken for the next request.
+		if x.http1 && x.upload != nil && !x.upload.ended.Load() {
+			h.Set("Connection", "close")
+		}
+	}
+	x.ResponseWriter.WriteHeader(status)
+}
+
+// Write sends at once, because a slow answer may have a Content-Length too. The last bytes of such an answer are left to
+// the handler's end, which follows at once and saves HTTP/2 a frame.
+func (x *Exchange) Write(p []byte) (int, error) {
+	n, err := x.ResponseWriter.Write(p)
+	if x.written += int64(n); err == nil && !x.Local && x.written != x.length {
+		err = http.NewResponseController(x.ResponseWriter).Flush()
+	}
+	return n, err
+}
+
+// keepFromSharedCaches marks an answer as private, or a CDN could pass it on to visitors whom the rules refuse.
+func keepFromSharedCaches(h http.Header) {
+	directives := []string{"private"}
+	for part := range strings.SplitSeq(strings.Join(h["Cache-Control"], ","), ",") {
+		part = strings.TrimSpace(part)
+		if name, _, _ := strings.Cut(strings.ToLower(part), "="); !slices.Contains([]string{"", "public", "private", "s-maxage"}, name) {
+			directives = append(directives, part)
+		}
+	}
+	h.Set("Cache-Control", strings.Join(directives, ", "))
+	for _, name := range []string{"Cdn-Cache-Control", "Cloudflare-Cdn-Cache-Control", "Surrogate-Control"} {
+		delete(h, name)
+	}
+}
+
+// upload is the body of a request.
+type upload struct {
+	body    io.Reader
+	ended   atomic.Bool
+	endedAt time.Time // valid once ended is set
+}
+
+func (u *upload) Read(p []byte) (int, error) {
+	if u.ended.Load() { // the transport reads once more, possibly after the server has closed the body
+		return 0, io.EOF
+	}
+	n, err := u.body.Read(p)
+	if err == io.EOF {
+		u.endedAt = time.Now()
+		u.ended.Store(true)
+	}
+	return n, err
+}
+
+// Close does nothing. The transport closes the body even if it could not connect, and the next process still needs it.
+func (*upload) Close() error { return nil }

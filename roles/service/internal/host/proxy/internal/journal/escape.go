@@ -1,0 +1,37 @@
+// This file makes a visitor's text safe for a log.
+
+package journal
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+)
+
+// Describe returns the method and the path of a request, for a note.
+func Describe(req *http.Request) string {
+	return fmt.Sprintf("%s %s", AppendSafe(nil, req.Method, 32), AppendSafe(nil, PathOf(req), 2048))
+}
+
+// PathOf returns the request's path as it was sent. The query is left out, because it often has tokens.
+func PathOf(req *http.Request) string {
+	path, _, _ := strings.Cut(req.RequestURI, "?")
+	if !strings.HasPrefix(path, "/") {
+		return req.URL.EscapedPath() // the request names a whole URL, which may have a password
+	}
+	return path
+}
+
+// AppendSafe appends up to limit bytes of a text. It writes a quote, a backslash and every byte that is not printable ASCII
+// as a URL does, so a visitor can put nothing into a log that a terminal or a parser would act on.
+func AppendSafe(to []byte, text string, limit int) []byte {
+	const digits = "0123456789ABCDEF"
+	for i := range min(len(text), limit) {
+		if c := text[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			to = append(to, '%', digits[c>>4], digits[c&15])
+		} else {
+			to = append(to, c)
+		}
+	}
+	return to
+}

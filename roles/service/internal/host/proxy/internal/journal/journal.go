@@ -1,0 +1,98 @@
+// Package journal collects the counts and the log lines of one environment until the proxy sends them to the keeper.
+package journal
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// At most notesPerWindow notes are recorded in each noteWindow.
+const notesPerWindow, noteWindow = 10, 10 * time.Second
+
+// Pending signals that there is something to send to the keeper. It must have a capacity of one.
+type Pending chan struct{}
+
+// Signal wakes the reader. It never blocks.
+func (p Pending) Signal() {
+	select {
+	case p <- struct{}{}:
+	default:
+	}
+}
+
+// Journal is safe for concurrent use.
+type Journal struct {
+	Pending
+
+	mu      sync.Mutex
+	traffic wire.Traffic
+	backlog routes.Backlog
+	window  time.Time // when the current noteWindow began
+	noted   int       // the notes in that window, including the dropped ones
+}
+
+// Count records the status of an answer, and how long its header took.
+func (j *Journal) Count(status int, took time.Duration) {
+	t, bounds := wire.Traffic{Requests: 1, Seconds: took.Seconds()}, wire.LatencyBounds()
+	if status >= http.StatusInternalServerError {
+		t.Errors = 1
+	}
+	if i, _ := slices.BinarySearch(bounds[:], t.Seconds); i < len(bounds) {
+		t.Within[i] = 1
+	}
+	j.AddTraffic(t)
+}
+
+// AddTraffic adds to the counts.
+func (j *Journal) AddTraffic(t wire.Traffic) {
+	j.mu.Lock()
+	j.traffic.Add(t)
+	j.mu.Unlock()
+	j.Signal()
+}
+
+// AddRequest copies a line of the request log.
+func (j *Journal) AddRequest(line []byte) {
+	j.mu.Lock()
+	j.backlog.Add(routes.Record{Requests: line})
+	j.mu.Unlock()
+	j.Signal()
+}
+
+// Note records a line for the environment's output, unless there have been too many recently.
+func (j *Journal) Note(version, text string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if time.Since(j.window) >= noteWindow {
+		j.window, j.noted = time.Now(), 0
+	}
+	j.noted++
+	if j.noted == notesPerWindow+1 {
+		text = fmt.Sprintf("more answers of the proxy follow; only %d are shown in %s, and env logs --requests has all of them", notesPerWindow, noteWindow)
+	}
+	if j.noted <= notesPerWindow+1 {
+		j.backlog.Add(routes.Record{Notes: []routes.Note{{Version: version, Text: text}}})
+		j.Signal()
+	}
+}
+
+// TakeTraffic returns the counts and resets them.
+func (j *Journal) TakeTraffic() (t wire.Traffic) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	t, j.traffic = j.traffic, wire.Traffic{}
+	return t
+}
+
+// TakeRecords removes and returns the log lines. version is the version that serves now.
+func (j *Journal) TakeRecords(version string) []routes.Record {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.backlog.Take(version)
+}

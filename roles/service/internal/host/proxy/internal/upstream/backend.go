@@ -1,0 +1,76 @@
+// This file counts the requests of one process, and drains it.
+
+package upstream
+
+import (
+	"io"
+	"log"
+	"net/http"
+	"net/http/httputil"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// backend is one process of a service.
+type backend struct {
+	address   string
+	transport http.RoundTripper
+	proxy     httputil.ReverseProxy // each attempt completes a copy
+
+	answered, failed atomic.Int64 // since the last TakeOutcomes
+	suspects         atomic.Int64 // the change in the number of open requests with the verdict waitSuspect, since then
+
+	started     time.Time
+	lastSuccess atomic.Int64 // nanoseconds from started until the last successful answer
+
+	open     atomic.Int64 // the open requests, including WebSockets
+	draining atomic.Bool
+	idle     chan struct{}
+}
+
+func newBackend(address string, transport http.RoundTripper) *backend {
+	b := &backend{address: address, transport: transport, started: time.Now(), idle: make(chan struct{}, 1)}
+	b.proxy = httputil.ReverseProxy{
+		Rewrite:    func(r *httputil.ProxyRequest) { rewrite(r, address) },
+		BufferPool: buffers{},
+		ErrorLog:   log.New(io.Discard, "", 0), // clients that go away
+	}
+	return b
+}
+
+func (b *backend) leave() {
+	if b.open.Add(-1) == 0 && b.draining.Load() {
+		select {
+		case b.idle <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// drain waits until the backend has no open request, and closes its idle connections. New requests must already go elsewhere.
+func (b *backend) drain() {
+	b.draining.Store(true)
+	for b.open.Load() > 0 {
+		<-b.idle
+	}
+	(&http.Client{Transport: b.transport}).CloseIdleConnections()
+}
+
+func (b *backend) count(failed bool) {
+	if failed {
+		b.failed.Add(1)
+	} else {
+		b.answered.Add(1)
+	}
+}
+
+const bufferSize = 32 << 10
+
+var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
+
+// buffers saves httputil an allocation of bufferSize for each request.
+type buffers struct{}
+
+func (buffers) Get() []byte  { return bufferPool.Get().(*[bufferSize]byte)[:] }
+func (buffers) Put(b []byte) { bufferPool.Put((*[bufferSize]byte)(b)) }

@@ -1,0 +1,121 @@
+// This file records how fast the endpoints of an environment usually answer. The history outlasts a rollout, so a
+// new version is compared with the old one.
+
+package upstream
+
+import (
+	"hash/maphash"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// slowMemory is how long an endpoint counts as slow after a late answer. A stalled database also causes late answers, so it is short.
+	slowMemory = 10 * time.Minute
+	// outlierAfter is the number of quick answers in a row that end slowMemory early. A busy endpoint always has some late answers.
+	outlierAfter = 100
+	// quickAfter is how long an endpoint must have answered without delay to count as quick.
+	quickAfter = 5 * time.Minute
+	// mixedMemory is how long a late answer keeps an endpoint from counting as quick. A long poll answers at once while it has news.
+	mixedMemory  = 24 * time.Hour
+	maxEndpoints = 4096
+)
+
+// pace is what is known about the speed of an endpoint.
+type pace int
+
+const (
+	paceUnknown pace = iota
+	paceQuick
+	paceSlow // a long poll, or a slow report
+)
+
+// endpoint is a hash of a request's method, path and parameter names. Path segments with a digit count as equal, since most are ids.
+type endpoint uint64
+
+var endpointSeed = maphash.MakeSeed()
+
+func endpointOf(req *http.Request) endpoint {
+	var h maphash.Hash
+	h.SetSeed(endpointSeed)
+	add := func(separator byte, part string) {
+		h.WriteByte(separator)
+		if !strings.ContainsAny(part, "0123456789") {
+			h.WriteString(part)
+		} else {
+			h.WriteByte('0')
+		}
+	}
+	h.WriteString(req.Method)
+	for segment := range strings.SplitSeq(req.URL.Path, "/") {
+		add('/', segment)
+	}
+	for parameter := range strings.SplitSeq(req.URL.RawQuery, "&") {
+		name, _, _ := strings.Cut(parameter, "=")
+		add('&', name)
+	}
+	return endpoint(h.Sum64())
+}
+
+// endpoints is safe for concurrent use, and its zero value is ready.
+type endpoints struct {
+	mu         sync.Mutex
+	firstQuick sightings[time.Time]
+	lastSlow   sightings[lateAnswer]
+}
+
+type lateAnswer struct {
+	at         time.Time
+	quickSince int // answers, up to outlierAfter
+}
+
+// sightings has at most maxEndpoints entries.
+type sightings[T any] map[endpoint]T
+
+func (s *sightings[T]) set(e endpoint, value T) {
+	if *s == nil {
+		*s = sightings[T]{}
+	}
+	if len(*s) >= maxEndpoints {
+		for arbitrary := range *s {
+			delete(*s, arbitrary)
+			break
+		}
+	}
+	(*s)[e] = value
+}
+
+func (h *endpoints) note(e endpoint, p pace, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if p == paceSlow {
+		h.lastSlow.set(e, lateAnswer{at: now})
+		return
+	}
+	if late, known := h.lastSlow[e]; known && late.quickSince < outlierAfter {
+		late.quickSince++
+		h.lastSlow[e] = late
+	}
+	if _, known := h.firstQuick[e]; !known {
+		h.firstQuick.set(e, now)
+	}
+}
+
+// paceOf judges an endpoint for a process that began to serve at started.
+func (h *endpoints) paceOf(e endpoint, started, now time.Time) pace {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	first, wasQuick := h.firstQuick[e]
+	late := h.lastSlow[e]
+	switch sinceSlow := now.Sub(late.at); {
+	case sinceSlow < slowMemory && late.quickSince < outlierAfter:
+		return paceSlow
+	case sinceSlow < mixedMemory, !wasQuick:
+		return paceUnknown
+	case first.Before(started), now.Sub(first) >= quickAfter:
+		return paceQuick
+	}
+	return paceUnknown
+}

@@ -1,0 +1,110 @@
+// This file forwards to a process that speaks HTTP/2, and tells from gRPC's status whether a call has failed.
+
+package upstream
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// h2cTransport speaks HTTP/2, except for upgrades such as WebSockets, which only HTTP/1.1 has.
+type h2cTransport struct{ streams, upgrades *http.Transport }
+
+func newH2CTransport(streams *http.Transport) h2cTransport {
+	upgrades := NewTransport(model.ProtocolHTTP)
+	upgrades.ResponseHeaderTimeout, upgrades.DisableKeepAlives = streams.ResponseHeaderTimeout, true
+	return h2cTransport{streams, upgrades}
+}
+
+func (t h2cTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if upgrade := req.Header.Get("Upgrade"); upgrade != "" && !strings.EqualFold(upgrade, "h2c") {
+		return t.upgrades.RoundTrip(req)
+	} else if upgrade != "" { // the process may not speak HTTP/1.1, and a server is free to ignore this offer
+		req = req.Clone(req.Context())
+		req.Header.Del("Upgrade")
+		req.Header.Del("Connection")
+	}
+	if req.Body != nil && req.ContentLength < 0 {
+		req = req.WithContext(req.Context())
+		req.Body = newInterruptible(req.Body)
+	}
+	return t.streams.RoundTrip(req)
+}
+
+// CloseIdleConnections is called when the backend has been drained.
+func (t h2cTransport) CloseIdleConnections() { t.streams.CloseIdleConnections() }
+
+// interruptible is a request body whose Close ends a waiting Read. When the process ends a stream or dies, the transport
+// closes the body and waits for that Read, which a client that has nothing to send would never end.
+type interruptible struct {
+	*io.PipeReader
+	start func() // not before the first Read, so that another process can get the body if this one is unreachable
+}
+
+func newInterruptible(body io.Reader) interruptible {
+	r, w := io.Pipe()
+	return interruptible{r, sync.OnceFunc(func() {
+		go func() { // ends with the client's request at the latest
+			buffer := buffers{}.Get()
+			defer buffers{}.Put(buffer)
+			_, err := io.CopyBuffer(w, body, buffer)
+			w.CloseWithError(err)
+		}()
+	})}
+}
+
+func (b interruptible) Read(p []byte) (int, error) {
+	b.start()
+	return b.PipeReader.Read(p)
+}
+
+const grpcStatus = "Grpc-Status"
+
+// isServerFault reports whether a status of gRPC is the counterpart of a 5xx: UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED,
+// INTERNAL, UNAVAILABLE or DATA_LOSS. The others, such as NOT_FOUND, are answers to a client's mistake.
+func isServerFault(status string) bool {
+	switch status {
+	case "2", "4", "12", "13", "14", "15":
+		return true
+	}
+	return false
+}
+
+// awaitsStatus reports whether an answer is a gRPC call whose status follows its body.
+func awaitsStatus(res *http.Response) bool {
+	return res.StatusCode == http.StatusOK && strings.HasPrefix(res.Header.Get("Content-Type"), "application/grpc") && res.Header.Get(grpcStatus) == ""
+}
+
+// grpcBody calls ended when the body of a call has been read to its end, or has broken off.
+type grpcBody struct {
+	io.ReadCloser
+	res   *http.Response
+	ended func(failed bool)
+}
+
+func (b *grpcBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && b.ended != nil {
+		b.ended(err != io.EOF || isServerFault(b.res.Trailer.Get(grpcStatus)))
+		b.ended = nil
+	}
+	return n, err
+}
+
+// countFailedCall adds a gRPC call that the proxy has passed on, and that has failed, to the environment's errors.
+func countFailedCall(w *exchange.Exchange) {
+	if w.Status() != http.StatusOK || w.Route.Protocol != model.ProtocolH2C {
+		return
+	}
+	for _, name := range []string{grpcStatus, http.TrailerPrefix + grpcStatus} {
+		if status := w.Header()[name]; len(status) > 0 && isServerFault(status[0]) {
+			w.Journal.AddTraffic(wire.Traffic{Errors: 1})
+		}
+	}
+}

@@ -1,0 +1,70 @@
+// This file tells a request that hangs from a long poll. Both wait for the header of their answer, so the decision rests on what
+// the endpoint and the process do otherwise. A request that hangs is counted as an error, and is never cut off.
+
+package upstream
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+)
+
+const (
+	// longWait is the shortest wait that says something about the process. A visitor who leaves sooner is not counted.
+	longWait = 5 * time.Second
+	// hangAfter is how long an open request to a quick endpoint may wait.
+	hangAfter = 10 * time.Second
+	// slowestPage is how long a browser may wait for a page that is known to be slow.
+	slowestPage = 30 * time.Second
+)
+
+// wait describes a request without an answer.
+type wait struct {
+	lasted         time.Duration // since the process has had the whole request
+	abandoned      bool          // the client has given up
+	pace           pace          // of its endpoint
+	page           bool          // a browser is opening a page, which is never a long poll
+	stream         bool          // the client has announced that it expects to wait
+	othersAnswered bool          // the process has answered another request meanwhile
+}
+
+type waitVerdict int
+
+const (
+	waitShort    waitVerdict = iota
+	waitIntended             // a long poll or a stream
+	waitSuspect              // only more time can tell
+	waitHangs
+)
+
+func (w wait) verdict() waitVerdict {
+	expectsQuickAnswer := w.pace == paceQuick || w.page
+	switch {
+	case w.lasted < longWait, w.lasted < hangAfter && !w.abandoned:
+		return waitShort
+	case w.pace == paceSlow && w.page && w.lasted < slowestPage: // an overloaded service is slow first, and then hangs
+		return waitShort
+	case w.pace == paceSlow && !w.page:
+		return waitIntended
+	case expectsQuickAnswer:
+		return waitHangs
+	case w.stream, w.othersAnswered:
+		return waitIntended
+	case w.abandoned, w.lasted >= routes.LongestPoll:
+		return waitHangs
+	}
+	return waitSuspect
+}
+
+func opensPage(req *http.Request) bool {
+	return req.Method == http.MethodGet && strings.HasPrefix(req.Header.Get("Accept"), "text/html,application/xhtml+xml")
+}
+
+// announcesWait recognises server-sent events, the preference "wait" of RFC 7240, and gRPC calls without a deadline.
+func announcesWait(req *http.Request) bool {
+	h := req.Header
+	endlessCall := strings.HasPrefix(h.Get("Content-Type"), "application/grpc") && h.Get("Grpc-Timeout") == ""
+	return endlessCall || strings.Contains(h.Get("Accept"), "text/event-stream") || strings.Contains(h.Get("Prefer"), "wait=")
+}

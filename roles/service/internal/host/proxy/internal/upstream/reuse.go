@@ -1,0 +1,66 @@
+// This file decides when a connection to a process is used for another request.
+//
+// Some servers close each connection after one answer without saying so. A POST that is sent on such a connection is lost,
+// since it must not be repeated. So only requests that may be repeated try a used connection, until one has been answered.
+
+package upstream
+
+import (
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
+)
+
+// What is known about a process's connections.
+const (
+	reuseUntried int32 = iota
+	reuseWorks
+	reuseFails
+)
+
+// reusingTransport chooses between used and new connections.
+type reusingTransport struct {
+	pooled, fresh *http.Transport
+	state         atomic.Int32
+	gaveUp        func() // called when the state becomes reuseFails
+}
+
+func newReusingTransport(pooled *http.Transport, gaveUp func()) *reusingTransport {
+	t := &reusingTransport{pooled: pooled, fresh: pooled.Clone(), gaveUp: gaveUp}
+	t.fresh.DisableKeepAlives = true
+	return t
+}
+
+func (t *reusingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	switch state := t.state.Load(); {
+	case state == reuseWorks:
+		res, err := t.pooled.RoundTrip(req)
+		if err != nil && req.Context().Err() == nil && !neverSent(err) && !timedOut(err) {
+			t.state.CompareAndSwap(reuseWorks, reuseUntried) // the connection may have been closed, or the request may have killed a worker
+		}
+		return res, err
+	case state == reuseFails || !isSafe(req):
+		return t.fresh.RoundTrip(req)
+	}
+	// The transport repeats this request by itself if a used connection fails.
+	var connections, reused atomic.Int32
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		connections.Add(1)
+		if info.Reused {
+			reused.Add(1)
+		}
+	}}
+	res, err := t.pooled.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+	switch {
+	case err != nil || reused.Load() == 0:
+	case connections.Load() == 1:
+		t.state.CompareAndSwap(reuseUntried, reuseWorks)
+	case t.state.CompareAndSwap(reuseUntried, reuseFails):
+		t.pooled.CloseIdleConnections()
+		t.gaveUp()
+	}
+	return res, err
+}
+
+// CloseIdleConnections is called when the backend has been drained.
+func (t *reusingTransport) CloseIdleConnections() { t.pooled.CloseIdleConnections() }

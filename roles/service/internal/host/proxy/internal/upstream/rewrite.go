@@ -1,0 +1,46 @@
+// This file addresses a request to a process, and keeps net/http from changing its path and its headers.
+
+package upstream
+
+import (
+	"fmt"
+	"net/http/httputil"
+	"strings"
+)
+
+// rewrite points a request at a process. An earlier stage has removed the forwarding headers of a client that is not trusted.
+func rewrite(r *httputil.ProxyRequest, address string) {
+	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
+	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
+	r.Out.Trailer = r.In.Trailer           // their values arrive after httputil has copied the request
+	// Go encodes a path anew if it has a character such as |, and that turns %2F into a slash.
+	switch path, _, _ := strings.Cut(r.In.RequestURI, "?"); {
+	case strings.HasPrefix(path, "//"): // as an opaque path, Go would send this as a host's name
+		r.Out.URL.RawPath = escapeUnsafe(path)
+	case strings.HasPrefix(path, "/"):
+		r.Out.URL.Opaque = path
+	}
+	keep := func(name string) {
+		if values := r.In.Header[name]; values != nil {
+			r.Out.Header[name] = values
+		}
+	}
+	keep("X-Forwarded-For")
+	r.SetXForwarded()
+	keep("X-Forwarded-Host")
+	keep("X-Forwarded-Proto")
+	keep("Forwarded")
+}
+
+// escapeUnsafe escapes the bytes that a URL's path may not have, and leaves all escapes as they are.
+func escapeUnsafe(path string) string {
+	var out strings.Builder
+	for _, c := range []byte(path) {
+		if c <= ' ' || c >= 0x7f || strings.IndexByte("\"#<>\\^`{|}", c) >= 0 {
+			fmt.Fprintf(&out, "%%%02X", c)
+		} else {
+			out.WriteByte(c)
+		}
+	}
+	return out.String()
+}

@@ -1,0 +1,81 @@
+// This file makes the connections to a process.
+
+package upstream
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// NewTransport returns a transport for one backend.
+func NewTransport(protocol model.Protocol) *http.Transport {
+	dialer, protocols := &net.Dialer{Timeout: 5 * time.Second}, new(http.Protocols)
+	protocols.SetHTTP1(protocol != model.ProtocolH2C)
+	protocols.SetUnencryptedHTTP2(protocol == model.ProtocolH2C)
+	return &http.Transport{
+		Protocols: protocols,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &serviceConn{Conn: conn, closed: make(chan struct{})}, nil
+		},
+		DisableCompression:  true,
+		MaxIdleConnsPerHost: 1024,
+		// Below the keep-alive of common servers (gunicorn: 2 s). A POST that is sent just as the server closes the
+		// connection cannot be repeated.
+		IdleConnTimeout:       1500 * time.Millisecond,
+		ExpectContinueTimeout: time.Second,
+	}
+}
+
+// transportFor returns a transport that obeys a route's settings.
+func (u *Upstream) transportFor(route routes.Route) http.RoundTripper {
+	if u.cfg.Transport != nil {
+		return u.cfg.Transport
+	}
+	t := NewTransport(route.Protocol)
+	t.ResponseHeaderTimeout = time.Duration(route.Settings.Timeout)
+	keep := route.Settings.KeepAlive
+	t.DisableKeepAlives = keep != nil && !*keep
+	if route.Protocol == model.ProtocolH2C {
+		return newH2CTransport(t)
+	} else if keep != nil {
+		return t
+	}
+	return newReusingTransport(t, func() {
+		u.cfg.Journal.Note(route.Version, "the process closes its connections without saying so; from now on each request gets a new one")
+	})
+}
+
+// serviceConn is a connection to a process that may answer an upload early, with 413 for example, and close.
+type serviceConn struct {
+	net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+// Write reports its error only once the transport has closed the connection, which it does when reading ends. An
+// earlier error would make it drop an answer that has arrived.
+func (c *serviceConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err != nil {
+		<-c.closed
+	}
+	return n, err
+}
+
+func (c *serviceConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+// CloseWrite passes on the half close of an upgraded connection.
+func (c *serviceConn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }

@@ -1,0 +1,54 @@
+// This file defines the state that belongs to a whole host.
+
+package routes
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Readiness is a host's answer at model.ReadyPath. The numbers are sent between two binaries, so they never change.
+type Readiness int32
+
+// These are the answers. Only Ready has the status 200.
+const (
+	Ready    Readiness = 0
+	Starting Readiness = 1
+	Stopping Readiness = 2
+	Degraded Readiness = 3 // other hosts serve an environment that this one cannot serve
+)
+
+// String returns the body of the answer.
+func (r Readiness) String() string {
+	switch r {
+	case Ready:
+		return "ready"
+	case Starting:
+		return "starting"
+	case Stopping:
+		return "stopping"
+	}
+	return "degraded"
+}
+
+// HostState holds the settings that apply to all environments.
+type HostState struct {
+	Readiness Readiness       `json:"readiness,omitempty"`
+	Balancers model.Balancers `json:"balancers,omitzero"`
+}
+
+// BalancedFor is how long a host counts as being behind a balancer after a readiness check.
+const BalancedFor = time.Minute
+
+// PortName identifies what a public port serves. It is HTTPPort, HTTPSPort or the name of an environment.
+type PortName string
+
+// All domains of a host share these two ports.
+const (
+	HTTPPort  PortName = "http"
+	HTTPSPort PortName = "https"
+)
+
+// Shared reports whether the port serves the domains of all environments.
+func (n PortName) Shared() bool { return n == HTTPPort || n == HTTPSPort }

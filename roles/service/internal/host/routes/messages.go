@@ -1,0 +1,114 @@
+// This file defines the messages between a keeper and its proxy.
+
+package routes
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// The proxy inherits these file descriptors.
+const (
+	// OrdersFD is a pipe that carries one Order on each line. The proxy exits when it is closed.
+	OrdersFD = 3
+	// EventsFD carries events to the keeper, and listeners to the proxy. It is a packet socket, so that a keeper which replaces
+	// itself never leaves half a message behind.
+	EventsFD = 4
+)
+
+// MaxEvent is the size limit of an Event. It is far above the size of 1024 environments' addresses, and above that of one Record.
+const MaxEvent = 128 << 10
+
+// ExitGrace is how long the proxy may continue to send answers after its pipe was closed.
+const ExitGrace = time.Second
+
+// Settings is the proxy's only argument.
+type Settings struct {
+	Files      string `json:"files"` // the folder that contains all static files
+	SecurePort int    `json:"secure_port"`
+	User       int    `json:"user,omitempty"` // if it is 0, the proxy runs as the keeper's user
+}
+
+// Order is a message from the keeper. The proxy acknowledges each one.
+type Order struct {
+	Seq    int64     `json:"seq"`
+	Table  Table     `json:"table,omitempty"`
+	Host   HostState `json:"host,omitzero"`
+	Ports  []Port    `json:"ports,omitempty"` // the listener of each new port follows, in this order
+	Retire bool      `json:"retire,omitempty"`
+}
+
+// OrderKind is the meaning of an Order.
+type OrderKind int
+
+const (
+	// OrderFlush changes nothing. The proxy sends its pending Usage before the acknowledgement.
+	OrderFlush OrderKind = iota
+	// OrderServe makes the proxy apply Table and Host, and serve exactly Ports.
+	OrderServe
+	// OrderRetire makes the proxy apply Table and Host, close all ports, and exit after its last request.
+	OrderRetire
+)
+
+// Kind returns the meaning of the order.
+func (o Order) Kind() OrderKind {
+	switch {
+	case o.Retire:
+		return OrderRetire
+	case o.Table != nil:
+		return OrderServe
+	}
+	return OrderFlush
+}
+
+// Port is a public port that the keeper has opened.
+type Port struct {
+	ID   int64    `json:"id"`
+	Name PortName `json:"door"`
+}
+
+// Event is a message from the proxy. Exactly one of its fields is set.
+type Event struct {
+	*Ack
+	Usage *Usage `json:"usage,omitempty"`
+}
+
+// Ack confirms that an order has taken effect.
+type Ack struct {
+	Seq int64 `json:"seq,omitempty"`
+	// Busy lists the addresses of the backends that have open requests, or connections that are about to be closed.
+	Busy []string `json:"busy,omitempty"`
+}
+
+// Usage reports what has happened since the last Usage. The keeper adds each field to its totals.
+type Usage struct {
+	// Environment is empty if only Visits is set.
+	Environment string       `json:"environment"`
+	Traffic     wire.Traffic `json:"traffic"`
+	Outcomes
+	Record Record `json:"record,omitzero"`
+	Visits Visits `json:"visits,omitzero"`
+}
+
+// Outcomes counts the requests that were forwarded to one process.
+type Outcomes struct {
+	Backend  string `json:"backend,omitempty"` // the address of the process
+	Answered int64  `json:"answered,omitempty"`
+	Failed   int64  `json:"failed,omitempty"`
+	Suspects int64  `json:"suspects,omitempty"` // the change in the number of requests that may turn out to hang
+}
+
+// Visits counts the requests to the ports of domains.
+type Visits struct {
+	// Checks counts the requests for model.ReadyPath.
+	Checks int64 `json:"checks,omitempty"`
+	// Requests counts all other requests, but only while the host is stopping.
+	Requests int64 `json:"requests,omitempty"`
+}
+
+// Add adds more to the counts.
+func (v *Visits) Add(more Visits) {
+	v.Checks += more.Checks
+	v.Requests += more.Requests
+}

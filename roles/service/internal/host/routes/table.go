@@ -1,0 +1,64 @@
+// Package routes defines the data that a keeper and its proxy exchange. After an upgrade the keeper is newer than a proxy that
+// is still draining, so JSON fields may be added, but never changed.
+//
+// This file defines the table, which tells the proxy what to do with the requests of each environment.
+package routes
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	// HoldLimit is how long a request waits for a process that is being replaced, or for rules that are being fetched.
+	HoldLimit = 2 * time.Second
+	// LongestPoll is how long an open request to an unknown endpoint may wait while the process answers nothing else.
+	LongestPoll = 90 * time.Second
+)
+
+// Table holds the entries of a host, by the name of their environment.
+type Table map[string]Entry
+
+// Entry is one environment's part of a Table.
+type Entry struct {
+	Route
+	Backend string        `json:"backend,omitempty"` // the address of the process that gets the requests
+	Domains []wire.Domain `json:"domains,omitempty"`
+	Rules   wire.Rules    `json:"rules,omitzero"`
+}
+
+// Route holds the settings of the revision that serves.
+type Route struct {
+	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for the next route
+	Static     []Mount        `json:"static,omitempty"` // their files answer before any process is asked
+	Protocol   model.Protocol `json:"protocol,omitempty"`
+	Version    string         `json:"version,omitempty"` // if it is empty, nothing is served or recorded
+	Settings   model.Proxy    `json:"settings,omitzero"`
+	RedirectTo string         `json:"redirect_to,omitempty"`
+	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
+	// Unresponsive says that the process answers neither probes nor visitors.
+	Unresponsive bool `json:"unresponsive,omitempty"`
+}
+
+// Mount is one line of `static:`.
+type Mount struct {
+	Prefix string `json:"prefix"` // it begins and ends with a slash
+	Folder string `json:"folder"` // relative to the folder of a revision
+	// Revisions are folders below Settings.Files, in the order in which they are searched.
+	Revisions []string `json:"revisions"`
+	Mutable   bool     `json:"mutable,omitempty"` // the service may write to it
+}
+
+// WithoutGuarded returns the table for a proxy of 0.8.0 or older, which ignores rules. The environments that have rules answer 503 there.
+func (t Table) WithoutGuarded() Table {
+	safe := Table{}
+	for name, e := range t {
+		if e.Rules != (wire.Rules{}) {
+			e = Entry{Domains: e.Domains}
+		}
+		safe[name] = e
+	}
+	return safe
+}
