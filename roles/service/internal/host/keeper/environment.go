@@ -29,9 +29,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
-const awaitOrdersAtBoot = 5 * time.Second
-
 // environment's fields belong to its loop. Other goroutines use only loop, released, the two logs, and the Answer of tasks.
 type environment struct {
 	name             string
@@ -59,13 +56,10 @@ type environment struct {
 	data      *data.Guard
 
 	authority
-	order     *wire.Order // nil until the first one since the keeper's start
-	bootUntil time.Time   // without orders, the base is not started before this; zero once it may start
-	first     firstStart
-	startup   startup
-	health    healthHistory
-	heard     bool // the daemon has said what it wants
-	resend    bool // an order was refused, so the daemon lacks the report
+	order  *wire.Order // nil until the first one since the keeper's start
+	boot   boot
+	health healthHistory
+	resend bool // an order was refused, so the daemon lacks the report
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
@@ -74,6 +68,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	out, requests := output.NewLog(dir.Output(), limits), output.NewLog(dir.Requests(), limits)
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
 	e.released, e.stopped, e.dependencies, e.readiness = make(chan struct{}), make(chan struct{}), &h.dependencies, h.readiness
+	e.boot.due = loop.Due
 	// Until its loop has read the stored state, the environment counts as starting.
 	e.dependencies.publish(name, dependency{starting: true, wake: loop.Wake})
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
@@ -111,11 +106,11 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	if err != nil {
 		e.log.Error("the stored state cannot be read; waiting for an order", "err", err)
 	} else if found {
-		if !inherited {
-			e.bootUntil = time.Now().Add(awaitOrdersAtBoot)
+		if inherited {
+			e.boot.afterHandOver(s.Base != nil)
+		} else {
+			e.boot.afterReboot()
 		}
-		e.first.allowed = inherited && s.Base != nil
-		e.startup = startup{withHost: !inherited, over: inherited}
 		e.authority, e.serving.activated = s.authority, s.Activated
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
@@ -178,7 +173,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
 	e.acceptRules(o, holds)
 	e.Stamp, e.Cluster, e.Holds, e.Leaving = o.Stamp, cmp.Or(cluster, e.Cluster), holds, o.Leave && !holds
-	e.order, e.heard = &o, true
+	e.order = &o
+	e.boot.ordersArrived()
 	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
 		e.decision.reset()
@@ -221,7 +217,8 @@ func (e *environment) join(cluster string) {
 		e.data.LeaveFleet()
 		e.authority = authority{Leaving: true, Rules: e.Rules, NewestRules: e.NewestRules}
 		e.NewestRules.Editions = nil // The editions of two fleets cannot be compared.
-		e.order, e.heard = &wire.Order{Environment: e.name, Leave: true}, true
+		e.order = &wire.Order{Environment: e.name, Leave: true}
+		e.boot.ordersArrived()
 	}
 	e.Cluster = cluster
 	e.reconcile()
@@ -274,7 +271,7 @@ func (e *environment) pass() {
 	e.rollout.judgeBefore()
 	e.advanceData()
 	e.decision.converge(e.serving.plan(e.intent()))
-	e.holdBase()
+	e.boot.advanceBase(e.decision.Base != nil, e.decision.converging())
 	e.orderFirstStart()
 	in := e.intent()
 	e.followStartup(in)
@@ -288,24 +285,10 @@ func (e *environment) pass() {
 	}
 }
 
-// holdBase decides whether a base that has not started since the boot must still wait. It waits for the first orders, and for as
-// long as the host is catching up with a newer decision, whose migration may have made the base unsafe to run.
-func (e *environment) holdBase() {
-	switch notStarted := e.booting() || e.decision.Base != nil && !e.first.allowed; {
-	case !notStarted:
-	case e.decision.converging():
-		e.bootUntil = cmp.Or(e.bootUntil, time.Now())
-	case e.heard || e.loop.Due(e.bootUntil):
-		e.bootUntil = time.Time{}
-	}
-}
-
-func (e *environment) booting() bool { return !e.bootUntil.IsZero() }
-
 // intent returns what is to run now.
 func (e *environment) intent() intent {
 	in := e.wishes().within(e.data.Permit())
-	if e.first.waiting() {
+	if e.boot.awaitsUsed() {
 		in.booting, in.converging = true, nil
 	}
 	return in
@@ -313,7 +296,7 @@ func (e *environment) intent() intent {
 
 // wishes returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
 func (e *environment) wishes() intent {
-	in := intent{booting: e.booting()}
+	in := intent{booting: e.boot.holdsBase()}
 	e.rollout.intend(&in)
 	e.decision.intend(&in)
 	return in
@@ -382,7 +365,7 @@ func (e *environment) erase() bool {
 // If so it saves the state for the new binary, and returns false if that fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
-	return e.rollout.idle() && e.decision.idle() && !e.booting() && !e.first.waiting() && !e.busy() &&
+	return e.rollout.idle() && e.decision.idle() && !e.boot.holdsBase() && !e.boot.awaitsUsed() && !e.busy() &&
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 

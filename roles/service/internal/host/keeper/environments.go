@@ -93,7 +93,7 @@ func (es *environments) join(cluster string) {
 // ordersComplete tells each environment that the daemon has sent all its orders.
 func (es *environments) ordersComplete() {
 	for _, e := range es.all() {
-		e.loop.Post(func() { e.heard = true })
+		e.loop.Post(e.boot.ordersArrived)
 	}
 }
 

@@ -14,21 +14,10 @@ import (
 )
 
 const (
-	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the balancer.
-	startupLimit = time.Minute
 	// A copy that loses its health twice within crashWindow counts as broken until it has been healthy for crashProbation.
 	// Otherwise each restart of a crashing process would reset the balancer's count of failed checks.
 	crashWindow, crashProbation = 5 * time.Minute, 30 * time.Second
 )
-
-// startup is the time from when an environment has a service to run until that service first answers.
-type startup struct {
-	withHost bool      // it has begun with the keeper
-	deadline time.Time // zero until it has begun
-	over     bool
-}
-
-func (s startup) inProgress() bool { return !s.over && !s.deadline.IsZero() }
 
 // healthHistory recognises a process that crashes in a loop.
 type healthHistory struct {
@@ -94,22 +83,10 @@ func (e *environment) expectsVisitors() bool {
 	return answers(cmp.Or(e.decision.wanted(), e.decision.Base))
 }
 
-// followStartup begins or finishes the startup. A rollout's candidate opens its port at once, so that a taken port fails it.
+// followStartup begins or finishes the delay of the ports. A rollout's candidate opens its port at once, so that a taken port fails it.
 func (e *environment) followStartup(in intent) {
-	s := &e.startup
-	switch {
-	case !e.expectsVisitors():
-		*s = startup{}
-	case s.over:
-	case e.isHealthy(e.serving.plan(in).target()):
-		s.over = true
-	default:
-		if s.deadline.IsZero() {
-			s.deadline = time.Now().Add(startupLimit)
-		}
-		s.over = e.loop.Due(s.deadline)
-	}
-	e.serving.delaysPorts = s.inProgress() && in.applying == nil
+	e.boot.advancePorts(e.expectsVisitors(), e.isHealthy(e.serving.plan(in).target()))
+	e.serving.delaysPorts = e.boot.delaysPorts() && in.applying == nil
 }
 
 func (e *environment) isHealthy(i *wire.Instance) bool {
@@ -130,7 +107,7 @@ func (e *environment) serviceState() domains.Service {
 	switch {
 	case e.answersVisitors():
 		return domains.ServiceAnswers
-	case e.startup.inProgress():
+	case e.boot.delaysPorts():
 		return domains.ServiceAwaited
 	}
 	return domains.ServiceDown
@@ -147,7 +124,7 @@ func (e *environment) copyState() wire.CopyState {
 	switch {
 	case !hasDomains || !e.expectsVisitors():
 		return ""
-	case e.startup.inProgress() && e.startup.withHost:
+	case e.boot.delaysHost():
 		return wire.CopyStarting
 	case !answering || !e.domains.Reachable():
 		return wire.CopyBroken

@@ -1,0 +1,125 @@
+// This file holds the state of an environment from the keeper's start until its service first answers. Three things wait in
+// that time, and their waits can overlap:
+//
+// 	the base         baseAwaitsOrders → baseAwaitsCatchUp → baseFree
+// 	the first start  startPending ⇄ startAwaitsUsed → startAllowed
+// 	the ports        portsUnused → portsDelayed → portsOpen
+
+package keeper
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+const (
+	// awaitOrdersAtBoot is how long a keeper waits for orders before it starts the last finalized revisions.
+	awaitOrdersAtBoot = 5 * time.Second
+	// startupLimit is how long a service that is starting may keep its ports closed, and its host out of the balancer.
+	startupLimit = time.Minute
+)
+
+type baseState int
+
+const (
+	baseFree          baseState = iota
+	baseAwaitsOrders            // the daemon may know a newer decision
+	baseAwaitsCatchUp           // the migration of a newer decision may have made the base unsafe to run
+)
+
+type startState int
+
+const (
+	startPending    startState = iota // there has been nothing to start yet
+	startAwaitsUsed                   // an environment that this one uses is still starting on this host
+	startAllowed                      // this state lasts until the keeper exits
+)
+
+type portsState int
+
+const (
+	portsUnused  portsState = iota // the environment expects no visitors
+	portsDelayed                   // the service does not answer yet
+	portsOpen
+)
+
+// boot belongs to the environment's loop. Its zero states describe an environment that is new to the host.
+type boot struct {
+	// due reports whether a time has come, and otherwise makes the loop wake then.
+	due func(time.Time) bool
+
+	base        baseState
+	ordersUntil time.Time // zero once the daemon has said what it wants
+	start       startState
+	usedUntil   time.Time
+	ports       portsState
+	portsUntil  time.Time
+	withHost    bool // the delay of the ports began with the keeper, so it affects the host's readiness
+}
+
+// afterReboot begins the boot of a stored environment whose processes are not running.
+func (b *boot) afterReboot() {
+	b.base, b.ordersUntil, b.withHost = baseAwaitsOrders, time.Now().Add(awaitOrdersAtBoot), true
+}
+
+// afterHandOver skips the waits, because the keeper's last binary has left the processes running.
+func (b *boot) afterHandOver(hasBase bool) {
+	b.ports = portsOpen
+	if hasBase {
+		b.start = startAllowed
+	}
+}
+
+// ordersArrived records that the daemon has said what it wants.
+func (b *boot) ordersArrived() { b.ordersUntil = time.Time{} }
+
+func (b *boot) holdsBase() bool   { return b.base != baseFree }
+func (b *boot) awaitsUsed() bool  { return b.start == startAwaitsUsed }
+func (b *boot) delaysPorts() bool { return b.ports == portsDelayed }
+func (b *boot) delaysHost() bool  { return b.delaysPorts() && b.withHost }
+
+// advanceBase decides whether a base that has not started yet must still wait.
+func (b *boot) advanceBase(hasBase, catchingUp bool) {
+	switch notStarted := b.holdsBase() || hasBase && b.start != startAllowed; {
+	case !notStarted:
+	case catchingUp:
+		b.base = baseAwaitsCatchUp
+	case b.due(b.ordersUntil):
+		b.base = baseFree
+	}
+}
+
+// advanceStart begins or finishes the wait for the awaited environments. A rollout never waits. It returns a line for the
+// environment's output if the wait begins or expires.
+func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note string, changed bool) {
+	switch {
+	case b.start == startAllowed:
+	case inRollout, hasNext && len(awaited) == 0:
+		b.start = startAllowed
+	case !hasNext:
+		b.start = startPending
+	case b.start == startPending:
+		b.start, b.usedUntil = startAwaitsUsed, time.Now().Add(awaitUsedLimit)
+		b.due(b.usedUntil)
+		return "waiting for " + strings.Join(awaited, ", ") + " to become healthy on this host", true
+	case b.due(b.usedUntil):
+		b.start = startAllowed
+		return fmt.Sprintf("starting without %s, after waiting for %s", strings.Join(awaited, ", "), awaitUsedLimit), true
+	}
+	return "", false
+}
+
+// advancePorts delays the public ports until the service is healthy, or until startupLimit has passed.
+func (b *boot) advancePorts(expectsVisitors, healthy bool) {
+	if !expectsVisitors {
+		b.ports, b.withHost = portsUnused, false
+		return
+	}
+	if b.ports == portsUnused {
+		b.ports, b.portsUntil = portsDelayed, time.Now().Add(startupLimit)
+	}
+	if b.ports == portsDelayed && (healthy || b.due(b.portsUntil)) {
+		b.ports = portsOpen
+	}
+}
