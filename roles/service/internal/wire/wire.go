@@ -146,15 +146,6 @@ type Decision struct {
 	LeftOut bool `json:"left_out,omitempty"`
 }
 
-// FewUsers begins the warning of a host that is running out of user ids.
-const FewUsers = "the host is running out of user ids for environments"
-
-// SharedUser is the prefix of the warning that two environments share user ids.
-const SharedUser = "it runs with the same user id"
-
-// Blocked begins the warning that a process cannot connect to an environment which it uses.
-const Blocked = "a firewall may be in the way"
-
 // MinRequests is the number of requests below which a share of errors means nothing.
 const MinRequests = 20
 
@@ -196,9 +187,11 @@ type Report struct {
 	Watching bool   `json:"watching,omitempty"`
 	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
 	Left     bool   `json:"left,omitempty"`     // Leave is done
-	Warning  string `json:"warning,omitempty"`  // about Serving, although it is healthy
+	Warning  string `json:"warning,omitempty"`  // the texts of Warnings, joined
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
+	// Warnings are about Serving, although it is healthy. Use Warn and WarningOf, which also serve older releases.
+	Warnings []Warning `json:"warnings,omitempty"`
 	// WatchFailure says why Decision has failed its watch although the host goes on serving it, having nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
@@ -241,14 +234,22 @@ type Report struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Blameless says that Failure lies with the host and not with the candidate.
 	Blameless bool `json:"blameless,omitempty"`
+	// BeforeFailed says that Failure comes from `before`, which has exited.
+	BeforeFailed bool `json:"before_failed,omitempty"`
 }
 
-// The prefixes of failure messages. The first keepers do not set Blameless or Before, so only these prefixes show the cause.
+// These are prefixes of failure messages. Keepers of 0.3.0 do not set Blameless, and those of 0.9.0 or older do not set
+// BeforeFailed, so only the prefixes show their causes.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
 	FailedInBefore  = "before: "
 )
+
+// HasFailedInBefore reports whether the rollout's `before` has exited with an error.
+func (r Report) HasFailedInBefore() bool {
+	return r.BeforeFailed || strings.HasPrefix(r.Failure, FailedInBefore)
+}
 
 // BlamesCandidate reports whether the Failure would happen again on a healthy host.
 func (r Report) BlamesCandidate() bool {

@@ -296,6 +296,11 @@ func storable(r wire.Report) wire.Report {
 		}
 	}
 	r.ProcessRestarts = restarts
+	const maxWarnings = 64
+	r.Warnings = r.Warnings[:min(len(r.Warnings), maxWarnings)]
+	for i := range r.Warnings {
+		texts = append(texts, (*string)(&r.Warnings[i].Code), &r.Warnings[i].Text)
+	}
 	for i := range r.Log {
 		texts = append(texts, &r.Log[i])
 	}

@@ -92,6 +92,7 @@ func (p Place) isCatchingUp(host string) bool {
 
 func (p Place) processProblem(host string, r wire.Report) Problem {
 	troubled := func(detail string) Problem { return Problem{Code: CodeTroubled, Detail: host + ": " + detail} }
+	serious, warned := r.WarningOf(wire.WarnBlocked, wire.WarnSharedUser, wire.WarnFewUsers)
 	switch process, restarts := r.MostRestarted(); {
 	case r.WatchFailure != "" && r.Restarts == 0 && r.Healthy:
 		return troubled(r.Version + " has failed its watch, with nothing to switch back to: " + r.WatchFailure)
@@ -99,12 +100,8 @@ func (p Place) processProblem(host string, r wire.Report) Problem {
 		return serviceFailure(CodeCrashing, "%s was restarted %d times within ten minutes on %s: %s", process, restarts, host, r.Problem)
 	case r.Serving != "" && isUnhealthy(r):
 		return serviceFailure(CodeCrashing, "it is not healthy on %s: %s", host, r.Problem)
-	case strings.Contains(r.Warning, wire.Blocked):
-		return troubled(r.Warning[strings.Index(r.Warning, wire.Blocked):])
-	case strings.Contains(r.Warning, wire.SharedUser):
-		return troubled(r.Warning[strings.Index(r.Warning, wire.SharedUser):])
-	case strings.Contains(r.Warning, wire.FewUsers):
-		return troubled(r.Warning[strings.Index(r.Warning, wire.FewUsers):])
+	case warned:
+		return troubled(serious)
 	case r.Problem != "" && p.settled():
 		return troubled(r.Problem)
 	case r.Serving != "" && r.Restarts > 0:

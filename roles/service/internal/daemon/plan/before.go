@@ -4,7 +4,6 @@ package plan
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -50,7 +49,7 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	switch {
 	case !p.now().Before(until), p.removed(host):
 		until = time.Time{}
-	case mine && report.Step.Reaches(model.Ready), mine && strings.HasPrefix(report.Failure, wire.FailedInBefore):
+	case mine && report.Step.Reaches(model.Ready), mine && report.HasFailedInBefore():
 		until = time.Time{}
 	case !willNotStart || report.Before != "":
 	case wire.Can(p.hosts[host], wire.CanLease) && p.leases():

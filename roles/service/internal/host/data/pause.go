@@ -83,7 +83,7 @@ func (b *Backups) report(r *wire.Report, base *wire.Instance) {
 		return
 	}
 	r.Serving, r.Revision, r.Version = base.ID, base.Revision.ID, base.Revision.Version
-	r.Warning = cmp.Or(r.Warning, "it is stopped for a backup")
+	r.Warn(wire.WarnBackupStop, "it is stopped for a backup")
 	if b.Loop.Due(b.pause.began.Add(longPause)) {
 		r.Problem = cmp.Or(r.Problem, fmt.Sprintf("it has been stopped for a backup for more than %s; to start it: forgeyard env tasks %s --cancel %s",
 			longPause, b.Folder.Environment(), model.BackupTask))

@@ -221,6 +221,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 			return
 		}
 		r.reachBy(step, r.steps.before(rev))
+		r.progress.BeforeFailed = r.active() == nil
 		if r.attempt.job != nil {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
@@ -301,7 +302,7 @@ func (r *rollout) confirmRevert(restored bool) {
 func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
-	to.CandidateWarning = p.Warning
+	to.CandidateWarning, to.BeforeFailed = p.Warning, p.BeforeFailed
 	if !p.Snapshot.Time.IsZero() {
 		to.Snapshot = p.Snapshot.Summary() + ", version " + cmp.Or(p.Snapshot.Version, "unknown")
 	} else {

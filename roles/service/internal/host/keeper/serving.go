@@ -31,7 +31,7 @@ type serving struct {
 
 	unit        *process.Unit   // serves, or is about to; it may be nil
 	activated   *model.Revision // see state.Activated
-	warning     string          // about the last `deactivate`
+	undoError   error           // the failure of the last `deactivate`
 	delaysPorts bool            // no further port is opened, because the service does not answer yet
 	unlinked    bool            // `current` is known to be absent
 }
@@ -149,7 +149,7 @@ func (s *serving) servesFiles() bool { return s.unit != nil && isFiles(&s.unit.I
 func (s *serving) deactivate(in intent, target *wire.Instance) {
 	switch rev := s.activated; {
 	case isFiles(target):
-		s.activated, s.warning = nil, ""
+		s.activated, s.undoError = nil, nil
 		if len(target.Revision.Service.Deactivate) > 0 {
 			s.activated = &target.Revision
 		}
@@ -159,8 +159,8 @@ func (s *serving) deactivate(in intent, target *wire.Instance) {
 				s.activated = nil
 			}
 			if err != nil {
-				s.warning = err.Error()
-				s.output.Note(rev.Version, s.warning)
+				s.undoError = err
+				s.output.Note(rev.Version, err.Error())
 			}
 		})
 	}
@@ -189,7 +189,14 @@ func (s *serving) servesTarget(in intent) bool {
 // report adds what serves to a report. A problem that the report already has wins.
 func (s *serving) report(r *wire.Report, in intent) {
 	p := s.plan(in)
-	r.Warning = s.processes.AddForcedStop(s.warning)
+	if s.unit != nil {
+		for _, w := range s.unit.Status().Warnings {
+			r.Warn(w.Code, w.Text)
+		}
+	} else if s.undoError != nil {
+		r.Warn(wire.WarnDeactivate, s.undoError.Error())
+	}
+	s.processes.ReportForcedStop(r)
 	if target := p.target(); target != nil && r.Problem == "" {
 		if u := s.processes.Unit(target.ID); u != nil && u != s.unit {
 			r.Problem = u.Problem()
@@ -200,7 +207,7 @@ func (s *serving) report(r *wire.Report, in intent) {
 		return
 	}
 	r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
-	r.Healthy, r.Restarts, r.Warning = u.Status().Healthy, u.Restarts(), s.processes.AddForcedStop(u.Status().Warning)
+	r.Healthy, r.Restarts = u.Status().Healthy, u.Restarts()
 	if r.Problem == "" {
 		r.Problem = u.Problem()
 	}

@@ -82,7 +82,8 @@ type progress struct {
 	Warning   string     `json:"warning,omitempty"`
 	Log       []string   `json:"log,omitempty"`
 
-	Snapshot model.Snapshot `json:"snapshot,omitzero"` // of a restore or a move
+	BeforeFailed bool           `json:"before_failed,omitempty"`
+	Snapshot     model.Snapshot `json:"snapshot,omitzero"` // of a restore or a move
 }
 
 // stateFile reads and writes an environment's state.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
 // reportFile is in a container's folder, and has its supervisor.ContainedReport.
@@ -71,13 +72,13 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 	if next.MemoryKills > last.MemoryKills {
 		text := fmt.Sprintf("the kernel has killed a process of the container for lack of memory (%d so far); %s", next.MemoryKills, d.memoryLimit())
 		if last.MemoryKills == 0 && c.Warn != nil && !next.Final {
-			c.Warn(text) // only the first warning of a kind reaches the log
+			c.Warn(wire.WarnOutOfMemory, text) // only the first warning of a kind reaches the log
 		} else if c.Note != nil {
 			c.Note(text)
 		}
 	}
 	if text := d.unwritableVolume(); last.Unwritable == nil && text != "" && c.Warn != nil {
-		c.Warn(text)
+		c.Warn(wire.WarnUnwritable, text)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -62,10 +63,10 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 		release = unlock
 		if c.Warn != nil {
 			if shortage := m.users.shortage(); shortage != "" {
-				c.Warn(shortage)
+				c.Warn(wire.WarnFewUsers, shortage)
 			}
 			if sharing := m.users.sharing(c.Folder); sharing != "" {
-				c.Warn(sharing)
+				c.Warn(wire.WarnSharedUser, sharing)
 			}
 		}
 	}
@@ -77,11 +78,12 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 	}
 	if c.Image != nil && c.Warn != nil {
 		if user.subordinate != 0 && isAssigned(user.credential.Uid) {
-			c.Warn("its containers cannot change the files that it wrote without an image; to convert them, stop the environment and run on the host: " +
-				"forgeyard host user " + c.Folder.Environment() + " --namespace")
+			c.Warn(wire.WarnUnconverted,
+				"its containers cannot change the files that it wrote without an image; to convert them, stop the environment and run on the host: "+
+					"forgeyard host user "+c.Folder.Environment()+" --namespace")
 		}
 		if image, err := m.describe(ctx, *c.Image); err == nil && c.Service.UnkeptVolumes(image.Config.Volumes) != "" { // start reports an error
-			c.Warn(c.Service.UnkeptVolumes(image.Config.Volumes))
+			c.Warn(wire.WarnUnkeptVolume, c.Service.UnkeptVolumes(image.Config.Volumes))
 		}
 	}
 	return user, release, m.prepareVolumes(ctx, c, user)

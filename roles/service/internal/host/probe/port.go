@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -159,7 +160,8 @@ func (p *httpProbe) run(ctx context.Context) error {
 		return fmt.Errorf("GET %s answered %d", path, status)
 	case to != "" && !p.warned:
 		p.warned = true
-		p.observer.Warn(fmt.Sprintf("GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200",
+		p.observer.Warn(wire.WarnRedirect, fmt.Sprintf(
+			"GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200",
 			path, status))
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -26,7 +27,7 @@ type Observer interface {
 	// be working on one long request, so this is not a failure yet.
 	Unresponsive(why error)
 	// Warn reports a probe that succeeds but proves little.
-	Warn(warning string)
+	Warn(code wire.WarningCode, text string)
 }
 
 // Probe is one way to check health. The zero value always succeeds.

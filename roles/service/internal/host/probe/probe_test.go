@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -54,12 +55,12 @@ type recorder struct {
 	warning string
 }
 
-func (r *recorder) Healthy()            { r.events = append(r.events, "healthy") }
-func (r *recorder) Steady()             { r.events = append(r.events, "steady") }
-func (r *recorder) Unhealthy(error)     { r.events = append(r.events, "unhealthy") }
-func (r *recorder) Silent(bool)         {}
-func (r *recorder) Unresponsive(error)  {}
-func (r *recorder) Warn(warning string) { r.warning = warning }
+func (r *recorder) Healthy()                                { r.events = append(r.events, "healthy") }
+func (r *recorder) Steady()                                 { r.events = append(r.events, "steady") }
+func (r *recorder) Unhealthy(error)                         { r.events = append(r.events, "unhealthy") }
+func (r *recorder) Silent(bool)                             {}
+func (r *recorder) Unresponsive(error)                      {}
+func (r *recorder) Warn(_ wire.WarningCode, warning string) { r.warning = warning }
 
 func probed(health model.Health) (*recorder, Probe, http.Handler) {
 	f, r := framework{worker: make(chan struct{}, 1)}, new(recorder)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -62,11 +63,11 @@ func (s *stalling) note(event string) {
 	s.events = append(s.events, fmt.Sprintf("%s %.0f", event, time.Since(s.began).Seconds()))
 }
 
-func (s *stalling) Healthy()        { s.note("healthy") }
-func (s *stalling) Unhealthy(error) { s.note("failed") }
-func (*stalling) Steady()           {}
-func (*stalling) Silent(bool)       {}
-func (*stalling) Warn(string)       {}
+func (s *stalling) Healthy()                    { s.note("healthy") }
+func (s *stalling) Unhealthy(error)             { s.note("failed") }
+func (*stalling) Steady()                       {}
+func (*stalling) Silent(bool)                   {}
+func (*stalling) Warn(wire.WarningCode, string) {}
 
 func (s *stalling) Unresponsive(why error) {
 	if why == nil {

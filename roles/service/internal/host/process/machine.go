@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -52,10 +53,10 @@ type Command struct {
 	Grace   time.Duration
 	// Until is when all its processes are killed even if the keeper hangs; zero: never.
 	Until   time.Time
-	Warn    func(string) // receives what the operator should know about a long-running process; it may be nil
-	Started func()       // called once the process exists
-	Note    func(string) // adds a line to the environment's log; it may be nil
-	Killed  func()       // called if processes were still running after Grace, and were killed; it may be nil
+	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil
+	Started func()                         // called once the process exists
+	Note    func(string)                   // adds a line to the environment's log; it may be nil
+	Killed  func()                         // called if processes were still running after Grace, and were killed; it may be nil
 
 	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string            // of its process or task, such as worker.2; "" if it has none

@@ -207,7 +207,7 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 		}
 	}
 	if blocked != "" {
-		r.Warning = strings.TrimPrefix(r.Warning+"; "+blocked, "; ")
+		r.Warn(wire.WarnBlocked, blocked)
 	}
 	if target.ID == serving.ID {
 		r.Healthy = r.Healthy && s.WorkersAre(target, IsHealthy)

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -61,10 +61,9 @@ func (r *Runner) KilledSince(t time.Time) string {
 	return ""
 }
 
-// AddForcedStop adds to a status's warning that a process had to be killed, if one had to.
-func (s *Set) AddForcedStop(warning string) string {
+// ReportForcedStop warns that a process had to be killed, if one had to.
+func (s *Set) ReportForcedStop(r *wire.Report) {
 	if killed := s.cfg.Runner.KilledSince(time.Now().Add(-forcedStopShown)); killed != "" {
-		return strings.TrimPrefix(warning+"; "+killed, "; ")
+		r.Warn(wire.WarnForcedStop, killed)
 	}
-	return warning
 }

@@ -57,7 +57,7 @@ type Status struct {
 	Exits     int            // those of Faults that were not a loss of health
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
-	Warning   string         // about the probe, the image or the host
+	Warnings  []wire.Warning // about the probe, the image or the host
 }
 
 // Unit runs the web process of an instance, or one of its workers, or activates its files. Only the environment's loop
@@ -153,7 +153,7 @@ func (u *Unit) idle() bool {
 func (u *Unit) keep(ctx context.Context) {
 	if u.worker == "" {
 		for _, warning := range u.Revision.Warnings() {
-			observer{u, nil}.Warn(warning)
+			observer{u, nil}.Warn(wire.WarnServiceFile, warning)
 		}
 	}
 	if u.idle() {
@@ -363,11 +363,11 @@ func (o observer) Blocked(problem string) {
 	})
 }
 
-func (o observer) Warn(warning string) {
+func (o observer) Warn(code wire.WarningCode, text string) {
 	o.cfg.Loop.Post(func() {
-		if s := &o.status; !strings.Contains(s.Warning, warning[:min(len(warning), 40)]) { // each start repeats it, possibly with other numbers
-			o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+warning)
-			s.Warning = strings.TrimPrefix(s.Warning+"; "+warning, "; ")
+		if w := (wire.Warning{Code: code, Text: text}); !slices.ContainsFunc(o.status.Warnings, w.Repeats) { // each start repeats it
+			o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+text)
+			o.status.Warnings = append(o.status.Warnings, w)
 		}
 	})
 }

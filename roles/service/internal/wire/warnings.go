@@ -1,0 +1,72 @@
+// This file defines the warnings that a host reports about a service which is still healthy.
+
+package wire
+
+import (
+	"slices"
+	"strings"
+)
+
+// Warning is something that an operator should know. Programs decide by its code, and only people read its text.
+type Warning struct {
+	Code WarningCode `json:"code"`
+	Text string      `json:"text"`
+}
+
+// WarningCode identifies a kind of warning. The codes are stored, so they never change.
+type WarningCode string
+
+// These are the kinds of warning.
+const (
+	WarnBlocked      WarningCode = "blocked"      // a process cannot connect to something that it needs
+	WarnSharedUser   WarningCode = "shared-user"  // two environments share user ids
+	WarnFewUsers     WarningCode = "few-users"    // the host is running out of user ids
+	WarnServiceFile  WarningCode = "service-file" // an entry of service.yaml has no effect; there can be several
+	WarnRedirect     WarningCode = "health-redirect"
+	WarnOutOfMemory  WarningCode = "out-of-memory"
+	WarnUnwritable   WarningCode = "unwritable-volume"
+	WarnUnconverted  WarningCode = "unconverted-files"
+	WarnUnkeptVolume WarningCode = "unkept-volume"
+	WarnForcedStop   WarningCode = "forced-stop"
+	WarnDeactivate   WarningCode = "deactivate-failed"
+	WarnBackupStop   WarningCode = "stopped-for-backup"
+)
+
+// The texts of three warnings begin with these prefixes, because daemons and keepers of 0.9.0 or older know no codes.
+const (
+	Blocked    = "a firewall may be in the way"
+	SharedUser = "it runs with the same user id"
+	FewUsers   = "the host is running out of user ids for environments"
+)
+
+var uncodedPrefixes = map[WarningCode]string{WarnBlocked: Blocked, WarnSharedUser: SharedUser, WarnFewUsers: FewUsers}
+
+// Repeats reports whether w says the same as an earlier warning, possibly with other numbers.
+func (w Warning) Repeats(earlier Warning) bool {
+	return w.Code == earlier.Code && (w.Code != WarnServiceFile || w.Text == earlier.Text)
+}
+
+// Warn adds a warning to the report.
+func (r *Report) Warn(code WarningCode, text string) {
+	if len(r.Warnings) > 0 {
+		r.Warning += "; "
+	}
+	r.Warning += text
+	r.Warnings = append(r.Warnings, Warning{code, text})
+}
+
+// WarningOf returns the text of the warning with the first of the codes that the report has.
+func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
+	for _, code := range codes {
+		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {
+			return r.Warnings[i].Text, true
+		}
+		// The report may have passed a keeper or a daemon of 0.9.0 or older.
+		if prefix, known := uncodedPrefixes[code]; known && r.Warnings == nil {
+			if i := strings.Index(r.Warning, prefix); i >= 0 {
+				return r.Warning[i:], true
+			}
+		}
+	}
+	return "", false
+}
