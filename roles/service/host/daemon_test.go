@@ -37,6 +37,7 @@ type daemon struct {
 	live      wire.Decision
 	stamp     wire.Stamp
 	domains   string // the digest in its orders
+	rules     string // the digest in its orders
 
 	*received
 }
@@ -50,8 +51,9 @@ type received struct {
 	disks       []model.Disk
 	logs        *wire.Answer
 	blobs       map[string][]byte
-	offsets     []int64 // of the fetches
-	breakAfter  int     // a fetch ends after so many bytes; 0: never
+	faults      map[string]fetchFault // by digest; each happens once
+	offsets     []int64               // of the fetches
+	breakAfter  int                   // a fetch ends after so many bytes; 0: never
 }
 
 func newDaemon(t testing.TB, conn net.PacketConn, validity pki.Validity) *daemon {
@@ -145,7 +147,13 @@ func (r *received) serveFile(ctx context.Context, s *transport.Stream, f wire.Fe
 	blob, found := r.blobs[f.Digest]
 	r.offsets = append(r.offsets, f.Offset)
 	most := r.breakAfter
+	fault := r.faults[f.Digest]
+	delete(r.faults, f.Digest)
 	r.mu.Unlock()
+	if fault != nil {
+		fault(ctx, s)
+		return
+	}
 	if !found {
 		send(s, wire.FetchAnswer{Error: "no order names this file"})
 		return
@@ -190,7 +198,7 @@ func (d *daemon) send(o wire.Order) {
 // order sends the live decision and a rollout, which may be nil, under a new stamp.
 func (d *daemon) order(r *wire.Rollout) {
 	d.stamp.Seq++
-	d.send(wire.Order{Environment: d.name, Stamp: d.stamp, Live: d.live, Rollout: r, Domains: d.domains})
+	d.send(wire.Order{Environment: d.name, Stamp: d.stamp, Live: d.live, Rollout: r, Domains: d.domains, Rules: d.rules})
 }
 
 func (d *daemon) until(what string, ok func() bool) {

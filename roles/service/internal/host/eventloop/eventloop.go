@@ -5,6 +5,7 @@ package eventloop
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -17,9 +18,10 @@ type Loop struct {
 	wake   chan struct{}
 	work   sync.WaitGroup
 
-	again    bool
-	deadline time.Time // the earliest one; zero: none
-	jobs     int
+	again     bool
+	deadlines []time.Time // the times that were passed to Due, sorted; only their arrival removes them
+	poll      time.Time   // the earliest time that was passed to WakeAt, until it arrives
+	jobs      int
 }
 
 // New returns a loop that ends with ctx.
@@ -36,15 +38,21 @@ func (l *Loop) End() { l.end() }
 
 // Next waits for one posted change, wake-up or deadline, and applies the change. It reports false once the loop has ended.
 func (l *Loop) Next() bool {
-	var deadline <-chan time.Time
-	if !l.deadline.IsZero() {
-		deadline = time.After(time.Until(l.deadline))
+	var deadline, poll <-chan time.Time
+	if len(l.deadlines) > 0 {
+		deadline = time.After(time.Until(l.deadlines[0]))
+	}
+	if !l.poll.IsZero() {
+		poll = time.After(time.Until(l.poll))
 	}
 	select {
 	case change := <-l.events:
 		change()
 	case <-l.wake:
 	case <-deadline:
+		l.deadlines = l.deadlines[1:]
+	case <-poll:
+		l.poll = time.Time{}
 	case <-l.ctx.Done():
 	}
 	return l.ctx.Err() == nil
@@ -80,10 +88,10 @@ func (l *Loop) Go(f func()) { l.work.Go(f) }
 // Wait returns when all goroutines and jobs of the loop have ended.
 func (l *Loop) Wait() { l.work.Wait() }
 
-// Settle repeats a pass until the pass no longer calls Again. Each pass sets its deadlines anew.
+// Settle repeats a pass until the pass no longer calls Again.
 func (l *Loop) Settle(pass func()) {
 	for l.again = true; l.again; {
-		l.again, l.deadline = false, time.Time{}
+		l.again = false
 		pass()
 	}
 }
@@ -91,19 +99,21 @@ func (l *Loop) Settle(pass func()) {
 // Again says that the present pass has changed something that an earlier part of the pass reads.
 func (l *Loop) Again() { l.again = true }
 
-// Due reports whether a time has come. If it has not, the loop wakes at that time.
+// Due reports whether a time has come. If it has not, the loop wakes at that time, whatever happens until then.
 func (l *Loop) Due(t time.Time) bool {
-	if time.Now().Before(t) {
-		l.WakeAt(t)
-		return false
+	if !time.Now().Before(t) {
+		return true
 	}
-	return true
+	if i, found := slices.BinarySearchFunc(l.deadlines, t, time.Time.Compare); !found {
+		l.deadlines = slices.Insert(l.deadlines, i, t)
+	}
+	return false
 }
 
-// WakeAt makes Next return at t, or earlier.
+// WakeAt makes Next return at t, or earlier. It is for a caller that polls, and so names a new time after each wake-up.
 func (l *Loop) WakeAt(t time.Time) {
-	if l.deadline.IsZero() || t.Before(l.deadline) {
-		l.deadline = t
+	if l.poll.IsZero() || t.Before(l.poll) {
+		l.poll = t
 	}
 }
 

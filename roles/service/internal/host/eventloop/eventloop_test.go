@@ -11,9 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNextReturnsAtTheEarliestDeadlineOfTheLastPass(t *testing.T) {
+func TestNoDeadlineIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began, passes := New(t.Context()), time.Now(), 0
+		require.False(t, l.Due(began.Add(2*time.Minute)))
 		l.Settle(func() {
 			if passes++; passes == 1 {
 				l.WakeAt(began.Add(time.Second))
@@ -24,8 +25,11 @@ func TestNextReturnsAtTheEarliestDeadlineOfTheLastPass(t *testing.T) {
 			require.False(t, l.Due(began.Add(time.Hour)))
 			require.False(t, l.Due(began.Add(time.Minute)))
 		})
-		require.True(t, l.Next())
-		require.Equal(t, time.Minute, time.Since(began))
+		for _, want := range []time.Duration{time.Second, time.Minute, 2 * time.Minute, time.Hour} {
+			require.True(t, l.Next())
+			require.Equal(t, want, time.Since(began))
+			l.Settle(func() {})
+		}
 		l.End()
 		require.False(t, l.Next())
 		require.False(t, l.Post(func() {}))
