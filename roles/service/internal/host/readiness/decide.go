@@ -26,6 +26,10 @@ type Facts struct {
 	Claim string
 	// Peers is the zero value if the host has no recent snapshot.
 	Peers wire.Peers
+	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot arrives.
+	AwaitsPeers bool
+	// Joined is set once the host has stopped waiting for its starting copies. They then count as broken.
+	Joined bool
 }
 
 // Verdict is the result of Decide.
@@ -41,7 +45,7 @@ func Decide(f Facts) Verdict {
 	switch {
 	case f.Stopping:
 		return Verdict{Answer: routes.Stopping}
-	case f.awaitsACopy(active):
+	case !f.Joined && f.awaitsACopy(active) && !f.needed(active):
 		return Verdict{Answer: routes.Starting}
 	}
 	// The wish to leave ignores the claims of others. Otherwise two hosts could make and withdraw their claims in turn for ever.
@@ -95,6 +99,33 @@ func (f Facts) awaitsACopy(active []wire.Peer) bool {
 		}
 	}
 	return false
+}
+
+// has reports whether one of the host's copies is in one of the states.
+func (f Facts) has(states ...wire.CopyState) bool {
+	for _, state := range f.Copies {
+		if slices.Contains(states, state) {
+			return true
+		}
+	}
+	return false
+}
+
+func (f Facts) servesACopy() bool { return f.has(wire.CopyServing, wire.CopyOutdated) }
+
+// needed reports whether a starting host must join the balancer early, because no other host is known to serve what it serves.
+func (f Facts) needed(active []wire.Peer) bool {
+	if !f.servesACopy() || f.AwaitsPeers {
+		return false
+	}
+	staying := slices.DeleteFunc(slices.Clone(active), func(p wire.Peer) bool { return p.Claim != "" })
+	for environment, state := range f.Copies {
+		_, shared := best(environment, f.Peers.Others)
+		if least, _ := best(environment, staying); shared && damageOf(state) < broken && least == broken {
+			return true
+		}
+	}
+	return len(staying) == 0
 }
 
 // betterHosts returns the hosts that have only a part of this host's faults. A fault is a copy that is worse than the best

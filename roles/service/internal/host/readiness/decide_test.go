@@ -45,7 +45,10 @@ func TestDecide(t *testing.T) {
 	}{
 		{"all is well", "shop blog", "shop blog", routes.Ready},
 		{"everything is stopped", "", "shop", routes.Ready},
-		{"starting without contact", "shop:starting blog", "", routes.Starting},
+		{"starting without contact", "shop:starting blog", "", routes.Ready},
+		{"starting beside a host that serves everything", "shop:starting blog", "shop blog", routes.Starting},
+		{"starting beside a host that stops", "shop:starting blog", "shop:broken blog unready", routes.Ready},
+		{"starting with the only working copy of another application", "shop:starting blog", "shop blog:broken", routes.Ready},
 		{"starting with all others", "shop:starting", "shop:starting unready", routes.Starting},
 		{"starting beside a host that serves", "shop:starting", "shop | shop:broken", routes.Starting},
 		{"starting what is broken everywhere", "shop:starting blog", "shop:broken blog", routes.Ready},
@@ -91,6 +94,9 @@ type lastAnswer struct {
 }
 
 func (a *lastAnswer) SetReadiness(r routes.Readiness) { a.Readiness = r }
+
+func (*lastAnswer) Flush()         {}
+func (*lastAnswer) Balanced() bool { return false }
 
 // modelHost is a real monitor whose messages the test delivers at random moments.
 type modelHost struct {
@@ -223,6 +229,56 @@ func TestNoFaultsTakeEveryHostOut(t *testing.T) {
 			require.False(t, slices.ContainsFunc(fleet, (*modelHost).out), "seed %d: a host without contact is out", seed)
 		}
 		require.Greater(t, lastHostLeft, 1000, "too few steps came close to an empty balancer")
+	})
+}
+
+// reboot replaces the monitor by that of a keeper which has just started.
+func (h *modelHost) reboot() {
+	h.Monitor, h.inFlight = NewMonitor(new(lastAnswer), slog.New(slog.DiscardHandler)), nil
+	for _, environment := range h.environments {
+		h.SetCopy(environment, wire.CopyStarting)
+	}
+}
+
+func (h *modelHost) serves() bool { return !h.facts.Stopping && h.facts.servesACopy() }
+
+// A host is ready as soon as the reports have been exchanged, or after wire.PeersTTL if no daemon can be reached.
+func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rescued := 0
+		for seed := range uint64(300) {
+			random := rand.New(rand.NewPCG(seed, 1))
+			fleet := make(modelFleet, 1+random.IntN(3))
+			for i := range fleet {
+				fleet[i] = &modelHost{environments: []string{"shop", "staging", "blog"}[:1+random.IntN(3)]}
+				fleet[i].reboot()
+			}
+			ready := func() bool { return slices.ContainsFunc(fleet, func(h *modelHost) bool { return !h.out() }) }
+			for round := range 20 {
+				if h := fleet[random.IntN(len(fleet))]; random.IntN(3) == 0 {
+					h.Leave(t.Context())
+				} else {
+					h.reboot()
+				}
+				for range random.IntN(20) {
+					fleet.step(random)
+				}
+				if !slices.ContainsFunc(fleet, (*modelHost).serves) {
+					continue
+				}
+				if !ready() {
+					rescued++
+				}
+				if random.IntN(2) == 0 {
+					require.Equal(t, fleet.settle(), fleet.settle(), "seed %d, round %d: the answers do not settle", seed, round)
+				} else {
+					<-time.After(wire.PeersTTL)
+					synctest.Wait()
+				}
+				require.True(t, ready(), "seed %d, round %d", seed, round)
+			}
+		}
+		require.Greater(t, rescued, 100, "too few rounds began with an empty balancer")
 	})
 }
 

@@ -31,14 +31,14 @@ type Monitor struct {
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
-	expiry    *time.Timer // nil until the first snapshot
+	expiry    *time.Timer // nil until the first snapshot, or until a copy serves
 	published wire.Readiness
 	changed   chan struct{} // closed and replaced when published changes
 }
 
 // NewMonitor returns the monitor of a host without environments. The caller must close it.
 func NewMonitor(proxy Proxy, log *slog.Logger) *Monitor {
-	return &Monitor{proxy: proxy, log: log, facts: Facts{Copies: map[string]wire.CopyState{}}, changed: make(chan struct{})}
+	return &Monitor{proxy: proxy, log: log, facts: Facts{Copies: map[string]wire.CopyState{}, AwaitsPeers: true}, changed: make(chan struct{})}
 }
 
 // Close stops the monitor's timer.
@@ -61,6 +61,9 @@ func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	if state == "" {
 		delete(m.facts.Copies, environment)
 	}
+	if m.expiry == nil && m.facts.servesACopy() { // This limits the wait for the first snapshot.
+		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
+	}
 	m.decide()
 }
 
@@ -68,7 +71,7 @@ func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 func (m *Monitor) SetPeers(peers wire.Peers) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.facts.Peers, m.heardAt = peers, time.Now()
+	m.facts.Peers, m.facts.AwaitsPeers, m.heardAt = peers, false, time.Now()
 	if m.expiry == nil {
 		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
 	} else {
@@ -81,7 +84,7 @@ func (m *Monitor) expire() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.heardAt) >= wire.PeersTTL { // a snapshot may have arrived while the timer fired
-		m.facts.Peers = wire.Peers{}
+		m.facts.Peers, m.facts.AwaitsPeers = wire.Peers{}, false
 		m.decide()
 	}
 }
@@ -96,6 +99,8 @@ func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 // decide applies the rule. The caller holds the mutex.
 func (m *Monitor) decide() {
 	verdict := Decide(m.facts)
+	// Other hosts rely on a host that has joined, so it may leave again only with a claim.
+	m.facts.Joined = verdict.Answer != routes.Starting && m.facts.has(wire.CopyStarting)
 	if !verdict.Claims {
 		m.facts.Claim = ""
 	} else if m.facts.Claim == "" {
