@@ -186,7 +186,10 @@ func (d *decision) converge(p plan) {
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
 		// Workers follow a web process that has been adopted, so their drain never delays the switch of the traffic.
 		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
-			d.adopt(u)
+			// During a boot the port is still closed, so it may have been taken since the attempt began.
+			if !p.booting || d.portIsFree() {
+				d.adopt(u)
+			}
 			return
 		}
 	}
@@ -195,7 +198,8 @@ func (d *decision) converge(p plan) {
 	case u != nil:
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
-			c.trial.exitsOnly = c.trial.exitsOnly && !c.once // the base would stay down for as long as this process hangs
+			baseIsDown := c.once || p.booting && d.Base != nil
+			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown // the base would stay down for as long as this process hangs
 		}
 		if why := c.trial.failure(); why != "" && c.once {
 			d.abandon(why)

@@ -48,13 +48,21 @@ func (p plan) triesOnce(want *wire.Instance, base process.Status) bool {
 	return stopsFirst(want) || stopsFirst(p.base) || len(want.Revision.Service.Volumes) > 0 || slices.Contains(p.recent, want.Revision.ID)
 }
 
+// portIsFree reports whether the convergence's instance can open its public port. Otherwise it fails the attempt.
+func (d *decision) portIsFree() bool {
+	c := d.convergence
+	why := checkPort(d.ports, c.decision.Instance)
+	if c.blocked = why != ""; c.blocked {
+		d.retryLater(why)
+	}
+	return !c.blocked
+}
+
 // beginAttempt lets the convergence's staged instance start, unless that cannot work.
 func (d *decision) beginAttempt(p plan) {
 	c := d.convergence
 	want := c.decision.Instance
-	why := checkPort(d.ports, want)
-	if c.blocked = why != ""; c.blocked {
-		d.retryLater(why)
+	if !d.portIsFree() {
 		return
 	}
 	c.staged, c.once = true, false

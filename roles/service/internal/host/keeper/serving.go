@@ -69,6 +69,11 @@ func (s *serving) arrange(in intent) (switched bool) {
 	} else {
 		s.openPorts(target, in.move)
 	}
+	if s.delaysPorts && listens(in.base) {
+		s.ports.Reserve(in.base.Revision.Listen)
+	} else {
+		s.ports.Reserve("")
+	}
 	if target != nil {
 		if u := s.processes.Unit(target.ID); u != nil && (s.unit == nil || u.Status().Healthy) {
 			s.unit = u

@@ -3,6 +3,7 @@
 package ports
 
 import (
+	"fmt"
 	"net"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -14,6 +15,9 @@ func (s *Set) Check(listen string) error {
 	if _, open := s.open[portKey{listen, address}]; open {
 		return nil
 	}
+	if other, taken := s.reservedByOther(address); taken {
+		return fmt.Errorf("%s is starting, and will listen on %s", other, address)
+	}
 	for own := range s.open {
 		if host, _, err := net.SplitHostPort(address); err == nil && wire.PortsClash(own.address, address) {
 			address = net.JoinHostPort(host, "0") // the environment holds the port itself, so only the IP address is in doubt
@@ -24,4 +28,26 @@ func (s *Set) Check(listen string) error {
 		p.Close()
 	}
 	return err
+}
+
+// Reserve makes the Check of other environments fail for a port that this one will open once its service answers. An empty
+// listen removes the reservation. An environment that is moving to another port reserves nothing, so that two can swap ports.
+func (s *Set) Reserve(listen string) {
+	s.host.mu.Lock()
+	defer s.host.mu.Unlock()
+	s.reserved = ""
+	if s.move == nil || s.move.To == listen {
+		s.reserved = s.address(listen)
+	}
+}
+
+func (s *Set) reservedByOther(address string) (environment string, found bool) {
+	s.host.mu.Lock()
+	defer s.host.mu.Unlock()
+	for other := range s.host.awaited {
+		if other != s && wire.PortsClash(other.reserved, address) {
+			return other.environment, true
+		}
+	}
+	return "", false
 }

@@ -57,6 +57,7 @@ type Set struct {
 	loop        *eventloop.Loop
 	open        map[portKey]openPort
 	move        *Move
+	reserved    string // the address that Reserve has set; host.mu guards it
 }
 
 // portKey is a `listen`, and one of the addresses for which it stands.
