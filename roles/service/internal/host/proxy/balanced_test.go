@@ -43,6 +43,9 @@ type balancedSite struct {
 
 func newBalancedSite(t *testing.T) balancedSite {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/hints" {
+			w.WriteHeader(http.StatusEarlyHints)
+		}
 		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
 	}))
 	t.Cleanup(service.Close)
@@ -170,7 +173,19 @@ func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
 	}
 }
 
+func TestEarlyHintsDoNotReachHTTP10(t *testing.T) {
+	s := newBalancedSite(t)
+	address := s.open(routes.HTTPPort)
+	require.Equal(t, "103", s.exchange(address, "GET /hints HTTP/1.1\r\nHost: shop.test\r\n\r\n"))
+	require.Equal(t, "200 127.0.0.1", s.exchange(address, "GET /hints HTTP/1.0\r\nHost: shop.test\r\n\r\n"))
+}
+
 func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
+	t.Run("plain answers", func(t *testing.T) { checkShedding(t, "/") })
+	t.Run("early hints", func(t *testing.T) { checkShedding(t, "/hints") })
+}
+
+func checkShedding(t *testing.T, page string) {
 	s := newBalancedSite(t)
 	s.trust("", "127.0.0.1")
 	var dials int
@@ -185,10 +200,10 @@ func TestAHostThatIsNotReadyShedsItsClients(t *testing.T) {
 		return string(body)
 	}
 	reconnects := func() bool {
-		require.Equal(t, "192.168.7.7", get("/"))
+		require.Equal(t, "192.168.7.7", get(page))
 		before := dials
 		for range 5 { // GOAWAY may arrive after the next request has left
-			get("/")
+			get(page)
 		}
 		return dials > before
 	}

@@ -36,6 +36,8 @@ type Exchange struct {
 
 	upload  *upload // nil if the request has no body
 	http1   bool
+	http10  bool
+	closing bool // the server has asked for "Connection: close", which httputil erases after an interim answer
 	counted bool
 	status  int
 	written int64
@@ -54,7 +56,8 @@ type Retry struct {
 
 // Begin returns the writer and the request to pass to the chain.
 func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *journal.Journal) (*Exchange, *http.Request) {
-	x := &Exchange{ResponseWriter: w, Journal: j, Began: time.Now(), Route: route, http1: req.ProtoMajor == 1, status: statusClientGone}
+	x := &Exchange{ResponseWriter: w, Journal: j, Began: time.Now(), Route: route, status: statusClientGone}
+	x.http1, x.http10, x.closing = req.ProtoMajor == 1, !req.ProtoAtLeast(1, 1), w.Header()["Connection"] != nil
 	if req.ContentLength != 0 {
 		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
@@ -113,6 +116,9 @@ func (x *Exchange) CountOnce(status int) {
 
 // WriteHeader counts the answer, and sends its header.
 func (x *Exchange) WriteHeader(status int) {
+	if status < http.StatusOK && x.http10 { // Such a client would take it for the final answer (RFC 9110, section 15.2).
+		return
+	}
 	if h := x.Header(); status >= http.StatusOK {
 		x.CountOnce(status)
 		x.status, x.length = status, -1
@@ -130,9 +136,11 @@ func (x *Exchange) WriteHeader(status int) {
 			keepFromSharedCaches(h)
 		}
 		// The rest of the upload may never be read, and must not be taken for the next request.
-		if x.http1 && x.upload != nil && !x.upload.ended.Load() {
+		if x.closing || x.http1 && x.upload != nil && !x.upload.ended.Load() {
 			h.Set("Connection", "close")
 		}
+	} else {
+		delete(h, "Connection") // HTTP/2 forbids it, and net/http removes it only from the final answer
 	}
 	x.ResponseWriter.WriteHeader(status)
 }
