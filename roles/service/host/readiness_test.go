@@ -181,6 +181,9 @@ func TestProxyProcessFollowsItsKeeper(t *testing.T) {
 	}
 	file := filepath.Join(m.dir, model.BalancersFile)
 	require.False(t, seesVisitor())
+	m.await("the refusal is shown", func(r wire.Report) bool {
+		return strings.Contains(r.Warning, "PROXY headers (1 so far, the last from 127.0.0.1)")
+	})
 	require.NoError(t, atomicfile.Write(file, []byte("\ufeff{\"proxy_protocol\": [\"127.0.0.1\"]}\r\n"), 0o644))
 	m.until("the header is accepted", seesVisitor)
 

@@ -18,18 +18,20 @@ type WarningCode string
 
 // These are the kinds of warning.
 const (
-	WarnBlocked      WarningCode = "blocked"      // a process cannot connect to something that it needs
-	WarnSharedUser   WarningCode = "shared-user"  // two environments share user ids
-	WarnFewUsers     WarningCode = "few-users"    // the host is running out of user ids
-	WarnServiceFile  WarningCode = "service-file" // an entry of service.yaml has no effect; there can be several
-	WarnRedirect     WarningCode = "health-redirect"
-	WarnOutOfMemory  WarningCode = "out-of-memory"
-	WarnUnwritable   WarningCode = "unwritable-volume"
-	WarnUnconverted  WarningCode = "unconverted-files"
-	WarnUnkeptVolume WarningCode = "unkept-volume"
-	WarnForcedStop   WarningCode = "forced-stop"
-	WarnDeactivate   WarningCode = "deactivate-failed"
-	WarnBackupStop   WarningCode = "stopped-for-backup"
+	WarnBlocked       WarningCode = "blocked"      // a process cannot connect to something that it needs
+	WarnSharedUser    WarningCode = "shared-user"  // two environments share user ids
+	WarnFewUsers      WarningCode = "few-users"    // the host is running out of user ids
+	WarnServiceFile   WarningCode = "service-file" // an entry of service.yaml has no effect; there can be several
+	WarnRedirect      WarningCode = "health-redirect"
+	WarnOutOfMemory   WarningCode = "out-of-memory"
+	WarnUnwritable    WarningCode = "unwritable-volume"
+	WarnUnconverted   WarningCode = "unconverted-files"
+	WarnUnkeptVolume  WarningCode = "unkept-volume"
+	WarnForcedStop    WarningCode = "forced-stop"
+	WarnDeactivate    WarningCode = "deactivate-failed"
+	WarnBackupStop    WarningCode = "stopped-for-backup"
+	WarnRefusedClient WarningCode = "refused-client" // the access rule has refused a client of the private port
+	WarnRefusedHeader WarningCode = "refused-proxy-header"
 )
 
 // The texts of three warnings begin with these prefixes, because daemons and keepers of 0.9.0 or older know no codes.

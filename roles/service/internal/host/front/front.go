@@ -49,7 +49,7 @@ type Front struct {
 
 // New returns a front without ports.
 func New(system System, log *slog.Logger) *Front {
-	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}}}
+	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}, refused: make(chan struct{}, 1)}}
 	f.seq = time.Now().UnixNano() // higher than the numbers of the last binary, whose answers may still arrive
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f

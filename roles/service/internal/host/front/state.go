@@ -19,6 +19,9 @@ type state struct {
 	host         routes.HostState
 	visits       routes.Visits
 	lastCheck    time.Time
+
+	refusedHeaders Refusals
+	refused        chan struct{}
 }
 
 type environment struct {
@@ -27,6 +30,8 @@ type environment struct {
 	traffic  wire.Traffic
 	backlog  routes.Backlog
 	recorded chan struct{}
+
+	refusedClients Refusals
 }
 
 // environment returns the environment with a name, and creates it if it is new. The caller holds the mutex.
@@ -51,6 +56,7 @@ func (s *state) addUsage(u routes.Usage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.visits.Add(u.Visits)
+	s.refusedHeaders.add(u.Visits.RefusedHeaders, s.refused)
 	if u.Visits.Checks > 0 {
 		s.lastCheck = time.Now()
 	}
@@ -59,6 +65,7 @@ func (s *state) addUsage(u routes.Usage) {
 		return
 	}
 	e.traffic.Add(u.Traffic)
+	e.refusedClients.add(u.Refused, s.refused)
 	if e.backend != nil && e.backend.address == u.Backend {
 		e.backend.add(u.Outcomes)
 	}

@@ -253,6 +253,7 @@ func (e *environment) reconcile() {
 	e.decision.report(&r)
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
+	e.reportRefusals(&r)
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.Rules, r.Problem = e.rules.Enforced(), cmp.Or(r.Problem, e.rules.Problem())

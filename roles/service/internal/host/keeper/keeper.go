@@ -47,6 +47,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	if err := all.startStored(); err != nil {
 		return err
 	}
+	work.Go(func() { all.followRefusals(ctx) })
 	replaceable, forbidReplacing := context.WithCancel(ctx)
 	defer forbidReplacing()
 	if cfg.Succession != nil {

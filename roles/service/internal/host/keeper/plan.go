@@ -3,8 +3,10 @@
 package keeper
 
 import (
+	"net"
 	"path"
 	"slices"
+	"strconv"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
@@ -108,8 +110,16 @@ func (in intent) route(environment string, i *wire.Instance, hold bool) routes.R
 	return routes.Route{
 		Hold: hold, Static: in.mounts(environment, i), Protocol: rev.Service.Protocol,
 		Version: rev.Version, Settings: rev.Service.Proxy, RedirectTo: rev.RedirectTo,
-		HealthPath: rev.Service.Health.HTTP,
+		HealthPath: rev.Service.Health.HTTP, PrivatePort: privatePort(rev.Listen),
 	}
+}
+
+// privatePort returns the port of a `listen` on the private address, or 0.
+func privatePort(listen string) (number int) {
+	if _, port, err := net.SplitHostPort(listen); err == nil && model.ListensPrivately(listen) {
+		number, _ = strconv.Atoi(port) // the daemon has checked it
+	}
+	return number
 }
 
 // mounts returns the static folders of the instance that serves. A page may come from an earlier revision, or from a

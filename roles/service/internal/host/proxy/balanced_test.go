@@ -160,6 +160,7 @@ func TestVisitorsAddressWithTheProxyProtocol(t *testing.T) {
 		s.trust(c.trusted, c.senders)
 		for _, address := range ports {
 			require.Equal(t, c.want, s.exchange(address, c.header+forgedVisit), c.name)
+			require.Equal(t, !strings.HasPrefix(c.want, "200"), s.host.TakeVisits().RefusedHeaders.Count == 1, c.name)
 		}
 	}
 	s.trust("", "127.0.0.1")

@@ -64,7 +64,7 @@ func (e *environment) SpeaksTCP() bool { return e.upstream.Route().Protocol == m
 // ServeTCP implements edge.Service.
 func (e *environment) ServeTCP(client net.Conn) {
 	defer client.Close()
-	if e.gate.AdmitsConnection(client.RemoteAddr().String()) {
+	if e.gate.AdmitsConnection(e.host, client, e.upstream.Route(), e.journal) {
 		e.upstream.ServeTCP(client)
 	}
 }

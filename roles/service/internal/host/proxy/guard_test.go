@@ -3,17 +3,22 @@
 package proxy
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/access"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -57,6 +62,60 @@ func visitFrom(h http.Handler, peer, url string, headers ...string) *httptest.Re
 	return w
 }
 
+// addressedConn is a connection of which only the addresses are used.
+type addressedConn struct {
+	net.Conn
+	peer string
+	port int
+}
+
+func (c addressedConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.peer)} }
+func (c addressedConn) LocalAddr() net.Addr {
+	return &net.TCPAddr{IP: net.ParseIP("10.0.0.31"), Port: c.port}
+}
+
+func admitsConnection(e *environment, peer string) bool {
+	return e.gate.AdmitsConnection(e.host, addressedConn{peer: peer}, e.upstream.Route(), e.journal)
+}
+
+// bridgedHost has its containers in 10.88.0.0/16.
+type bridgedHost struct{ access.Host }
+
+func (bridgedHost) HasContainer(ip netip.Addr) bool {
+	return netip.MustParsePrefix("10.88.0.0/16").Contains(ip)
+}
+
+func TestContainersOfAListedHostReachItsPrivatePort(t *testing.T) {
+	for name, c := range map[string]struct {
+		listed, peer string
+		port         int
+		admitted     bool
+		reported     string
+	}{
+		"the host is listed":                       {"10.0.0.31", "10.88.0.5", 8080, true, ""},
+		"the bridge is listed":                     {"10.88.0.0/16", "10.88.0.5", 8080, true, ""},
+		"another host is listed":                   {"10.0.0.32", "10.88.0.5", 8080, false, "10.0.0.31"},
+		"another host connects":                    {"10.0.0.31", "10.0.0.32", 8080, false, "10.0.0.32"},
+		"a container relays strangers to a domain": {"10.0.0.31", "10.88.0.5", 443, false, ""},
+	} {
+		_, e := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{c.listed}}})
+		conn, route := addressedConn{peer: c.peer, port: c.port}, &routes.Route{PrivatePort: 8080}
+		require.Equal(t, c.admitted, e.gate.AdmitsConnection(bridgedHost{e.host}, conn, route, e.journal), name)
+
+		req := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, conn.LocalAddr()), http.MethodGet, "/", nil)
+		req.RemoteAddr = c.peer + ":1"
+		w := httptest.NewRecorder()
+		e.gate.Handler(bridgedHost{e.host}, http.NotFoundHandler()).ServeHTTP(exchange.Begin(w, req, route, e.journal))
+		require.Equal(t, c.admitted, w.Code == http.StatusNotFound, name)
+
+		var want routes.Refusals
+		if c.reported != "" {
+			want = routes.Refusals{Count: 2, Peer: netip.MustParseAddr(c.reported)}
+		}
+		require.Equal(t, want, e.journal.TakeRefusals(), name)
+	}
+}
+
 func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 	for status, rules := range map[int]wire.Rules{
 		http.StatusUnauthorized:       {Access: passwordOrOffice(t)},
@@ -89,8 +148,8 @@ func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 		require.Equal(t, "token.print", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://shop.test"+challengePath+"token").Body.String())
 		require.Equal(t, "blog/1/index.html", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://blog.shop.test/").Body.String())
 		require.Equal(t, "private, max-age=60", visitFrom(r, office, "/orders").Header().Get("Cache-Control"))
-		require.True(t, r.gate.AdmitsConnection(office+":1"))
-		require.False(t, r.gate.AdmitsConnection(stranger+":1"))
+		require.True(t, admitsConnection(r, office))
+		require.False(t, admitsConnection(r, stranger))
 		domains := []wire.Domain{{Name: "shop.test"}}
 		require.Equal(t, routes.Table{"shop": {Domains: domains}}, routes.Table{"shop": {Backend: "process", Domains: domains, Rules: rules}}.WithoutGuarded())
 	}

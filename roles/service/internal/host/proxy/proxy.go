@@ -106,8 +106,8 @@ func (p *Proxy) Busy() (addresses []string) {
 // TakeCounts returns the counts of the environments that had requests, and resets them.
 func (p *Proxy) TakeCounts() (list []routes.Usage) {
 	for name, e := range p.all() {
-		u := routes.Usage{Environment: name, Traffic: e.journal.TakeTraffic(), Outcomes: e.upstream.TakeOutcomes()}
-		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 || u.Suspects != 0 {
+		u := routes.Usage{Environment: name, Traffic: e.journal.TakeTraffic(), Outcomes: e.upstream.TakeOutcomes(), Refused: e.journal.TakeRefusals()}
+		if u.Traffic.Requests+u.Traffic.Errors > 0 || u.Answered+u.Failed > 0 || u.Suspects != 0 || u.Refused.Count > 0 {
 			list = append(list, u)
 		}
 	}

@@ -3,6 +3,7 @@
 package routes
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -87,8 +88,10 @@ type Usage struct {
 	Environment string       `json:"environment"`
 	Traffic     wire.Traffic `json:"traffic"`
 	Outcomes
-	Record Record `json:"record,omitzero"`
-	Visits Visits `json:"visits,omitzero"`
+	// Refused counts the clients of Route.PrivatePort that the access rule has refused.
+	Refused Refusals `json:"refused,omitzero"`
+	Record  Record   `json:"record,omitzero"`
+	Visits  Visits   `json:"visits,omitzero"`
 }
 
 // Outcomes counts the requests that were forwarded to one process.
@@ -105,10 +108,26 @@ type Visits struct {
 	Checks int64 `json:"checks,omitempty"`
 	// Requests counts all other requests, but only while the host is stopping.
 	Requests int64 `json:"requests,omitempty"`
+	// RefusedHeaders counts the connections to any port whose PROXY header was refused.
+	RefusedHeaders Refusals `json:"refused_headers,omitzero"`
 }
 
 // Add adds more to the counts.
 func (v *Visits) Add(more Visits) {
 	v.Checks += more.Checks
 	v.Requests += more.Requests
+	v.RefusedHeaders.Add(more.RefusedHeaders)
+}
+
+// Refusals counts refused connections or requests.
+type Refusals struct {
+	Count int64      `json:"count"`
+	Peer  netip.Addr `json:"peer"` // the peer of the last one
+}
+
+// Add adds later refusals.
+func (r *Refusals) Add(later Refusals) {
+	if later.Count > 0 {
+		r.Count, r.Peer = r.Count+later.Count, later.Peer
+	}
 }

@@ -38,6 +38,8 @@ type Route struct {
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
 	HealthPath string         `json:"health_path,omitempty"` // its answers do not show that the process works
+	// PrivatePort is the port at which other environments reach this one through `uses`, or 0.
+	PrivatePort int `json:"private_port,omitempty"`
 	// Unresponsive says that the process answers neither probes nor visitors.
 	Unresponsive bool `json:"unresponsive,omitempty"`
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -41,9 +43,10 @@ type Gate struct {
 
 // Handler returns the stage that applies the access rule, and then the maintenance. One stage does both, so that a request
 // is judged by one version of the rules.
-func (gate *Gate) Handler(host *edge.Host, next http.Handler) http.Handler {
+func (gate *Gate) Handler(host Host, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		if g := gate.knownGuard(req.Context()); g == nil || g.admit(exchange.Of(w), req, host.Trust().VisitorOf(req)) {
+		x := exchange.Of(w)
+		if g := gate.knownGuard(req.Context()); g == nil || g.admit(x, req, clientOf(host, req, x.Route)) {
 			next.ServeHTTP(w, req)
 		}
 	})
@@ -103,18 +106,20 @@ func (gate *Gate) knownGuard(ctx context.Context) *guard {
 }
 
 // admit reports whether a request may continue. Otherwise it has answered it.
-func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor netip.Addr) bool {
+func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) bool {
 	switch a, m := g.Access, g.Maintenance; {
 	case g.Unknown:
 		w.Note("503 for a request, because the host has not got the environment's access rule or maintenance yet")
 		w.Local = true
 		http.Error(w, http.StatusText(http.StatusServiceUnavailable), http.StatusServiceUnavailable)
-	case a != nil && !edge.Contains(g.admitted, visitor) && a.Password == nil:
+	case a != nil && !visitor.in(g.admitted) && a.Password == nil:
+		visitor.countRefusal(w.Journal)
 		refuse(w, http.StatusForbidden, "text/plain", "This site is not open to your address.\n")
-	case a != nil && !edge.Contains(g.admitted, visitor) && !g.hasPassword(req):
+	case a != nil && !visitor.in(g.admitted) && !g.hasPassword(req):
 		w.Header().Set("WWW-Authenticate", `Basic realm="private site", charset="UTF-8"`)
+		visitor.countRefusal(w.Journal)
 		refuse(w, http.StatusUnauthorized, "text/plain", "This site needs a password.\n")
-	case m != nil && !edge.Contains(g.exempt, visitor):
+	case m != nil && !visitor.in(g.exempt):
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
@@ -139,9 +144,17 @@ func refuse(w *exchange.Exchange, status int, contentType, body string) {
 }
 
 // AdmitsConnection applies the rules to a tcp service, which has no way to ask for a password.
-func (gate *Gate) AdmitsConnection(remote string) bool {
-	g, peer := gate.knownGuard(context.Background()), edge.AddressOf(remote)
-	return g == nil || !g.Unknown && (g.Access == nil || edge.Contains(g.admitted, peer)) && (g.Maintenance == nil || edge.Contains(g.exempt, peer))
+func (gate *Gate) AdmitsConnection(host Host, conn net.Conn, route *routes.Route, j *journal.Journal) bool {
+	g := gate.knownGuard(context.Background())
+	if g == nil {
+		return true
+	}
+	peer := newClient(host, edge.AddressOf(conn.RemoteAddr().String()), conn.LocalAddr(), route)
+	if g.Access != nil && !peer.in(g.admitted) {
+		peer.countRefusal(j)
+		return false
+	}
+	return !g.Unknown && (g.Maintenance == nil || peer.in(g.exempt))
 }
 
 func (g *guard) hasPassword(req *http.Request) bool {

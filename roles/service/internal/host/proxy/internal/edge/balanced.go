@@ -30,18 +30,17 @@ func (l balancedListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	if peer, ok := conn.RemoteAddr().(*net.TCPAddr); ok && Contains(l.host.Trust().senders, peer.AddrPort().Addr().Unmap().WithZone("")) {
-		conn = &proxiedConn{Conn: conn}
+		conn = &proxiedConn{Conn: conn, host: l.host}
 	}
-	if l.port == routes.HTTPPort {
-		conn = &checkedConn{Conn: conn}
-	}
-	return conn, nil
+	return &checkedConn{Conn: conn, host: l.host, port: l.port}, nil
 }
 
 // proxiedConn is a connection from a peer that may use the PROXY protocol. The header is optional, because many balancers
 // send none with their checks.
 type proxiedConn struct {
 	net.Conn
+	host     *Host
+	relayed  bool // the header has named a visitor
 	once     sync.Once
 	visitor  net.Addr
 	buffered *bufio.Reader // holds the bytes that were read beyond the header
@@ -53,16 +52,21 @@ func (c *proxiedConn) readHeader() {
 	const bufferSize = 256 // the longest header of version 1 has 107 bytes
 	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
 	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // it fails only if the read below does
+	_, err := c.buffered.Peek(1)
+	began := err == nil // A check of the TCP port sends nothing.
 	header, err := proxyproto.Read(c.buffered)
 	_ = c.SetReadDeadline(time.Time{})
 	switch {
 	case errors.Is(err, proxyproto.ErrNoProxyProtocol):
 	case err != nil:
 		c.err = err
+		if began {
+			c.host.refuseHeader(c.Conn.RemoteAddr())
+		}
 		_ = c.Close()
 	case header.Command.IsProxy(): // the addresses of a LOCAL header must be ignored
 		if source, ok := header.SourceAddr.(*net.TCPAddr); ok {
-			c.visitor = source
+			c.visitor, c.relayed = source, true
 		}
 	}
 }
@@ -71,6 +75,14 @@ func (c *proxiedConn) readHeader() {
 func (c *proxiedConn) RemoteAddr() net.Addr {
 	c.once.Do(c.readHeader)
 	return c.visitor
+}
+
+// LocalAddr returns no address for a visitor whom a balancer has relayed, because that visitor has connected to the balancer.
+func (c *proxiedConn) LocalAddr() net.Addr {
+	if c.once.Do(c.readHeader); c.relayed {
+		return &net.TCPAddr{}
+	}
+	return c.Conn.LocalAddr()
 }
 
 func (c *proxiedConn) Read(p []byte) (int, error) {
@@ -88,9 +100,11 @@ func (c *proxiedConn) Read(p []byte) (int, error) {
 func (c *proxiedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 // checkedConn turns a readiness check at the start of a connection into a request of HTTP/1.0, which needs no Host header.
-// The server would otherwise answer 400 before it calls any handler.
+// The server would otherwise answer 400 before it calls any handler. It also counts a PROXY header that the server will refuse.
 type checkedConn struct {
 	net.Conn
+	host  *Host
+	port  routes.PortName
 	begun bool
 }
 
@@ -100,6 +114,12 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 		return n, err
 	}
 	c.begun = true
+	if bytes.HasPrefix(p[:n], []byte("PROXY ")) || bytes.HasPrefix(p[:n], proxyproto.SIGV2) {
+		c.host.refuseHeader(c.RemoteAddr())
+	}
+	if c.port != routes.HTTPPort {
+		return n, err
+	}
 	line, rest, _ := bytes.Cut(p[:n], []byte("\r"))
 	if bytes.HasSuffix(line, []byte(" "+model.ReadyPath+" HTTP/1.1")) && !bytes.Contains(bytes.ToLower(rest), []byte("\nhost:")) {
 		line[len(line)-1] = '0'

@@ -17,7 +17,7 @@ func TestAnIncompleteProxyHeaderIsCutOff(t *testing.T) {
 		ours, theirs := net.Pipe()
 		go func() { _, _ = io.WriteString(ours, "\r\n\r\n\x00\r\nQUIT\n") }()
 		began := time.Now()
-		_, err := (&proxiedConn{Conn: theirs}).Read(make([]byte, 1))
+		_, err := (&proxiedConn{Conn: theirs, host: NewHost(nil)}).Read(make([]byte, 1))
 		require.Error(t, err)
 		require.Equal(t, headerTimeout, time.Since(began))
 	})

@@ -6,6 +6,7 @@ package edge
 
 import (
 	"io"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 type Host struct {
 	pending   journal.Pending
 	trust     atomic.Pointer[Trust]
+	bridges   bridges
 	readiness atomic.Int32
 
 	mu        sync.Mutex
@@ -96,4 +98,9 @@ func (h *Host) TakeVisits() (taken routes.Visits) {
 	defer h.mu.Unlock()
 	taken, h.visits = h.visits, routes.Visits{}
 	return taken
+}
+
+// refuseHeader counts a connection whose PROXY header is malformed, or comes from a peer that may not send one.
+func (h *Host) refuseHeader(peer net.Addr) {
+	h.addVisits(routes.Visits{RefusedHeaders: routes.Refusals{Count: 1, Peer: AddressOf(peer.String())}})
 }

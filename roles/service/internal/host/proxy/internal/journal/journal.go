@@ -4,6 +4,7 @@ package journal
 import (
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -32,6 +33,7 @@ type Journal struct {
 
 	mu      sync.Mutex
 	traffic wire.Traffic
+	refused routes.Refusals
 	backlog routes.Backlog
 	window  time.Time // when the current noteWindow began
 	noted   int       // the notes in that window, including the dropped ones
@@ -80,6 +82,22 @@ func (j *Journal) Note(version, text string) {
 		j.backlog.Add(routes.Record{Notes: []routes.Note{{Version: version, Text: text}}})
 		j.Signal()
 	}
+}
+
+// CountRefusal records that the access rule has refused a client of the private port.
+func (j *Journal) CountRefusal(peer netip.Addr) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.refused.Add(routes.Refusals{Count: 1, Peer: peer})
+	j.Signal()
+}
+
+// TakeRefusals returns those refusals and resets them.
+func (j *Journal) TakeRefusals() (r routes.Refusals) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	r, j.refused = j.refused, routes.Refusals{}
+	return r
 }
 
 // TakeTraffic returns the counts and resets them.

@@ -1,0 +1,59 @@
+// This file finds the addresses under which a list can name a client.
+
+package access
+
+import (
+	"cmp"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+)
+
+// Host knows who is behind an address. *edge.Host implements it.
+type Host interface {
+	Trust() *edge.Trust
+	HasContainer(netip.Addr) bool
+}
+
+// client is the sender of a request, or the peer of a connection.
+type client struct {
+	address netip.Addr // the zero value if it is in doubt
+	// host is this host's address if the client is a container on it, and has connected to the private port.
+	host    netip.Addr
+	private bool // it has connected to the private port
+}
+
+func newClient(h Host, address netip.Addr, local net.Addr, route *routes.Route) client {
+	c := client{address: address}
+	if tcp, ok := local.(*net.TCPAddr); ok && route.PrivatePort != 0 && tcp.Port == route.PrivatePort {
+		c.private = true
+		if h.HasContainer(address) {
+			c.host = tcp.AddrPort().Addr().Unmap()
+		}
+	}
+	return c
+}
+
+func clientOf(h Host, req *http.Request, route *routes.Route) client {
+	local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	c := newClient(h, h.Trust().VisitorOf(req), local, route)
+	if req.Header["X-Forwarded-For"] != nil { // The address is from another network.
+		c.host = netip.Addr{}
+	}
+	return c
+}
+
+func (c client) in(list []netip.Prefix) bool {
+	return edge.Contains(list, c.address) || edge.Contains(list, c.host)
+}
+
+// countRefusal records the refusal of a client of the private port, with the address that a rule would have to list.
+func (c client) countRefusal(j *journal.Journal) {
+	if c.private && c.address.IsValid() {
+		j.CountRefusal(cmp.Or(c.host, c.address))
+	}
+}

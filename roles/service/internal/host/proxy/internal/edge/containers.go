@@ -1,0 +1,51 @@
+// This file recognises the containers of this host. Other hosts see them under this host's address, because the runtime translates
+// it, and rules treat them in the same way here.
+
+package edge
+
+import (
+	"net"
+	"net/netip"
+	"regexp"
+	"sync"
+	"time"
+)
+
+// bridgeName matches the interfaces that Podman and Docker create for their networks.
+var bridgeName = regexp.MustCompile(`^((cni-)?podman\d+|docker\d+|br-[0-9a-f]{12})$`)
+
+// bridges caches the address ranges of those interfaces.
+type bridges struct {
+	mu     sync.Mutex
+	readAt time.Time
+	ranges []netip.Prefix
+}
+
+func (b *bridges) contain(ip netip.Addr) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if time.Since(b.readAt) > 250*time.Millisecond { // A bridge appears with its first container.
+		b.readAt, b.ranges = time.Now(), readBridges()
+	}
+	return Contains(b.ranges, ip)
+}
+
+// readBridges leaves out what it cannot read, so that an error admits nobody.
+func readBridges() (ranges []netip.Prefix) {
+	all, _ := net.Interfaces()
+	for _, device := range all {
+		if !bridgeName.MatchString(device.Name) {
+			continue
+		}
+		addresses, _ := device.Addrs()
+		for _, address := range addresses {
+			if prefix, err := netip.ParsePrefix(address.String()); err == nil && !prefix.Addr().IsLinkLocalUnicast() {
+				ranges = append(ranges, prefix)
+			}
+		}
+	}
+	return ranges
+}
+
+// HasContainer reports whether an address belongs to a container of this host.
+func (h *Host) HasContainer(ip netip.Addr) bool { return h.bridges.contain(ip) }
