@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -22,6 +23,9 @@ type Access struct {
 	User string `json:"user,omitempty"`
 	// Addresses lists the IP addresses and CIDR ranges of the visitors who need no password.
 	Addresses []string `json:"addresses,omitempty"`
+	// Origins lists the sites whose pages may call this one, such as https://www.example.org. The proxy answers their CORS
+	// preflight requests itself, because a browser sends those without the password.
+	Origins []string `json:"origins,omitempty"`
 }
 
 // String describes the rule in a few words.
@@ -36,6 +40,8 @@ func (a Access) String() string {
 	return "only " + strings.Join(ways, ", or ")
 }
 
+var originPattern = regexp.MustCompile(`(?i)^https?://([a-z0-9.-]{1,253}|\[[0-9a-f:]+\])(:\d{1,5})?/?$`)
+
 func (s Settings) checkAccess() error {
 	a := s.Access
 	switch {
@@ -49,8 +55,17 @@ func (s Settings) checkAccess() error {
 		return errors.New("access.password_secret: give the name of a stored secret, like SITE_PASSWORD, and not the password")
 	case a.User != "" && a.PasswordSecret == "":
 		return errors.New("access.user: it needs a password; add password_secret")
+	case len(a.Origins) > 0 && a.PasswordSecret == "":
+		return errors.New("access.origins: only a password keeps preflight requests out; add password_secret, or remove origins")
+	case len(a.Origins) > 64:
+		return errors.New("access.origins: it may have up to 64 entries")
 	case len(a.User) > 128 || strings.Contains(a.User, ":") || strings.ContainsFunc(a.User, unicode.IsControl):
 		return errors.New("access.user: it may have up to 128 bytes, and no colon or control character")
+	}
+	for _, origin := range a.Origins {
+		if !originPattern.MatchString(origin) {
+			return fmt.Errorf("access.origins: %.80q is not an origin; write it like https://www.example.org, without a path or a wildcard", origin)
+		}
 	}
 	if err := checkRanges(a.Addresses); err != nil {
 		return fmt.Errorf("access.addresses: %w", err)

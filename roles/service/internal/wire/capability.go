@@ -52,6 +52,8 @@ const (
 	CanOwnCopy  Capability = "own-copy" // it resolves an OwnCopyAddress
 	CanCompress Capability = "compression"
 	CanRules    Capability = "access-rules" // it obeys Order.Rules
+
+	CanPreflight Capability = "access-origins" // it obeys Access.Origins
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -71,9 +73,12 @@ var feature7 = []Capability{CanVerifyBackups}
 // feature9 lists what the keepers of feature version 9 can do besides.
 var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 
+// feature10 lists what the keepers of feature version 10 can do besides.
+var feature10 = []Capability{CanPreflight}
+
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, feature5, feature6, feature7, feature9)
+	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10)
 }
 
 // Feature returns the feature version from which all daemons carry the fields of a capability.
@@ -89,6 +94,8 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature7
 	case slices.Contains(feature9, c):
 		return fsm.Feature9
+	case slices.Contains(feature10, c):
+		return fsm.Feature10
 	}
 	return fsm.LatestFeature()
 }

@@ -35,6 +35,7 @@ type Access struct {
 	Addresses []string  `json:"addresses,omitempty"`
 	User      string    `json:"user,omitempty"`     // "": any
 	Password  *Verifier `json:"password,omitempty"` // nil: none is asked for
+	Origins   []string  `json:"origins,omitempty"`  // see model.Access
 }
 
 // Maintenance answers 503 to all visitors but those with one of the addresses.

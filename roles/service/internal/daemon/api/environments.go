@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -174,7 +175,11 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, err
 	}
 	if settings.Access != nil {
-		if err := a.checkEnforceable(r.Context(), settings, "an access rule"); err != nil {
+		need, what := wire.CanRules, "an access rule"
+		if len(settings.Access.Origins) > 0 {
+			need, what = wire.CanPreflight, "access.origins"
+		}
+		if err := a.checkEnforceable(r.Context(), settings, need, what); err != nil {
 			return 0, model.Environment{}, err
 		}
 	}

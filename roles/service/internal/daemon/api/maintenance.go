@@ -12,7 +12,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -37,9 +36,9 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 	}
 }
 
-// checkEnforceable refuses a rule that would make a host with an older keeper stop the service.
-func (a API) checkEnforceable(ctx context.Context, settings model.Settings, what string) error {
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature9, what); err != nil {
+// checkEnforceable refuses a rule that a host with an older keeper would ignore, or for which it would stop the service.
+func (a API) checkEnforceable(ctx context.Context, settings model.Settings, need wire.Capability, what string) error {
+	if err := cluster.RequireFeature(a.View().View, need.Feature(), what); err != nil {
 		return err
 	}
 	s, err := a.read(ctx, settings.Name)
@@ -53,7 +52,7 @@ func (a API) checkEnforceable(ctx context.Context, settings model.Settings, what
 			hosts = append(hosts, h.Name)
 		}
 	}
-	if old := s.Incapable(hosts, []wire.Capability{wire.CanRules}); old != "" {
+	if old := s.Incapable(hosts, []wire.Capability{need}); old != "" {
 		return model.ErrState.Because("%s cannot be enforced, so nothing was changed: %s", what, old)
 	}
 	return nil
@@ -96,7 +95,7 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 		return 0, model.Environment{}, model.ErrState.Because("%s has neither domains nor listen, so it has no visitors", p.Name).
 			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
 	}
-	if err := a.checkEnforceable(r.Context(), p.Settings, "maintenance of an environment"); err != nil {
+	if err := a.checkEnforceable(r.Context(), p.Settings, wire.CanRules, "maintenance of an environment"); err != nil {
 		return 0, model.Environment{}, err
 	}
 	m := model.Maintenance{By: caller(r), Reason: in.Reason, Allow: in.Allow, RetryAfter: cmp.Or(in.RetryAfter, model.Duration(model.DefaultRetryAfter))}

@@ -42,7 +42,7 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 		rules.Maintenance = &wire.Maintenance{Addresses: maintenance.Allow, RetryAfter: time.Duration(maintenance.RetryAfter), Page: page}
 	}
 	if access != nil {
-		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User}
+		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User, Origins: access.Origins}
 	}
 	if access != nil && access.PasswordSecret != "" {
 		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret) // it is read after the digest, so it is never older

@@ -210,3 +210,28 @@ func TestRequestsWaitForRulesThatAreBeingFetched(t *testing.T) {
 		require.Equal(t, http.StatusOK, visitFrom(r, office, "/").Code)
 	})
 }
+
+func TestPreflightOfAListedOriginPassesThePassword(t *testing.T) {
+	const pages = "https://www.shop.test"
+	rule := passwordOrOffice(t)
+	rule.Origins = []string{"https://WWW.shop.test:443/"}
+	p, e := guarded(t, wire.Rules{Access: rule})
+	ask := func(method, origin, announced string) *httptest.ResponseRecorder {
+		return visitWith(e, method, "/orders", http.Header{
+			"Origin": {origin}, "Access-Control-Request-Method": {announced}, "Access-Control-Request-Headers": {"authorization,content-type"},
+		})
+	}
+	w := ask("OPTIONS", pages, "DELETE")
+	require.Equal(t, http.StatusNoContent, w.Code)
+	require.Empty(t, w.Body.String())
+	for name, want := range map[string]string{"Origin": pages, "Credentials": "true", "Methods": "DELETE", "Headers": "authorization,content-type"} {
+		require.Equal(t, want, w.Header().Get("Access-Control-Allow-"+name))
+	}
+	for _, c := range [][3]string{
+		{"GET", pages, "GET"}, {"OPTIONS", pages, ""}, {"OPTIONS", "", "GET"}, {"OPTIONS", "null", "GET"},
+		{"OPTIONS", pages + ".other.test", "GET"}, {"OPTIONS", "http://www.shop.test", "GET"},
+	} {
+		require.Equal(t, http.StatusUnauthorized, ask(c[0], c[1], c[2]).Code, c)
+	}
+	require.Empty(t, p.TakeCounts(), "no request has reached the process")
+}

@@ -115,6 +115,8 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 	case a != nil && !visitor.in(g.admitted) && a.Password == nil:
 		visitor.countRefusal(w.Journal)
 		refuse(w, http.StatusForbidden, "text/plain", "This site is not open to your address.\n")
+	case a != nil && !visitor.in(g.admitted) && isPreflightFrom(a.Origins, req):
+		allowPreflight(w, req)
 	case a != nil && !visitor.in(g.admitted) && !g.hasPassword(req):
 		w.Header().Set("WWW-Authenticate", `Basic realm="private site", charset="UTF-8"`)
 		visitor.countRefusal(w.Journal)
