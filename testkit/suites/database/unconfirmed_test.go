@@ -21,7 +21,7 @@ func TestRepeatedShipWaitsForTheSynchronousStandby(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	primary := s.Postgres()
-	standby, err := primary.StartStandby(ctx, postgres.Options{Dir: filepath.Join(s.Dir(), "standby")})
+	standby, err := primary.StartStandby(ctx, postgres.Options{Dir: filepath.Join(s.Dir(), "standby"), Extra: postgres.Replicable()})
 	require.NoError(t, err)
 	defer standby.Kill()
 	require.NoError(t, primary.Configure(ctx, "synchronous_standby_names", "*"))
