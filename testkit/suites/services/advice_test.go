@@ -3,6 +3,7 @@
 package services
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -73,6 +75,32 @@ func TestRecipeAndItsAdviceBringNoOldImageBack(t *testing.T) {
 		require.Contains(t, w.Hosts[0].Variables(production, "B"), "from-advice")
 		admin.follows(refusal, "to go back")
 		w.serve(first, w.Hosts...)
+	})
+}
+
+func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const application = "shop/web"
+		operator, dir := &pipeline{w: w, admin: true, typed: "y\n"}, t.TempDir()
+		operator.exits(0, "", "recipe", "postgres", production, "--app", application, "--dir", dir)
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.via.Call(http.MethodPost, "/v1/environments", model.Settings{Name: application, Hosts: []string{rollouts.Label}}, nil)
+		web := w.release("run: [serve]")
+		operator.exits(0, "", "env", "deploy", application, web, "--wait")
+		w.writeRow(w.Hosts[0], "backed-up")
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.writeRow(w.Hosts[0], "written-later")
+
+		for line := range strings.Lines(appendTo(t, filepath.Join(dir, "service.yaml"), "")) {
+			if strings.HasPrefix(line, "#   forgeyard ") { // Simulated hosts run no PostgreSQL, so they get a simulated database's file.
+				operator.follows(line, "#", "VERSION", "18", "service.yaml", w.fileWith(dumping))
+			}
+		}
+		require.Equal(t, "18", w.environment().Live.Version)
+		require.Equal(t, []string{"backed-up", "written-later"}, rowsOn(w.Hosts[0]))
+		require.Equal(t, []string{web}, w.Hosts[0].Running(application))
 	})
 }
 

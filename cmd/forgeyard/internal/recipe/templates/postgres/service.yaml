@@ -1,7 +1,10 @@
 # How PostgreSQL runs. After a change, repeat install.sh, which restarts the server.
 
-# This is the version of Debian 13, so the data can move to Patroni later. Another major version cannot read these files:
-# it needs forgeyard env restore {{.Environment}} --version VERSION, and from 18 on the volume data belongs at /var/lib/postgresql.
+# This is the version of Debian 13, so the data can move to Patroni later. Another major version cannot read these files,
+# and from 18 on the volume data belongs at /var/lib/postgresql. To upgrade, change this file, and run these commands in its folder:
+#   forgeyard ship {{.Environment}} --service service.yaml --no-deploy --commit none --version VERSION
+#   forgeyard env stop {{.Application}} --wait && forgeyard env backup {{.Environment}} && forgeyard env restore {{.Environment}} --version VERSION
+#   forgeyard env deploy {{.Application}} --wait
 image: postgres:17
 protocol: tcp
 port: 5432
