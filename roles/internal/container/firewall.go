@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // RuleSet is one place in the firewall where a runtime with root keeps rules.
@@ -71,21 +73,38 @@ func (r *Runtime) ReloadNetwork(ctx context.Context, name string) error {
 	return err
 }
 
-// WouldStop lists the running containers that a restart of Docker's engine would stop, apart from the given ones.
-func (r *Runtime) WouldStop(ctx context.Context, except []string) ([]string, error) {
-	if live, err := r.ask(ctx, "info", "--format", "{{.LiveRestoreEnabled}}"); err != nil || live == "true" {
-		return nil, err
-	}
+// Running lists the running containers, apart from the given ones.
+func (r *Runtime) Running(ctx context.Context, except []string) ([]string, error) {
 	running, err := r.ask(ctx, "ps", "--format", "{{.Names}}")
 	return slices.DeleteFunc(strings.Fields(running), func(name string) bool { return slices.Contains(except, name) }), err
 }
 
-// RestartEngine asks systemd to restart Docker's engine, and does not wait for that.
-func (r *Runtime) RestartEngine(ctx context.Context) error {
-	if out, err := exec.CommandContext(ctx, "systemctl", "try-restart", "--no-block", "docker.service").CombinedOutput(); err != nil {
-		return fmt.Errorf("restart Docker: %w: %s", err, strings.TrimSpace(string(out)))
+// CheckRestart fails unless systemd runs Docker's engine, so that RestartEngine can work.
+func (r *Runtime) CheckRestart(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if err := exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", "docker.service").Run(); err != nil {
+		return fmt.Errorf("systemd does not run docker.service: %w", err)
 	}
 	return nil
+}
+
+// RestartEngine asks systemd to restart Docker's engine. It waits until the engine has written the given rules, and answers.
+func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "systemctl", "try-restart", "--no-block", "docker.service").CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl try-restart docker: %w: %s", err, strings.TrimSpace(string(out)))
+	}
+	for backoff.Sleep(ctx, 250*time.Millisecond) == nil {
+		if slices.ContainsFunc(rules, func(set RuleSet) bool { return set.Missing(ctx) }) {
+			continue
+		}
+		if _, err := r.Running(ctx, nil); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("the rules were not back %s after a restart of Docker", askTimeout)
 }
 
 // Arrivals counts the TCP connections that have arrived in the network of a process, including those that a full queue has

@@ -3,7 +3,6 @@
 package container
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -17,14 +16,12 @@ func TestDeferredConnectionHasArrived(t *testing.T) {
 }
 
 func TestRestartOfDockerWouldStopAMigration(t *testing.T) {
-	for liveRestore, want := range map[bool][]string{false: {"migration"}, true: nil} {
-		script := filepath.Join(t.TempDir(), "docker")
-		const answers = "case $* in --version) echo 'Docker version 27.1.1' ;; *LiveRestore*) echo %t ;; info*) echo {} ;; ps*) echo web migration ;; esac"
-		require.NoError(t, os.WriteFile(script, fmt.Appendf(nil, answers, liveRestore), 0o600))
-		docker, err := Open(t.Context(), []string{"sh", script}, nil)
-		require.NoError(t, err)
-		stopped, err := docker.WouldStop(t.Context(), []string{"web"})
-		require.NoError(t, err)
-		require.Equal(t, want, stopped)
-	}
+	script := filepath.Join(t.TempDir(), "docker")
+	const answers = "case $* in --version) echo 'Docker version 27.1.1' ;; info*) echo {} ;; ps*) echo web migration ;; esac"
+	require.NoError(t, os.WriteFile(script, []byte(answers), 0o600))
+	docker, err := Open(t.Context(), []string{"sh", script}, nil)
+	require.NoError(t, err)
+	others, err := docker.Running(t.Context(), []string{"web"})
+	require.NoError(t, err)
+	require.Equal(t, []string{"migration"}, others)
 }

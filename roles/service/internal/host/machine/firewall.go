@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -40,11 +39,14 @@ type firewallRules struct {
 	seen       []container.RuleSet // seen lists the rule sets that this runtime has had.
 	missing    bool                // missing is set if the last look has missed one of them.
 	restoredAt time.Time
+
+	restart dockerRestart
 }
 
 // networkReport passes the problems of one command's network on.
 type networkReport struct {
 	command process.Command
+	ended   chan struct{} // ended is closed when the command has ended.
 
 	mu          sync.Mutex
 	rules, uses string
@@ -65,6 +67,14 @@ func (r *networkReport) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
+	close(r.ended)
+}
+
+// running returns the long-running containers by name.
+func (f *firewallRules) running() map[string]*networkReport {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.watched)
 }
 
 // suspect asks for the rules to be restored.
@@ -78,7 +88,7 @@ func (f *firewallRules) suspect() {
 // name is the command's container, or "".
 func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	report := &networkReport{command: c}
+	report := &networkReport{command: c, ended: make(chan struct{})}
 	var checks tasks.Children
 	if c.Blocked != nil && len(c.Uses) > 0 {
 		checks.Go(func() { m.checkUses(ctx, c.Uses, name, func(problem string) { report.set(&report.uses, problem) }) })
@@ -150,6 +160,7 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	f.suspected = false
 	f.mu.Unlock()
 	if wasMissing && !f.missing {
+		f.restart.failure = nil
 		for _, report := range watched {
 			report.set(&report.rules, "")
 		}
@@ -159,8 +170,8 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	if !lost || len(watched) == 0 || time.Since(f.restoredAt) < restorePause {
 		return
 	}
+	done, err := f.restore(ctx, r)
 	f.restoredAt = time.Now()
-	done, err := restoreRules(ctx, r, slices.Sorted(maps.Keys(watched)))
 	m.log.Warn("the container runtime's firewall rules are gone", "result", done, "err", err)
 	if err == nil || !r.Docker() {
 		f.seen, f.missing = nil, false
@@ -178,23 +189,18 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 	}
 }
 
-// restoreRules makes the runtime write its rules again, and says how. Docker does that only when it starts. Its restart
-// may stop only the named containers, which the keeper starts again. Nothing would repeat a migration, a task or a backup.
-func restoreRules(ctx context.Context, r *container.Runtime, names []string) (done string, err error) {
-	if !r.Docker() {
-		for _, name := range names {
-			if failed := r.ReloadNetwork(ctx, name); failed != nil && r.PID(ctx, name) != 0 {
-				err = errors.Join(err, failed)
-			}
+// restore makes the runtime write its rules again, and says how. Docker does that only when it starts.
+func (f *firewallRules) restore(ctx context.Context, r *container.Runtime) (done string, err error) {
+	if r.Docker() {
+		if err := f.restart.run(ctx, r, f.seen, f.running); err != nil {
+			return "", err
 		}
-		return "Podman has written them again", err
+		return "Docker was restarted to write them again", nil
 	}
-	others, err := r.WouldStop(ctx, names)
-	if err != nil {
-		return "", err
+	for _, name := range slices.Sorted(maps.Keys(f.running())) {
+		if failed := r.ReloadNetwork(ctx, name); failed != nil && r.PID(ctx, name) != 0 {
+			err = errors.Join(err, failed)
+		}
 	}
-	if len(others) > 0 {
-		return "", fmt.Errorf("run systemctl restart docker, which also stops %s", strings.Join(others[:min(len(others), 3)], ", "))
-	}
-	return "Docker is being restarted to write them again", r.RestartEngine(ctx)
+	return "Podman has written them again", err
 }

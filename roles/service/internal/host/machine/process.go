@@ -29,6 +29,11 @@ import (
 func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	inherited, leave := m.running.enter(c.Key)
 	defer leave()
+	if c.Image != nil && inherited == nil {
+		if err := m.containers.rules.restart.await(ctx); err != nil {
+			return err
+		}
+	}
 	// An inherited process holds no lock on its folder until it is adopted. Checks repeat, and follow another command anyway.
 	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {

@@ -74,6 +74,11 @@ type Command struct {
 	Uses    map[string]string
 	Blocked func(problem string)
 
+	// UsedEnvironments lists the environments that the revision uses, which must stop after this command.
+	UsedEnvironments []string
+	// Interrupt asks the owner of a long-running process to drain it, stop it and run it again. It is set if Key is, and does not block.
+	Interrupt func(why string)
+
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
 

@@ -75,7 +75,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	defer masker.Flush()
 	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
 	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
-	c.Hosts, c.Uses = rev.UsedHosts(), rev.Addresses
+	c.Hosts, c.Uses, c.UsedEnvironments = rev.UsedHosts(), rev.Addresses, slices.Collect(maps.Values(rev.Uses))
 	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
 		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
 		defer out.Flush()

@@ -244,6 +244,9 @@ func (u *Unit) activate(ctx context.Context) error {
 // errExitZero is the end of a process that should have gone on.
 var errExitZero = errors.New("exit status 0")
 
+// errInterrupted is the end of a working process that the machine has asked to stop.
+var errInterrupted = errors.New("the keeper is stopping it")
+
 // runProcess returns when the process and all its descendants have ended. It reports whether that was a worker's
 // regular exit, which is no fault.
 func (u *Unit) runProcess(ctx context.Context) (finished bool) {
@@ -270,6 +273,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 			Purpose: Run, Key: u.Key(), Name: u.processName(), Argv: rev.Service.Run, Env: map[string]string{"PORT": strconv.Itoa(port)},
 			Args: rev.Service.Args, ImagePort: rev.Service.Port, Limits: u.limits(), Started: func() { close(started) }, Warn: observer{u, nil}.Warn,
 		}
+		c.Interrupt = func(why string) { died(fmt.Errorf("%w, because %s", errInterrupted, why)) }
 		if listens {
 			c.Publish = port
 		}
@@ -291,7 +295,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
 			defer cancel()
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !errors.Is(context.Cause(alive), errInterrupted) {
 				cancel() // the process is dead or hangs, and its successor must not wait
 			}
 			u.cfg.Proxy.Drain(limit, backend)

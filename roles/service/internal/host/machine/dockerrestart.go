@@ -1,0 +1,130 @@
+// This file restarts Docker's engine. The engine would stop all containers at once, and kill them after ten seconds, so the
+// keeper first stops them in order, each with its drain.
+
+package machine
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// dockerEngine is the part of container.Runtime that a restart needs.
+type dockerEngine interface {
+	Running(ctx context.Context, except []string) ([]string, error)
+	CheckRestart(ctx context.Context) error
+	RestartEngine(ctx context.Context, rules []container.RuleSet) error
+}
+
+// dockerRestart restarts the engine, and delays new containers meanwhile. Only await is safe for concurrent use.
+type dockerRestart struct {
+	done atomic.Pointer[chan struct{}] // done is closed at the end of the latest attempt.
+	// failure is the error of a restart that has stopped the services in vain. It prevents further attempts until the rules are back.
+	failure error
+}
+
+// await returns once no restart is in progress.
+func (d *dockerRestart) await(ctx context.Context) error {
+	if done := d.done.Load(); done != nil {
+		select {
+		case <-*done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// run restarts the engine if it runs only services, which the keeper starts again. Nothing would repeat a migration, a task or
+// a backup. services returns their current containers by name.
+func (d *dockerRestart) run(ctx context.Context, engine dockerEngine, rules []container.RuleSet, services func() map[string]*networkReport) error {
+	if d.failure != nil {
+		return d.failure
+	}
+	if err := engine.CheckRestart(ctx); err != nil {
+		return fmt.Errorf("restart Docker yourself, because %w", err)
+	}
+	done := make(chan struct{})
+	d.done.Store(&done)
+	defer close(done)
+	var stopped []string
+	for { // A drain may take long, so look again for containers that have started meanwhile.
+		left := services()
+		maps.DeleteFunc(left, func(name string, _ *networkReport) bool { return slices.Contains(stopped, name) })
+		stopped = slices.AppendSeq(stopped, maps.Keys(left))
+		others, err := engine.Running(ctx, stopped)
+		if err != nil {
+			return err
+		}
+		if len(others) > 0 {
+			return fmt.Errorf("run systemctl restart docker, which also stops %s", strings.Join(others[:min(len(others), 3)], ", "))
+		}
+		if len(left) == 0 {
+			break
+		}
+		stopInOrder(slices.Collect(maps.Values(left)))
+	}
+	if err := engine.RestartEngine(ctx, rules); err != nil {
+		d.failure = fmt.Errorf("restart Docker yourself, because the keeper's attempt has failed: %w", err)
+	}
+	return d.failure
+}
+
+// stopInOrder returns when all the containers have ended.
+func stopInOrder(left []*networkReport) {
+	for len(left) > 0 {
+		next := nextToStop(left)
+		for _, c := range next {
+			c.command.Interrupt("Docker must be restarted to write its firewall rules again")
+		}
+		for _, c := range next {
+			<-c.ended
+		}
+		left = slices.DeleteFunc(left, func(c *networkReport) bool { return slices.Contains(next, c) })
+	}
+}
+
+// nextToStop returns the containers that no other one needs. Environments that use each other stop together, and tcp services
+// stop as late as possible, because any other service may be their client.
+func nextToStop(left []*networkReport) []*networkReport {
+	uses := map[string][]string{}
+	for _, c := range left {
+		name := c.command.Folder.Environment()
+		uses[name] = append(uses[name], c.command.UsedEnvironments...)
+	}
+	var tcp, others []*networkReport
+	for _, c := range left {
+		name, needed := c.command.Folder.Environment(), false
+		for user := range uses {
+			needed = needed || dependsOn(uses, user, name) && !dependsOn(uses, name, user)
+		}
+		switch {
+		case needed:
+		case c.command.Service.Protocol == model.ProtocolTCP:
+			tcp = append(tcp, c)
+		default:
+			others = append(others, c)
+		}
+	}
+	if others != nil {
+		return others
+	}
+	return tcp
+}
+
+// dependsOn reports whether one environment uses another, directly or through others.
+func dependsOn(uses map[string][]string, user, used string) bool {
+	seen := map[string]bool{}
+	for todo := slices.Clone(uses[user]); len(todo) > 0; todo = todo[1:] {
+		if name := todo[0]; !seen[name] {
+			seen[name], todo = true, append(todo, uses[name]...)
+		}
+	}
+	return seen[used]
+}
