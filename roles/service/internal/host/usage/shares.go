@@ -14,7 +14,7 @@ type processKey struct {
 // share is the last reading of one process.
 type share struct {
 	resident int64
-	others   int64 // the part of resident that is charged to other processes
+	others   int64 // the part of resident that is charged to other processes, or to /dev/shm
 	age      int   // in measurements
 }
 
@@ -30,13 +30,17 @@ type shares struct{ last, current map[processKey]share }
 func (s *shares) begin() { s.last, s.current = s.current, map[processKey]share{} }
 
 // memory returns a process's proportional set size, or its resident size if the keeper may not read that.
-func (s *shares) memory(p process) int64 {
+// withoutShm leaves out the files in /dev/shm, which the caller counts separately.
+func (s *shares) memory(p process, withoutShm bool) int64 {
 	key := processKey{p.PID, p.started}
 	known, found := s.last[key]
 	if !found || known.outdated(p.resident) {
 		known = share{resident: p.resident}
 		if rollup, err := p.ProcSMapsRollup(); err == nil {
 			known.others = int64(rollup.Rss - rollup.Pss)
+		}
+		if withoutShm {
+			known.others += mappedShm(p.PID)
 		}
 	}
 	known.age++

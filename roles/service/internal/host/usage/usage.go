@@ -114,11 +114,13 @@ func (m *Meter) measureCommands(fs procfs.FS) ([]model.ProcessUsage, error) {
 		if i < 0 {
 			i, sums = len(sums), append(sums, model.ProcessUsage{Environment: c.Environment, Process: c.Kind})
 		}
+		shm := privateShm(c.root)
+		sums[i].Memory += shm
 		var ticks int64
 		for p := range all.tree(root) {
 			ticks += p.ticks
 			if p.PID != c.root || !c.Supervised {
-				sums[i].Memory += m.shares.memory(p)
+				sums[i].Memory += m.shares.memory(p, shm > 0)
 			}
 		}
 		sums[i].CPU += c.cores(ticks, now)

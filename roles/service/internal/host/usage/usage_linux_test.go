@@ -6,12 +6,16 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // start runs a script below a shell that stands for the supervisor. It returns once the script has printed a line, and the script
@@ -63,6 +67,36 @@ func TestCopiesAreAddedUpAndSharedPagesCountOnce(t *testing.T) {
 	require.EqualValues(t, uint64(machine.Totalram)*uint64(machine.Unit), got.MemorySize)
 	require.Positive(t, got.FreeMemory)
 	require.Less(t, got.FreeMemory, got.MemorySize)
+}
+
+func TestFilesInAPrivateShmAreCounted(t *testing.T) {
+	if err := exec.Command("unshare", "-rm", "true").Run(); err != nil {
+		sample.Unavailable(t, "this user cannot create a mount namespace")
+	}
+	cmd, _ := start(t, `exec unshare -rm bash -ec 'mount -t tmpfs shm /dev/shm; head -c 64M /dev/zero >/dev/shm/cache; echo; read'`)
+	fs, err := procfs.NewDefaultFS()
+	require.NoError(t, err)
+	all, err := readTable(fs)
+	require.NoError(t, err)
+	var m Meter
+	m.Track(Command{Root: func() int { return all.children[cmd.Process.Pid][0] }}, false)
+	got, err := m.Measure()
+	require.NoError(t, err)
+	require.InEpsilon(t, 64<<20, got.Processes[0].Memory, 0.1)
+}
+
+func TestMappedFilesAndTheHostsShmAreNotCountedAgain(t *testing.T) {
+	file, err := os.CreateTemp(shmPath, "usage")
+	require.NoError(t, err)
+	defer file.Close()
+	require.NoError(t, os.Remove(file.Name()))
+	require.NoError(t, file.Truncate(held))
+	pages, err := syscall.Mmap(int(file.Fd()), 0, held, syscall.PROT_WRITE, syscall.MAP_SHARED)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, syscall.Munmap(pages)) }()
+	clear(pages)
+	require.EqualValues(t, held, mappedShm(os.Getpid()))
+	require.Zero(t, privateShm(os.Getpid()))
 }
 
 func TestCPUTimeIncludesEndedChildren(t *testing.T) {

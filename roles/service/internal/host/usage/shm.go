@@ -1,0 +1,45 @@
+// This file measures a container's /dev/shm. Its files count towards the container's memory limit even if no process maps them.
+
+package usage
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+const shmPath = "/dev/shm"
+
+// privateShm returns the bytes in a process's /dev/shm. It returns 0 if the keeper may not read that, or if it is the host's own.
+func privateShm(pid int) int64 {
+	const tmpfsMagic = 0x01021994
+	path := fmt.Sprintf("/proc/%d/root%s", pid, shmPath)
+	theirs, err := os.Stat(path)
+	if ours, _ := os.Stat(shmPath); err != nil || os.SameFile(ours, theirs) { // The host may have none.
+		return 0
+	}
+	var stat syscall.Statfs_t
+	if syscall.Statfs(path, &stat) != nil || stat.Type != tmpfsMagic {
+		return 0
+	}
+	return int64(stat.Blocks-stat.Bfree) * int64(stat.Bsize)
+}
+
+// mappedShm returns the part of a process's proportional set size that privateShm counts too.
+func mappedShm(pid int) (size int64) {
+	smaps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", pid)) // The process may have ended.
+	inShm := false
+	for line := range strings.Lines(string(smaps)) {
+		switch key, rest, _ := strings.Cut(line, " "); {
+		case !strings.HasSuffix(key, ":"): // A mapping begins with its addresses, permissions, offset, device, inode and path.
+			fields := strings.Fields(rest)
+			inShm = len(fields) >= 5 && strings.HasSuffix(fields[0], "s") && strings.HasPrefix(fields[4], shmPath+"/")
+		case inShm && key == "Pss:":
+			kib, _ := strconv.ParseInt(strings.Trim(rest, " kB\n"), 10, 64) // The kernel has written it.
+			size += kib << 10
+		}
+	}
+	return size
+}
