@@ -29,6 +29,9 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if !c.Flags().Changed("settle") { // A balancer that is slow to remove a host is also slow to take it back.
+				options.Settle = max(options.Settle, in.Folder.BalancerWait)
+			}
 			options.Confirm = func(outages string) error { return f.confirm(c.Context(), yes, outages, "Reboot?") }
 			result, err := in.Reboot(c.Context(), hosts, options)
 			if err != nil {

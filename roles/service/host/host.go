@@ -62,7 +62,7 @@ type KeeperConfig struct {
 }
 
 // Keep runs the keeper. When ctx ends it drains and stops the services. If a balancer checks the host, the keeper first
-// serves on for up to 30 s, until that balancer has removed the host.
+// serves on until that balancer has removed the host: for up to 30 s, or as long as model.BalancerWaitFile says.
 func Keep(ctx context.Context, cfg KeeperConfig) error {
 	if _, err := netip.ParseAddr(cfg.Bind); cfg.Bind != "" && err != nil {
 		return errSetup.Because("--bind: %q is not an IP address", cfg.Bind).Hinted("give one without a port, such as 10.0.0.31")

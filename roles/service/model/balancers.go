@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"time"
 )
 
 // ReadyPath is the path at which a host tells a load balancer whether to send it requests. It answers 200 or 503.
@@ -15,6 +16,20 @@ const ReadyPath = "/.well-known/forgeyard/ready"
 // BalancersFile is the name of the JSON file that holds a host's [Balancers]. It is in the folder of the keeper, the
 // program that runs services on a host.
 const BalancersFile = "proxy.json"
+
+// BalancerWaitFile is the name of the file in the keeper's folder that says how long a stopping host goes on serving, such
+// as "90s". It is not part of BalancersFile, because a keeper of release 0.9.0 refuses unknown fields there.
+const BalancerWaitFile = "balancer-wait"
+
+// ParseBalancerWait reads the duration of [BalancerWaitFile]. It allows at most ten minutes, because systemd forces a reboot
+// after 30 minutes, and the services need time to stop.
+func ParseBalancerWait(text string) (time.Duration, error) {
+	wait, err := time.ParseDuration(text)
+	if err != nil || wait < time.Second || wait > 10*time.Minute {
+		return 0, fmt.Errorf("%.40q is not a duration from 1s to 10m; write it like 90s", text)
+	}
+	return wait, nil
+}
 
 // Balancers lists the load balancers that a host's proxy trusts to report the client's address.
 type Balancers struct {

@@ -21,6 +21,7 @@ const continueWithin = 24 * time.Hour
 // RebootOptions configures Reboot.
 type RebootOptions struct {
 	// Wait limits each wait: until the fleet can spare a machine, and until the machine is back in service.
+	// A deploy host gets the fleet's balancer_wait in addition.
 	Wait time.Duration
 	// Settle is how long a machine must be in service without a break, so that a load balancer takes it back.
 	Settle time.Duration
@@ -222,16 +223,20 @@ func (r *rebooter) trigger(ctx context.Context, next plan.Reboot, before setup.R
 // finish waits until the current machine is back in service, and records it as done.
 func (r *rebooter) finish(ctx context.Context) error {
 	before, began := *r.progress.Current, time.Now()
-	err := r.await(ctx, before.Host, r.Wait, func() error { return r.checkRebooted(ctx, before) })
+	limit := r.Wait
+	if r.in.Folder.Has(before.Host, setup.DeployHost) {
+		limit += r.in.Folder.BalancerWait
+	}
+	err := r.await(ctx, before.Host, limit, func() error { return r.checkRebooted(ctx, before) })
 	if err == nil {
 		r.in.Note("%s: it has booted", before.Host)
-		err = r.awaitService(ctx, before, r.Wait-time.Since(began))
+		err = r.awaitService(ctx, before, limit-time.Since(began))
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		return errHost.Because("%s is not back in service after %s: %v", before.Host, r.Wait, err).
+		return errHost.Because("%s is not back in service after %s: %v", before.Host, limit, err).
 			Hinted("no further machine was rebooted. Look at this one, if necessary on your provider's console, and repeat the command to continue. "+
 				"If it is lost: forgeyard fleet remove %s --lost", before.Host)
 	}

@@ -171,6 +171,17 @@ func TestRebootWaitsUntilABalancerWouldUseTheHostAgain(t *testing.T) {
 	})
 }
 
+func TestRebootAllowsForTheBalancerWait(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.machines["h"].readyTime = 5 * time.Minute
+		in := w.open(dir)
+		in.Folder.BalancerWait = 4 * time.Minute
+		_, err := in.Reboot(t.Context(), []string{"h"}, RebootOptions{Wait: 2 * time.Minute})
+		require.NoError(t, err)
+		require.Equal(t, []int{0, 0, 0, 1}, w.rebootCounts())
+	})
+}
+
 func TestRebootStopsAtAMachineThatDoesNotReturn(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.machines["c"].staysDown = true

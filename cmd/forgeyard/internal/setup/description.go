@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -60,6 +61,8 @@ type Fleet struct {
 	TrustedAgents []string // machines that run a second agent for stored secrets
 	DeployHosts   []string // machines that run services
 	KeeperFlags   []string
+	// BalancerWait is how long a stopping deploy host goes on serving. If it is zero, the host waits for 30 s at most.
+	BalancerWait time.Duration
 
 	privateAddresses map[string]string   // by host
 	certificateDays  *int                // nil: the default
@@ -89,6 +92,7 @@ type description struct {
 	CertificateDays  *int              `yaml:"certificate_days"`
 	TrustedProxies   []string          `yaml:"trusted_proxies"`
 	ProxyProtocol    []string          `yaml:"proxy_protocol"`
+	BalancerWait     string            `yaml:"balancer_wait"`
 }
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
@@ -146,7 +150,7 @@ func (f *Fleet) readDescription() error {
 			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
 		}
 		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, " +
-			"private_addresses, trusted_proxies, proxy_protocol, certificate_days and docker_access"
+			"private_addresses, trusted_proxies, proxy_protocol, balancer_wait, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
 			"into []string", "into a list", "into map[string]string", "into pairs like {HOST: ADDRESS}", "into int", "into a whole number").Replace(err.Error())
 		if bytes.ContainsRune(text, '\u00a0') {
@@ -162,6 +166,9 @@ func (f *Fleet) readDescription() error {
 	}
 	if f.balancers, err = d.balancers(); err != nil {
 		return errFolder.Because("%s: %v", file, err)
+	}
+	if f.BalancerWait, err = d.balancerWait(); err != nil {
+		return errFolder.Because("%s: balancer_wait: %v", file, err)
 	}
 	f.certificateDays, f.privateAddresses = d.CertificateDays, d.PrivateAddresses
 	if len(d.Daemons) == 0 {

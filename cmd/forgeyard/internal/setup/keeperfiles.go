@@ -1,11 +1,12 @@
 // This file lists the files of a deploy host that take effect without a restart of its keeper: the order of a shutdown, the
-// exception for needrestart, and the balancers that the proxy believes.
+// exception for needrestart, and the settings for balancers.
 
 package setup
 
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -35,6 +36,9 @@ func (f Fleet) keeperFiles() (files []keeperFile) {
 		text, _ := json.MarshalIndent(f.balancers, "", "  ") // only strings
 		add(services.BalancersFile, "/var/lib/forgeyard-host/"+services.BalancersFile, append(text, '\n'))
 	}
+	if f.BalancerWait > 0 {
+		add(services.BalancerWaitFile, "/var/lib/forgeyard-host/"+services.BalancerWaitFile, fmt.Appendln(nil, f.BalancerWait))
+	}
 	return files
 }
 
@@ -48,4 +52,12 @@ func (d description) balancers() (services.Balancers, error) {
 		return b, fmt.Errorf("proxy_protocol: %w; list the addresses of your balancers, like [10.0.0.2, 10.0.1.0/24]", err)
 	}
 	return b, nil
+}
+
+// balancerWait returns the checked value of balancer_wait, or zero if it is not set.
+func (d description) balancerWait() (time.Duration, error) {
+	if d.BalancerWait == "" {
+		return 0, nil
+	}
+	return services.ParseBalancerWait(d.BalancerWait)
 }

@@ -36,11 +36,23 @@ func TestBalancersChangeWithoutARestart(t *testing.T) {
 	require.NoError(t, err)
 	require.JSONEq(t, `{"trusted_proxies": ["none"], "proxy_protocol": ["10.0.0.2", "fd00::/64"]}`, string(text))
 
+	manifest, unit, err = reopen("\r\nbalancer_wait: 90s # slow checks\r\n")
+	require.NoError(t, err)
+	require.Equal(t, plainUnit, unit)
+	added = File{"root", 0o644, NoUnit, "host/extra/balancer-wait", "/var/lib/forgeyard-host/balancer-wait"}
+	require.Equal(t, append(slices.Clone(plain), added), manifest, "proxy.json gets no field that an earlier keeper would refuse")
+	text, err = os.ReadFile(filepath.Join(f.HostDir("b"), added.Source))
+	require.NoError(t, err)
+	require.Equal(t, "1m30s\n", string(text))
+
 	manifest, _, err = reopen("proxy_protocol: []\n")
 	require.NoError(t, err)
 	require.Equal(t, plain, manifest)
 
 	for settings, want := range map[string]string{
+		"balancer_wait: 90":                 `balancer_wait: "90" is not a duration`,
+		"balancer_wait: -5s":                "from 1s to 10m",
+		"balancer_wait: 1h":                 "from 1s to 10m",
 		"proxy_protocol: true":              "into a list",
 		"proxy_protocol: [lb.example.org]":  `proxy_protocol: "lb.example.org" is neither an IP address nor a CIDR range`,
 		"proxy_protocol: [0.0.0.0/0]":       "would let every visitor choose an address",

@@ -20,6 +20,9 @@ keeper_flags: []
 # The peers whose X-Forwarded-* headers the hosts believe. Behind a TCP balancer without the PROXY protocol, write [none].
 # trusted_proxies: [private, 100.64.0.0/10]
 
+# How long a stopping host goes on serving, up to 10m. Set it if your balancer needs more than 15 s to remove a host.
+# balancer_wait: 90s
+
 # Where listen: private:PORT opens a port, for each of deploy_hosts that is not listed by a private IP address, such as
 # {db.example.org: 10.0.0.31}. With the word local, only that machine and its containers reach the port.
 private_addresses: {}

@@ -6,11 +6,17 @@ package keeper
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 const (
@@ -60,9 +66,22 @@ func (h *host) expect(environments []string) {
 
 // leaveBalancer is the first step of a planned stop. The environments serve and report as usual meanwhile.
 func (h *host) leaveBalancer(ctx context.Context) {
-	if h.readiness.Leave(ctx) {
+	if h.readiness.Leave(ctx, h.balancerWait()) {
 		h.listeners.Close() // or the names of the environments that stop first would answer 404
 	}
+}
+
+// balancerWait returns the configured wait of a planned stop, or zero. It is read at the stop, so a change needs no restart.
+func (h *host) balancerWait() (wait time.Duration) {
+	file := filepath.Join(h.Dir, model.BalancerWaitFile)
+	text, err := os.ReadFile(file)
+	if err == nil {
+		wait, err = model.ParseBalancerWait(strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff")))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		h.Logger.Error("the host uses the default wait, because the file cannot be used; correct or delete it", "file", file, "err", err)
+	}
+	return wait
 }
 
 // sendReadiness tells the daemon what the other hosts need to know about this one, until ctx ends.

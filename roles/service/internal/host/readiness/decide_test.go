@@ -256,7 +256,7 @@ func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
 			ready := func() bool { return slices.ContainsFunc(fleet, func(h *modelHost) bool { return !h.out() }) }
 			for round := range 20 {
 				if h := fleet[random.IntN(len(fleet))]; random.IntN(3) == 0 {
-					h.Leave(t.Context())
+					h.Leave(t.Context(), 0)
 				} else {
 					h.reboot()
 				}

@@ -3,6 +3,7 @@
 package readiness
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -20,31 +21,39 @@ const (
 
 // removal describes the time since the host began to fail its checks.
 type removal struct {
-	waited time.Duration
-	checks int64         // the number of failed checks
-	quiet  time.Duration // the time since the last request of a visitor
+	configured time.Duration // the operator's wait, or zero
+	waited     time.Duration
+	checks     int64         // the number of failed checks
+	quiet      time.Duration // the time since the last request of a visitor
 }
 
 // complete reports whether the services may stop. A pause in the requests is not enough, because a small site has many.
 func (r removal) complete() bool {
+	if r.configured > 0 {
+		return r.waited >= r.configured
+	}
 	return r.waited >= longestWait || r.waited >= leastWait && r.checks >= leastChecks && r.quiet >= quietPeriod
 }
 
 // Leave makes the host answer 503 permanently. If a balancer has checked the host recently, Leave returns once that balancer
 // has stopped sending visitors, after 30 s at the latest, or when ctx ends. It reports whether there was such a balancer.
 //
+// A configured wait, unless it is zero, replaces that estimate. It also applies to a host with domains that has seen no recent check,
+// because a slow balancer's last check may be long ago.
+//
 // Each answer closes its connection meanwhile, so a request stands for a new connection.
-func (m *Monitor) Leave(ctx context.Context) (balanced bool) {
+func (m *Monitor) Leave(ctx context.Context, configured time.Duration) (balanced bool) {
 	m.mu.Lock()
 	m.facts.Stopping = true
 	m.decide()
+	hasDomains := len(m.facts.Copies) > 0
 	m.mu.Unlock()
 
 	m.proxy.Flush()
-	if !m.proxy.Balanced() {
+	if expected := configured > 0 && (hasDomains || m.proxy.Visits().Checks > 0); !expected && !m.proxy.Balanced() {
 		return false
 	}
-	m.log.Info("waiting for the balancer to remove this host", "limit", longestWait)
+	m.log.Info("waiting for the balancer to remove this host", "limit", cmp.Or(configured, longestWait))
 	began, before := time.Now(), m.proxy.Visits()
 	requests, lastRequest := before.Requests, began
 	for backoff.Sleep(ctx, 250*time.Millisecond) == nil {
@@ -52,12 +61,12 @@ func (m *Monitor) Leave(ctx context.Context) (balanced bool) {
 		if now.Requests != requests {
 			requests, lastRequest = now.Requests, time.Now()
 		}
-		r := removal{waited: time.Since(began), checks: now.Checks - before.Checks, quiet: time.Since(lastRequest)}
+		r := removal{configured: configured, waited: time.Since(began), checks: now.Checks - before.Checks, quiet: time.Since(lastRequest)}
 		if !r.complete() {
 			continue
 		}
 		if r.quiet < quietPeriod {
-			m.log.Warn("visitors still arrive, and the host stops anyway; make the balancer remove a host within 15 s of its first 503")
+			m.log.Warn("visitors still arrive, and the host stops anyway; make the balancer check more often, or raise balancer_wait in fleet.yaml")
 		}
 		break
 	}

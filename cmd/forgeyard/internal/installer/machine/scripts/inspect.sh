@@ -16,7 +16,7 @@ fi
 for path; do
 	[ -e "$root$path" ] || continue
 	echo "file $(sha256sum <"$root$path" | cut -d ' ' -f 1) $path"
-	case $path in *.ron | *.service | */proxy.json) echo "text $(base64 -w 0 <"$root$path")- $path" ;; esac
+	case $path in *.ron | *.service | */proxy.json | */balancer-wait) echo "text $(base64 -w 0 <"$root$path")- $path" ;; esac
 done
 [ ! -e "$home/folder-version" ] || echo "folder $(cat "$home/folder-version")"
 [ ! -f "$root/var/lib/forgeyard/identity/node.crt" ] || echo "node $(base64 -w 0 <"$root/var/lib/forgeyard/identity/node.crt")"

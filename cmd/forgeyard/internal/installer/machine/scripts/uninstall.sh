@@ -21,7 +21,8 @@ case $units in *forgeyard-keeper.service*)
 		rm -f "$file"
 		rmdir "${file%/*}" 2>/dev/null || true
 	done
-	rm -f "$root/etc/systemd/system/forgeyard-runtime.target" "$root/etc/needrestart/conf.d/forgeyard.conf" "$root/var/lib/forgeyard-host/proxy.json"
+	rm -f "$root/etc/systemd/system/forgeyard-runtime.target" "$root/etc/needrestart/conf.d/forgeyard.conf"
+	rm -f "$root/var/lib/forgeyard-host/proxy.json" "$root/var/lib/forgeyard-host/balancer-wait"
 	rmdir "$root/etc/needrestart/conf.d" "$root/etc/needrestart" 2>/dev/null || true
 	;;
 esac
