@@ -24,6 +24,8 @@ type Host struct {
 	Build        string     `json:"build,omitempty"`
 	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent if it has never connected
 	Environments []string   `json:"environments"`        // the environments that it serves
+	// Stopping is set while a present host is in its planned stop. It still serves, but counts as absent for new work.
+	Stopping bool `json:"stopping,omitempty"`
 	// Capabilities lists the features that the host's keeper, the program that runs its services, supports in addition
 	// to those of the first release.
 	Capabilities []string `json:"capabilities,omitempty"`
@@ -178,6 +180,8 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
+	// Stopping is set while a present host is in its planned stop.
+	Stopping bool `json:"stopping,omitempty"`
 	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker
 	// 2/2".
 	Processes string `json:"processes,omitempty"`

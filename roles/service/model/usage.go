@@ -24,6 +24,7 @@ type ProcessUsage struct {
 	Process string  `json:"process"`
 	CPU     float64 `json:"cpu"` // the number of cores that were busy, on average, since the previous measurement
 	// Memory is the resident memory in bytes. A page that several processes share is divided among them.
+	// It includes the files in a container's /dev/shm.
 	Memory int64 `json:"memory"`
 }
 

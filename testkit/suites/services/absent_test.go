@@ -4,7 +4,10 @@ package services
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -82,13 +85,13 @@ func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		service := "before: [true]\ntasks: {invoices: [true, take=1h]}\nrun: [serve, take=2s]" + probed
-		r, canary := w.request(model.Deploy, model.RolloutRequest{Version: w.release(service), Absent: new(1)}), w.Hosts[0]
-		w.Await("the canary starts", func() bool { return slices.Contains(canary.Running(production), r.Version) })
-		canary.KillLink()
-		canary.KillKeeper()
-		require.Equal(t, []string{"web1"}, w.ends(r, model.Live).Absent)
+		r, second := w.request(model.Deploy, model.RolloutRequest{Version: w.release(service), Absent: new(1)}), w.Hosts[1]
+		w.Await("the second host starts", func() bool { return slices.Contains(second.Running(production), r.Version) })
+		second.KillLink()
+		second.KillKeeper()
+		require.Equal(t, []string{"web2"}, w.ends(r, model.Live).Absent)
 		require.Empty(t, slices.Concat(w.Hosts[1].Ran(), w.Hosts[2].Ran()), "the migration has run once")
-		canary.Reboot()
+		second.Reboot()
 		w.serve(r.Version, w.Hosts...)
 
 		t.Log("an exec moves from a host that has just died")
@@ -120,5 +123,51 @@ func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
 		w.Await("the task starts again", func() bool {
 			return w.api().Post(t.Context(), envPath+"/tasks/invoices/run", struct{}{}, nil) == nil
 		})
+	})
+}
+
+func TestSilentCanaryIsNotReplaced(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		old, canary := w.deploy(), w.Hosts[0]
+		r := w.request(model.Deploy, model.RolloutRequest{Version: w.release("run: [serve, take=2s]" + probed), Absent: new(1)})
+		w.Await("the canary starts", func() bool { return slices.Contains(canary.Running(production), r.Version) })
+		canary.KillLink()
+		canary.KillKeeper()
+		w.Await("the rollout ends", func() bool {
+			require.NotContains(t, slices.Concat(w.Hosts[1].Running(production), w.Hosts[2].Running(production)), r.Version)
+			return w.environment().Latest.State != model.Running
+		})
+		require.Contains(t, w.ends(r, model.Failed).Reason, "the canary web1 has been absent")
+		canary.Reboot()
+		w.serve(old, w.Hosts...)
+	})
+}
+
+func TestStoppingHostGetsNoNewWork(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deployWithADomain()
+		leaving, began := w.Hosts[0], time.Now()
+		require.NoError(t, os.WriteFile(filepath.Join(leaving.Dir(), model.BalancerWaitFile), []byte("45s\n"), 0o600))
+		var stop sync.WaitGroup
+		defer stop.Wait()
+		stop.Go(leaving.StopKeeper)
+		w.Await("the host is stopping", func() bool { return w.environment().Hosts[0].Stopping })
+
+		require.Contains(t, w.refusal(envPath+"/exec", model.ExecRequest{Run: []string{"true"}, Host: leaving.Name}), "is stopping")
+		refused := w.try("before: [true]\n"+good, model.Refused)
+		require.Contains(t, refused.Reason, "web1 (stopping)")
+		r := w.ends(w.request(model.Deploy, model.RolloutRequest{Version: refused.Version, Absent: new(1)}), model.Live)
+		require.Equal(t, []string{"web1"}, r.Absent)
+		require.Empty(t, leaving.Ran())
+		require.Len(t, w.Hosts[1].Ran(), 1)
+
+		<-time.After(40*time.Second - time.Since(began))
+		status, _ := leaving.Visit("http://shop.example.org/")
+		require.Equal(t, http.StatusOK, status, "the host serves for the whole configured wait")
+		stop.Wait()
+		leaving.StartKeeper()
+		w.Await("the host takes work again", func() bool { h := w.environment().Hosts[0]; return h.Present && !h.Stopping })
 	})
 }

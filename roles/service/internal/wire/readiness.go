@@ -20,6 +20,8 @@ type Readiness struct {
 	Copies map[string]CopyState `json:"copies,omitempty"` // by environment
 	// Unready says that the host answers 503 because it is starting or stopping.
 	Unready bool `json:"unready,omitempty"`
+	// Stopping says that the host has begun its planned stop, and must get no new work. Daemons store it from feature version 10 on.
+	Stopping bool `json:"stopping,omitempty"`
 	// Claim announces that the host wants to leave the balancer. Each such wish has a new random value.
 	Claim string `json:"claim,omitempty"`
 }

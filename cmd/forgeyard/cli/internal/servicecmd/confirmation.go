@@ -44,7 +44,7 @@ func (a *app) awaitConfirmation(
 			a.NoteNames("warning: these absent hosts may serve visitors as before until they connect again: %s", absent)
 			return true, "", nil
 		case len(connected) == 0 && waited > absentPatience:
-			return false, "", errUnconfirmed.Because("%s is stored, but these hosts are absent, and may serve visitors as before: %s",
+			return false, "", errUnconfirmed.Because("%s is stored, but these hosts are absent or stopping, and may serve visitors as before: %s",
 				change, strings.Join(absent, ", ")).
 				Hinted("they get it when they connect again; if no visitor reaches them, repeat the command with --absent %d", len(absent))
 		case waited > confirmationPatience:
@@ -58,9 +58,10 @@ func (a *app) awaitConfirmation(
 	return e, err
 }
 
+// splitByPresence counts a stopping host as absent.
 func splitByPresence(e model.Environment, hosts []string) (connected, absent []string) {
 	for _, name := range hosts {
-		if slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present }) {
+		if slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present && !h.Stopping }) {
 			connected = append(connected, name)
 		} else {
 			absent = append(absent, name)

@@ -201,6 +201,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		switch {
 		case !h.Present:
 			state = p.Bad("absent")
+		case h.Stopping:
+			state = p.Bad("stopping")
 		case h.Holds:
 			state = p.Bad("holds")
 		case h.Version == "":

@@ -26,7 +26,9 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 		var rows [][]shell.Cell
 		for _, h := range hosts {
 			state, detail := p.Good("present"), ""
-			if !h.Present {
+			if h.Stopping {
+				state, detail = p.Bad("stopping"), "it gets no new work"
+			} else if !h.Present {
 				state, detail = p.Bad("absent"), "it has never connected"
 				if h.LastSeen != nil {
 					detail = cmp.Or(h.KeeperError, "last seen "+deliverycmd.Since(*h.LastSeen))

@@ -193,9 +193,13 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 				present = append(present, h.Name)
 			}
 		}
+		stopping := func(h model.Host) bool { return h.Stopping && p.Member(h) && (in.Host == "" || in.Host == h.Name) }
 		able := slices.DeleteFunc(p.Runners(p.Environment, ""), func(h string) bool { return !slices.Contains(present, h) })
 		switch others := slices.DeleteFunc(slices.Clone(p.Commands),
 			func(c record.Command) bool { return c.Task != "" || !slices.Contains(present, c.Host) }); {
+		case len(present) == 0 && slices.ContainsFunc(p.Hosts, stopping):
+			return "", model.ErrState.Because("the host of %s that would run the command is stopping", p.Name).
+				Hinted("repeat the command when it is back; see: forgeyard env status %s", p.Name)
 		case len(present) == 0 && in.Host != "":
 			return "", model.ErrState.Because("%s is absent, or does not serve what is live in %s", in.Host, p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)

@@ -41,7 +41,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			Holds: p.Holds(r), Rejected: r.Rejected, Problem: r.Problem, Warning: cmp.Or(r.Warning, p.newVolumesWarning(h)),
 			GaveUp:    r.GaveUp && p.Live != nil && p.Orders[h.Name].Wanted.Live == p.Live.ID && r.Stamp.Compare(p.Orders[h.Name].Stamp) >= 0,
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
-			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts),
+			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts), Stopping: h.Stopping,
 		}
 		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })

@@ -52,9 +52,10 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	if badVersion != nil {
 		return 0, plan, badVersion
 	}
-	present, absent := p.Place(p.Environment, selector)
+	present, absent := p.PlaceRollout(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
-	if obstacle := record.Obstacle(selector, present, absent, plan.Policy.Absent); obstacle != "" && back == nil { // no host holds up a rollback
+	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
+	if obstacle != "" && back == nil { // no host holds up a rollback
 		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {

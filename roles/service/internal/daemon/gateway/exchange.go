@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -172,14 +171,10 @@ func (x *exchanger) take() batch {
 	if renew {
 		x.seenAt = time.Now()
 	}
-	sharesReadiness := x.View().Feature >= fsm.Feature9
+	feature := x.View().Feature
 	for _, l := range b.links {
 		changed := !l.registered || l.keeperNews
-		var readiness *wire.Readiness
-		var newReadiness bool
-		if sharesReadiness {
-			readiness, newReadiness = l.readiness.take()
-		}
+		readiness, newReadiness := l.readiness.take(feature)
 		if changed || renew || newReadiness {
 			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage})
 			l.usage = nil // If this transaction fails, the next measurement follows soon.

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -33,9 +34,14 @@ func (r *linkReadiness) receive(frame wire.FromHost) {
 }
 
 // take returns what is to be stored, and whether it is new.
-func (r *linkReadiness) take() (reported *wire.Readiness, isNew bool) {
+func (r *linkReadiness) take(feature fsm.FeatureVersion) (reported *wire.Readiness, isNew bool) {
+	if feature < fsm.Feature9 || r.reported == nil {
+		return nil, false
+	}
+	reported = new(*r.reported)
+	reported.Stopping = reported.Stopping && feature >= fsm.Feature10
 	isNew, r.unsaved = r.unsaved, false
-	return r.reported, isNew
+	return reported, isNew
 }
 
 func storableReadiness(r wire.Readiness) *wire.Readiness {
@@ -45,7 +51,7 @@ func storableReadiness(r wire.Readiness) *wire.Readiness {
 			copies[environment] = wire.CopyState(store.Text(string(state), 16))
 		}
 	}
-	return &wire.Readiness{Copies: copies, Unready: r.Unready, Claim: store.Text(r.Claim, 64)}
+	return &wire.Readiness{Copies: copies, Unready: r.Unready, Stopping: r.Stopping, Claim: store.Text(r.Claim, 64)}
 }
 
 type peerRow struct {

@@ -98,7 +98,7 @@ func (p *Planner) AddressRestart() (_ record.Request, due bool) {
 	}
 	last := p.Newest
 	justFailed := last.RequestedBy == record.ByAddress && last.State != model.Live && p.age(*last.FinishedAt) < readdressPause
-	present, _ := p.snapshot.Place(p.Environment, p.Live.Selector)
+	present, _ := p.snapshot.PlaceRollout(p.Environment, p.Live.Selector)
 	return record.Request{
 		Environment: p.Name, Action: model.Restart, From: p.Live.ID, Selector: p.Live.Selector,
 		Policy: model.Policy{Absent: len(p.hosts), Watch: new(model.Duration)}, By: record.ByAddress, Unless: new(last.Ordinal),

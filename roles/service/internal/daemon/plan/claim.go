@@ -65,9 +65,10 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, p.NeedsWith(r.Needs())), unknownAddress)
 		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
 	}
-	present, away := p.snapshot.Place(p.Environment, r.Selector)
+	present, away := p.snapshot.PlaceRollout(p.Environment, r.Selector)
 	return cmp.Or(
-		p.Doubt(p.term.Generation), p.snapshot.HomeObstacle(p.Environment, r.Selector), record.Obstacle(r.Selector, present, away, r.Policy.Absent),
+		p.Doubt(p.term.Generation), p.snapshot.HomeObstacle(p.Environment, r.Selector),
+		record.Obstacle(r.Selector, present, p.snapshot.MarkStopping(away), r.Policy.Absent),
 		p.snapshot.Incapable(present, p.NeedsWith(r.Needs())), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
 		p.snapshot.Unreachable(r.Revision.Uses, present),
 	), len(away) > 0
@@ -129,7 +130,10 @@ func (p admission) outdated(r *record.Rollout) bool {
 
 // claim begins a rollout, and records its hosts and the prior revision.
 func (p admission) claim(r *record.Rollout) {
-	present, absent := p.snapshot.Place(p.Environment, r.Selector)
+	present, absent := p.snapshot.PlaceRollout(p.Environment, r.Selector)
+	if r.Wins() { // A stopping host still serves, so a rollback or a stop concerns it too.
+		present, absent = p.snapshot.Place(p.Environment, r.Selector)
+	}
 	r.State = model.Running
 	r.Progress = record.Progress{
 		Generation: p.term.Generation, Epoch: p.term.Epoch, Prior: p.LiveID, Hosts: present, Absent: absent, Replaces: &record.Replaced{},

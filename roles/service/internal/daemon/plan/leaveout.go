@@ -27,9 +27,31 @@ func (p *Planner) isSilent(host string) bool {
 	return seen != nil && p.age(*seen) > silentAfter
 }
 
-// leaveOutSilent moves the hosts that have gone silent to the absent ones, if the policy allows so many, and reports whether it
-// has done so. It keeps the host that is running `before`, because nobody knows how far that command has come.
-func (p *rolloutPlanner) leaveOutSilent(r *record.Rollout) bool {
+// isSilentCanary reports whether the rollout's i-th host is a canary that has gone silent after it was told to start the candidate.
+// The candidate may have taken the host down, so the rollout waits until the host is back, and reverts once it is lost.
+func (p *Planner) isSilentCanary(r *record.Rollout, i int) bool {
+	return r.Restore == nil && i < min(r.Progress.Applying, max(1, r.Policy.Canary)) && p.isSilent(r.Progress.Hosts[i])
+}
+
+// mayHarmNextCanary reports whether a rollout that has lost a canary must not be repeated automatically, because that would
+// start the candidate on another host. If no host is intact, the fault is more likely that of the daemons or the database.
+func (p *Planner) mayHarmNextCanary(r *record.Rollout) bool {
+	intact := func(host string) bool { return !p.isSilent(host) && p.Reports[host].Failure == "" }
+	return r.Policy.Absent > 0 && slices.ContainsFunc(r.Progress.Hosts, intact)
+}
+
+// stoppingBeforeStart returns a stopping host of a rollout that has not run anything yet, or "".
+func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
+	i := slices.IndexFunc(r.Progress.Hosts, func(host string) bool { return p.hosts[host].Stopping })
+	if i < 0 || r.Progress.Phase != model.Stage && r.Progress.Phase != model.Prepare {
+		return ""
+	}
+	return r.Progress.Hosts[i]
+}
+
+// leaveOut moves the hosts that are silent or stopping to the absent ones, if the policy allows so many, and reports whether it
+// has done so. It keeps a silent canary, and the host that is running `before`, because nobody knows how far that command has come.
+func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
@@ -40,30 +62,30 @@ func (p *rolloutPlanner) leaveOutSilent(r *record.Rollout) bool {
 	} else if p.term.Feature >= fsm.Feature9 {
 		required = 0
 	}
-	var staying, silent []string
+	var staying, leaving []string
 	lostApplying := 0
 	for i, host := range r.Progress.Hosts {
 		switch {
-		case !p.isSilent(host):
+		case !p.isSilent(host) && !p.hosts[host].Stopping:
 			staying = append(staying, host)
-		case i < required:
+		case i < required, p.isSilentCanary(r, i):
 			return false
 		default:
-			silent = append(silent, host)
+			leaving = append(leaving, host)
 			if i < r.Progress.Applying {
 				lostApplying++
 			}
 		}
 	}
-	absent := slices.Concat(r.Progress.Absent, silent)
+	absent := slices.Concat(r.Progress.Absent, leaving)
 	allowed := len(staying) > 0 && len(absent) <= r.Policy.Absent
-	if silent == nil || !allowed || p.snapshot.Unplaced(staying, r.Revision.Service) != "" {
+	if leaving == nil || !allowed || p.snapshot.Unplaced(staying, r.Revision.Service) != "" {
 		return false
 	}
 	r.Progress.Hosts, r.Progress.Absent = staying, absent
 	r.Progress.Applying -= lostApplying
 	if phase := r.Progress.Phase; lostApplying > 0 && (phase == model.Canary || phase == model.Soak) {
-		startCanaries(p.Planner, r) // The next host replaces the canary, and gets the whole soak.
+		startCanaries(p.Planner, r) // The next host replaces a stopping canary, and gets the whole soak.
 		p.enter(r, model.Canary)
 	} else {
 		p.store(r)

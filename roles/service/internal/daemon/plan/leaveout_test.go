@@ -30,8 +30,8 @@ func TestWhichSilentHostsAreLeftOut(t *testing.T) {
 		"just after a failover":   {phase: model.Stage, allowed: 1, silent: []int{0}, newCoordinator: true},
 		"the host of a migration": {phase: model.Before, allowed: 1, silent: []int{0}},
 		"beside a migration":      {phase: model.Before, allowed: 1, silent: []int{1}, want: "web2"},
-		"before feature 9":        {phase: model.Soak, applying: 1, allowed: 1, silent: []int{0}, earlierRelease: true},
-		"the canary":              {phase: model.Canary, applying: 1, allowed: 1, silent: []int{0}, want: "web1"},
+		"before feature 9":        {phase: model.Apply, applying: 2, allowed: 1, silent: []int{1}, earlierRelease: true},
+		"the canary":              {phase: model.Canary, applying: 1, allowed: 1, silent: []int{0}},
 		"in a batch":              {phase: model.Apply, applying: 2, allowed: 1, silent: []int{1}, want: "web2"},
 		"beside the canary":       {phase: model.Soak, applying: 1, allowed: 1, silent: []int{2}, want: "web3"},
 		"in the commit":           {phase: model.Commit, applying: 3, allowed: 1, silent: []int{2}, want: "web3"},
@@ -55,11 +55,43 @@ func TestWhichSilentHostsAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestLostCanaryIsReplacedWithoutASecondMigration(t *testing.T) {
+func TestSilentCanaryHoldsTheRolloutAndThenRevertsIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		phase     model.Phase
+		policy    model.Policy
+		silent    []int
+		blameless bool
+	}{
+		"after its start":     {phase: model.Canary, policy: model.Policy{Absent: 1}, silent: []int{0}},
+		"at the soak's end":   {phase: model.Soak, policy: model.Policy{Absent: 1, Canary: 1}, silent: []int{0}},
+		"between two batches": {phase: model.Apply, policy: model.Policy{Absent: 1, Canary: 1}, silent: []int{0}},
+		"the second canary":   {phase: model.Soak, policy: model.Policy{Absent: 2, Canary: 2}, silent: []int{1}},
+		"none may be absent":  {phase: model.Soak, policy: model.Policy{Canary: 1}, silent: []int{0}, blameless: true},
+		"all are silent":      {phase: model.Soak, policy: model.Policy{Absent: 1, Canary: 1}, silent: []int{0, 1, 2}, blameless: true},
+	} {
+		p := newTestPlanner()
+		r := p.startIn(c.phase)
+		r.Policy, r.Progress.Applying = c.policy, max(1, c.policy.Canary)
+		p.obey(r)
+		stepAfter := func(silence time.Duration) {
+			for _, i := range c.silent {
+				p.disconnect(i, silence)
+			}
+			p.step()
+		}
+		stepAfter(silentAfter + time.Second)
+		require.Empty(t, p.changed, name)
+		stepAfter(time.Minute)
+		require.Equal(t, model.Revert, r.Progress.Phase, name)
+		require.Equal(t, c.blameless, r.Progress.Blameless, name)
+	}
+}
+
+func TestStoppingCanaryIsReplacedWithoutASecondMigration(t *testing.T) {
 	p := newTestPlanner()
 	r := p.startIn(model.Soak)
 	r.Progress.Applying, r.Policy, r.Revision.Service.Before = 1, model.Policy{Absent: 1, Canary: 1, Soak: model.Duration(time.Minute)}, []string{"./migrate"}
-	p.disconnect(0, silentAfter+time.Second)
+	p.beginStop(0)
 	p.step()
 	require.Equal(t, model.Canary, r.Progress.Phase, "the soak begins again")
 	for i, step := range []model.Step{model.NoStep, model.Applied, model.Prepared} {

@@ -58,7 +58,7 @@ func (p *rolloutPlanner) enter(r *record.Rollout, phase model.Phase) {
 func (p *rolloutPlanner) forward(r *record.Rollout) {
 	var behind []string
 	for i, h := range r.Progress.Hosts {
-		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) {
+		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) || p.isSilentCanary(r, i) {
 			behind = append(behind, h)
 		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" { // a restored database knows of no lease
 			behind = append(behind, h)
@@ -74,8 +74,13 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	case r.Progress.Epoch != p.term.Epoch: // time without a coordinator does not count towards a timeout
 		p.enter(r, r.Progress.Phase)
 		return
-	case p.leaveOutSilent(r):
+	case p.leaveOut(r):
 		return
+	case p.stoppingBeforeStart(r) != "":
+		if p.age(p.term.Since) < reconnectTime { // A new coordinator leaves no host out yet.
+			return
+		}
+		f = failure{reason: p.stoppingBeforeStart(r) + " is stopping, and cannot be left out; repeat the command when it is back", blameless: true}
 	case behind != nil && waited > limit:
 		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
@@ -112,7 +117,7 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 		return failure{reason: "the database was recovered while it ran, so its rows may be behind the hosts", blameless: true}
 	}
 	ofFleet := failure{reason: oldHome{p.Planner, r}.failure(), blameless: true}
-	for _, h := range r.Progress.Hosts {
+	for i, h := range r.Progress.Hosts {
 		switch report := p.Reports[h]; {
 		case report.Rollout == r.ID && report.BlamesCandidate():
 			return failure{reason: h + ": " + report.Failure, log: report.Log}
@@ -120,6 +125,8 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 			return failure{reason: h + ": its files differ from the release's"}
 		case report.Rollout == r.ID && report.Step.Reaches(model.Staged) && r.Revision.Unresolved() && !imageDigest.MatchString(report.Image):
 			return failure{reason: h + ": it names no digest of the image"}
+		case p.lost(h) && p.isSilentCanary(r, i) && p.mayHarmNextCanary(r):
+			return failure{reason: fmt.Sprintf("the canary %s has been absent for %s; the new version may have taken it down", h, record.TokenTTL)}
 		case ofFleet.reason != "":
 		case report.Rollout == r.ID && report.Failure != "":
 			ofFleet.reason, ofFleet.log = h+": "+report.Failure, report.Log

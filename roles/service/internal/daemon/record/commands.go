@@ -121,11 +121,11 @@ func (e *Environment) OpenStart(task string) *Command {
 	return nil
 }
 
-// Adopted lists the present hosts that have adopted what is live.
+// Adopted lists the hosts that have adopted what is live, and are neither absent nor stopping.
 func (s Snapshot) Adopted(e *Environment) []model.Host {
 	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h model.Host) bool {
 		r := e.Reports[h.Name]
-		return e.Served == nil || !h.Present || !e.Member(h) || r.Decision != e.Live.ID || r.Rejected != ""
+		return e.Served == nil || !TakesWork(h) || !e.Member(h) || r.Decision != e.Live.ID || r.Rejected != ""
 	})
 }
 
@@ -137,7 +137,7 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	t := e.Tasks()[task]
 	hosts := s.Adopted(e)
 	// A home whose revision a restored database has lost goes on serving, so its data must be backed up too.
-	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && home.Present && e.Holder() == home.Name {
+	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && TakesWork(home) && e.Holder() == home.Name {
 		hosts = []model.Host{home}
 	}
 	for _, h := range hosts {

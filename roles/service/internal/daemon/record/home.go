@@ -74,6 +74,29 @@ func (s Snapshot) Place(e *Environment, labels []string) (present, absent []stri
 	return slices.DeleteFunc(present, e.Waits), slices.DeleteFunc(absent, e.Waits)
 }
 
+// TakesWork reports whether a host may be given a rollout, a task or a command. A stopping host would have to kill it.
+func TakesWork(h model.Host) bool { return h.Present && !h.Stopping }
+
+// PlaceRollout is like Place, but counts stopping hosts as absent.
+func (s Snapshot) PlaceRollout(e *Environment, labels []string) (present, absent []string) {
+	s.Hosts = slices.Clone(s.Hosts)
+	for i, h := range s.Hosts {
+		s.Hosts[i].Present = TakesWork(h)
+	}
+	return s.Place(e, labels)
+}
+
+// MarkStopping returns the names of hosts for a message, with a remark after those that are stopping.
+func (s Snapshot) MarkStopping(hosts []string) []string {
+	marked := slices.Clone(hosts)
+	for i, host := range hosts {
+		if s.Host(host).Stopping {
+			marked[i] += " (stopping)"
+		}
+	}
+	return marked
+}
+
 // ChangeHome names the commands that make another host the home.
 func (e *Environment) ChangeHome(host string) string {
 	empty := fmt.Sprintf("without copying: forgeyard env home %s %s", e.Name, host)
@@ -120,6 +143,10 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 		return fmt.Sprintf("the home %s is absent; if it is lost, name another host: forgeyard env restore %s --to HOST", t.To, e.Name)
 	case !to.Present:
 		return t.To + " is absent"
+	case to.Stopping:
+		return t.To + " is stopping; repeat the command when it is back"
+	case old.Stopping:
+		return old.Name + " is stopping; repeat the command when it is back"
 	case t.Action == model.Move && old.Present && !old.Carries(labels):
 		return fmt.Sprintf("%s has the newest data, but lacks the environment's labels; give them back, and then move: forgeyard host label %[1]s %s",
 			old.Name, strings.Join(labels, " "))

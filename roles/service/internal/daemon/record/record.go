@@ -281,7 +281,8 @@ SELECT name, labels, forge.host_present(h),
             THEN '` + CertificateExpired + `' || to_char(certificate_expires AT TIME ZONE 'UTC', 'YYYY-MM-DD') || '; run: forgeyard fleet renew'
             ELSE keeper_error END,
        CASE WHEN link IS NULL THEN '' ELSE node END, build, last_seen, capabilities,
-       CASE WHEN disks_link = link AND forge.host_present(h) THEN disks END
+       CASE WHEN disks_link = link AND forge.host_present(h) THEN disks END,
+       (readiness_link = link AND readiness ? 'stopping' AND forge.host_present(h)) IS TRUE
   FROM forge.hosts h ORDER BY name`
 
 // environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
@@ -332,7 +333,7 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		queueRows(r, "a host's order", &orders, pgx.RowToStructByPos[Order], OrdersSQL+`WHERE $1 IN ('', environment)`)
 		commands.queue(r)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
-			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities, &h.Disks)
+			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities, &h.Disks, &h.Stopping)
 			return h, err
 		}, hostsSQL)
 		queueRows(r, "a domain", &domains, pgx.RowToStructByPos[Domain], DomainsSQL)

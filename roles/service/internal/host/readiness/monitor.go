@@ -111,7 +111,10 @@ func (m *Monitor) decide() {
 		m.proxy.SetReadiness(m.answer) // first, so that a claim is withdrawn only after the host answers 200 again
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}
-	now := wire.Readiness{Copies: maps.Clone(m.facts.Copies), Unready: m.answer == routes.Starting || m.answer == routes.Stopping, Claim: m.facts.Claim}
+	now := wire.Readiness{
+		Copies: maps.Clone(m.facts.Copies), Claim: m.facts.Claim,
+		Unready: m.answer == routes.Starting || m.answer == routes.Stopping, Stopping: m.facts.Stopping,
+	}
 	if !reflect.DeepEqual(now, m.published) {
 		m.published = now
 		close(m.changed)

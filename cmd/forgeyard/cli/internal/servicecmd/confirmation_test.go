@@ -1,0 +1,18 @@
+// This file tests which hosts a change of the rules waits for.
+
+package servicecmd
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestStoppingHostIsAbsentForAConfirmation(t *testing.T) {
+	e := model.Environment{Hosts: []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true, Stopping: true}, {Name: "c"}}}
+	connected, absent := splitByPresence(e, []string{"a", "b", "c"})
+	require.Equal(t, []string{"a"}, connected)
+	require.Equal(t, []string{"b", "c"}, absent)
+}
