@@ -25,7 +25,9 @@ func TestAccessRule(t *testing.T) {
 		"{addresses: 203.0.113.7/0}": "admit everybody; write 203.0.113.7 for", "{addresses: '2001:db8::1/0'}": "admit everybody",
 		"{addresses: '::ffff:203.0.113.7/96'}": "admit everybody", "{addresses: 203.0.113.7/2}": "a large part", "false": "access: none",
 		"{password_secret: open sesame}": "not the password", "{password: sesame}": "password_secret",
-		"{user: team, addresses: 10.0.0.0/8}": "needs a password", "{user: 'a:b', password_secret: A}": "no colon",
+		"{password_secret: A, origins: '*'}": "not an origin", "{password_secret: A, origins: www.example.org}": "not an origin",
+		"{addresses: 10.0.0.0/8, origins: 'https://example.org'}": "add password_secret",
+		"{user: team, addresses: 10.0.0.0/8}":                     "needs a password", "{user: 'a:b', password_secret: A}": "no colon",
 	} {
 		_, err := read(rule)
 		require.ErrorContains(t, err, want, rule)
