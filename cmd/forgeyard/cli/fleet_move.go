@@ -44,7 +44,8 @@ func (f *fleetApp) moveCommand() *cobra.Command {
 			if err := in.Move(c.Context(), addresses); err != nil {
 				return err
 			}
-			return f.done(moved, fmt.Sprintf("moved to %s; update your DNS records and CI jobs, and run: . %s/env", strings.Join(moved, ", "), render.Path(f.dir)))
+			return f.done(moved, fmt.Sprintf("moved to %s; update your DNS records and CI jobs, and run: . %s/env",
+				strings.Join(moved, ", "), render.Path(f.dir)))
 		},
 	})
 }
