@@ -123,7 +123,8 @@ func (a *app) readSettings(file string) (servicefile.EnvironmentFile, error) {
 	if file != "-" {
 		f, err := os.Open(userinput.Path(file))
 		if err != nil {
-			return servicefile.EnvironmentFile{}, shell.Usagef("what a file holds: forgeyard env set --help", "the environment's file cannot be read: %s", err.Error())
+			return servicefile.EnvironmentFile{}, shell.Usagef("what a file holds: forgeyard env set --help",
+				"the environment's file cannot be read: %s", err.Error())
 		}
 		defer f.Close()
 		in = f
