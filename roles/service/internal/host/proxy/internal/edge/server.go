@@ -89,7 +89,7 @@ func (s *Server) serve(listener net.Listener) {
 	if s.http.TLSConfig == nil {
 		_ = s.http.Serve(listener)
 	} else {
-		_ = s.http.ServeTLS(listener, "", "")
+		_ = s.http.ServeTLS(batchingListener{listener}, "", "")
 	}
 }
 
