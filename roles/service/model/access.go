@@ -76,8 +76,15 @@ func (s Settings) checkAccess() error {
 // checkRanges also refuses one address with a prefix so short that it must be a mistake for /32 or /128. ParseRanges accepts
 // that, because hosts must go on enforcing the rules that are stored.
 func checkRanges(entries []string) error {
-	const shortestPlausible = 8
 	ranges, err := ParseRanges(entries)
+	if err != nil {
+		return err
+	}
+	return checkPrefixLengths(ranges)
+}
+
+func checkPrefixLengths(ranges []netip.Prefix) error {
+	const shortestPlausible = 8
 	for _, r := range ranges {
 		if r.Bits() >= shortestPlausible || r == r.Masked() {
 			continue
@@ -88,7 +95,7 @@ func checkRanges(entries []string) error {
 		}
 		return fmt.Errorf("%s would admit %s; write %s for this one address, or %s if you mean that range", r, admitted, r.Addr(), r.Masked())
 	}
-	return err
+	return nil
 }
 
 // ParseRanges reads a list of up to 256 IP addresses and CIDR ranges.

@@ -73,6 +73,20 @@ func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
 	return ranges, nil
 }
 
+// CheckPrefixLengths refuses an entry such as 203.0.113.7/0, whose prefix must be a mistake for /32 or /128. It is meant for
+// an operator's input, because a keeper must go on accepting the settings that it has. It ignores a list that is invalid.
+func (b Balancers) CheckPrefixLengths() error {
+	trusted, _ := b.TrustedRanges()
+	if err := checkPrefixLengths(trusted); err != nil {
+		return fmt.Errorf("trusted_proxies: %w", err)
+	}
+	senders, _ := b.ProxyProtocolRanges()
+	if err := checkPrefixLengths(senders); err != nil {
+		return fmt.Errorf("proxy_protocol: %w", err)
+	}
+	return nil
+}
+
 // parseRange reads an IP address or a CIDR range. It converts IPv4 addresses in IPv6 notation, as the proxy does for peers.
 func parseRange(entry string) (netip.Prefix, error) {
 	prefix, err := netip.ParsePrefix(entry)

@@ -116,11 +116,27 @@ func Open(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
 	}
-	return OpenRestored(dir)
+	f, err := readFolder(dir)
+	if err != nil {
+		return f, err
+	}
+	if err := f.balancers.CheckPrefixLengths(); err != nil {
+		return f, errFolder.Because("%s: %v", descriptionFile(dir), err)
+	}
+	return f, f.HostFiles().writeHosts()
 }
 
 // OpenRestored is Open for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet.
+// It also accepts a mistaken range of balancers, because nobody can correct the fleet.yaml inside a snapshot.
 func OpenRestored(dir string) (Fleet, error) {
+	f, err := readFolder(dir)
+	if err != nil {
+		return f, err
+	}
+	return f, f.HostFiles().writeHosts()
+}
+
+func readFolder(dir string) (Fleet, error) {
 	if !exists(filepath.Join(dir, "hosts")) {
 		return Fleet{}, errFolder.Because("%s is not a folder of forgeyard init", dir).
 			Hinted("name the folder with --dir; if it is lost, add --folder-only to: forgeyard fleet restore RECOVERY-FILE")
@@ -129,10 +145,8 @@ func OpenRestored(dir string) (Fleet, error) {
 	if err := convertReleased(dir); err != nil {
 		return f, errFolder.Wrap(err, "%s cannot be converted", dir)
 	}
-	if err := f.readDescription(); err != nil {
-		return f, err
-	}
-	return f, f.HostFiles().writeHosts()
+	err := f.readDescription()
+	return f, err
 }
 
 func (f *Fleet) readDescription() error {

@@ -63,3 +63,23 @@ func TestBalancersChangeWithoutARestart(t *testing.T) {
 		require.ErrorContains(t, err, "FY-FLEET-001")
 	}
 }
+
+func TestMistakenRangeOfBalancersIsRefusedExceptByARestore(t *testing.T) {
+	const machines = "daemons: [a]\ndeploy_hosts: [b]\n"
+	f := writeFolder(t, machines, true)
+	for settings, refusal := range map[string]string{
+		"trusted_proxies: [private, 203.0.113.7/0]": "trusted_proxies: 203.0.113.7/0 would admit everybody; write 203.0.113.7 for",
+		`trusted_proxies: ["2001:db8::1/0"]`:        "would admit everybody",
+		"proxy_protocol: [203.0.113.7/3]":           "proxy_protocol: 203.0.113.7/3 would admit a large part",
+		"trusted_proxies: [0.0.0.0/0, 10.0.0.2/24]": "",
+	} {
+		require.NoError(t, os.WriteFile(descriptionFile(f.Dir), []byte(machines+settings), 0o600))
+		if _, err := Open(f.Dir); refusal == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, refusal)
+		}
+		_, err := OpenRestored(f.Dir)
+		require.NoError(t, err, settings)
+	}
+}

@@ -118,7 +118,7 @@ func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	if err := f.keepDropped(); err != nil {
 		return f, err
 	}
-	return Open(dir)
+	return OpenRestored(dir)
 }
 
 // keepDropped puts the machines back that were deleted from fleet.yaml but not removed, because no folder with them can be applied.
