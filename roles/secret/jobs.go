@@ -49,7 +49,9 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	}
 	access.Describe(r.Context(), "agent/"+doc.Agent, fmt.Sprintf("trusted: %t", in.Trusted))
 	var state []struct{ Known, Able, RunsOthers, AnyPlain bool }
+	var before []struct{ Trusted bool }
 	err = s.host.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		query.Structs(b, &before, `SELECT EXISTS (SELECT FROM forge.trusted_agents WHERE agent_id = $1)`, doc.Agent)
 		if in.Trusted {
 			b.Queue(`INSERT INTO forge.trusted_agents (agent_id, token) VALUES ($1, $2) ON CONFLICT DO NOTHING`, doc.Agent, rand.Text())
 		} else {
@@ -66,7 +68,7 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 			doc.Warnings = append(doc.Warnings, text)
 		}
 	}
-	doc.Trusted = in.Trusted
+	doc.Trusted, doc.Unknown = in.Trusted, !state[0].Known && !before[0].Trusted
 	warn(!state[0].Known, "no agent of this id has connected yet; the others: forgeyard agents list")
 	warn(in.Trusted && state[0].Known, "it discards its caches, but Forgeyard cannot clean its images, its home folder or its key; "+
 		"if it has run jobs that you do not trust, install a new agent instead")

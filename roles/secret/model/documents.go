@@ -143,6 +143,8 @@ type Trust struct {
 	Agent    string   `json:"agent"`
 	Trusted  bool     `json:"trusted"`
 	Warnings []string `json:"warnings"`
+	// Unknown says that no agent of this id had connected or was trusted before the request.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 // UsedByAccess is the entry of Secret.UsedBy for the password of an environment's access rule.

@@ -41,5 +41,8 @@ func askSecrets(w *world) {
 	assert.ErrorContains(w.t, err, "nothing was deleted")
 	require.NoError(w.t, os.Remove(w.SecretKeyFile()))
 	assert.Equal(w.t, []string{"environment acme/web: C", "repository acme/shop: B"}, must(w.admin.ForgetSecretKey(ctx, key))(w).Removed)
+	assert.True(w.t, must(w.api.TrustAgent(ctx, "unseen", model.TrustRequest{}))(w).Unknown)
+	w.ok(w.api.TrustAgent(ctx, "unseen", model.TrustRequest{Trusted: true}))
+	assert.False(w.t, must(w.api.TrustAgent(ctx, "unseen", model.TrustRequest{}))(w).Unknown, "it was trusted before its first connection")
 	w.ok(w.api.TrustAgent(ctx, "another", model.TrustRequest{}))
 }

@@ -38,6 +38,8 @@ func (a *app) addCommand() *cobra.Command {
 			if _, err := os.Lstat(file); err == nil && c.Flags().Changed("token-file") {
 				return shell.Usagef("give an API token with --api-token-file, and a new file for the join token with --out",
 					"%s exists; on cluster add, --token-file names the file to write the join token to", file)
+			} else if err == nil {
+				return shell.Usagef("delete it, or name a new file with --out", "%s exists, so no token was made", file)
 			}
 			req := membership.AddRequest{Node: node, Name: name, TTL: ttl.String(), Observer: observer}
 			added, err := shell.Call1(c.Context(), a.App, (*client.Client).AddMember, req)

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const (
@@ -82,9 +83,33 @@ func (a *app) deployAbortCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(targetResult(d))
+			if err := a.Print(targetResult(d)); err != nil {
+				return err
+			}
+			return checkRolledBack(d)
 		},
 	}
+}
+
+// checkRolledBack fails if a node has not confirmed its rollback after an abort.
+func checkRolledBack(d deploy.TargetDocument) error {
+	if d.Receipt == nil { // No node was changed.
+		return nil
+	}
+	var unconfirmed []string
+	for _, n := range d.Receipt.ExpectedNodes {
+		if outcome := d.Receipt.NodeOutcomes[n.Node]; outcome == model.Unverified || outcome == model.Unreachable {
+			unconfirmed = append(unconfirmed, n.Name)
+		}
+	}
+	if unconfirmed == nil {
+		return nil
+	}
+	fault := errDeployFailed
+	if d.Image != "" {
+		fault = errRollingFailed
+	}
+	return fault.Because("deployment %s has stopped, but its rollback was not confirmed by %s", d.ID, strings.Join(unconfirmed, ", "))
 }
 
 // concludeDeployment follows a new target, prints its receipt, and turns every end but live into an error.

@@ -5,6 +5,7 @@ package runcmd
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
@@ -17,6 +18,9 @@ func (a *app) agentTrustCommands() []*cobra.Command {
 			d, err := shell.Call2(c.Context(), a.App, (*client.Client).TrustAgent, agentID(given[0]), model.TrustRequest{Trusted: trusted})
 			if err != nil {
 				return err
+			}
+			if !trusted && d.Unknown {
+				return access.ErrNoAgent.Because("there is no agent %s, so no trust was withdrawn", d.Agent)
 			}
 			return a.Print(shell.Result{Doc: d, Names: []string{"agent/" + d.Agent}, Draw: func(p *shell.Painter) {
 				p.Prose("agent %s %s", d.Agent, result)
