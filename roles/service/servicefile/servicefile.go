@@ -134,7 +134,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
 		}
 		return nil
-	case "hosts", "secrets", "writable", "domains", "addresses":
+	case "hosts", "secrets", "writable", "domains", "addresses", "origins":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}
