@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,9 +17,7 @@ import (
 )
 
 const (
-	maxLine   = 16 << 10
-	tailLines = 20
-	tailWidth = 1000
+	maxLine = 16 << 10
 	// partialWait is how long a line without a line break is held back.
 	partialWait = 2 * time.Second
 	// A program that buffers its output writes whole blocks of bufferSize, and the rest of a line only with the next block.
@@ -70,28 +67,6 @@ func (l *Log) add(source string, lines []byte, count int) {
 	if dropped := l.Append(lines, count); dropped > 0 {
 		l.Note(source, fmt.Sprintf("%d earlier lines were dropped, because the disk was full", dropped))
 	}
-}
-
-// Tail holds the last lines of one instance.
-type Tail struct {
-	mu   sync.Mutex
-	last []string
-}
-
-func (t *Tail) add(line []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(line) > tailWidth {
-		line = line[:wholeLength(line[:tailWidth])]
-	}
-	t.last = append(t.last[max(0, len(t.last)-tailLines+1):], string(line))
-}
-
-// Lines returns a copy of the lines.
-func (t *Tail) Lines() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Clone(t.last)
 }
 
 // Writer cuts one process's output into lines, so that the lines of two processes do not mix.

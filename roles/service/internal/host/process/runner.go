@@ -94,7 +94,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 
 // RunToEnd runs a command that must end within timeout.
 func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpose, argv []string, timeout time.Duration, last *output.Tail) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it did not end within %s", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, expired(purpose, timeout))
 	defer cancel()
 	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
 	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
@@ -112,6 +112,17 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 		return fmt.Errorf("%s: %w", purpose, err)
 	}
 	return nil
+}
+
+// expired returns the error of a command that has reached its timeout. It names the field that sets the timeout.
+func expired(purpose Purpose, timeout time.Duration) error {
+	switch purpose {
+	case Before, Activate, Deactivate:
+		return fmt.Errorf("it did not end within %s; the limit is timeout in service.yaml", timeout)
+	case Check:
+		return fmt.Errorf("it did not end within %s; the limit is health.timeout", timeout)
+	}
+	return fmt.Errorf("it did not end within %s", timeout)
 }
 
 // Hide masks the secrets of the revisions whose processes have started last, in a text that comes from elsewhere.

@@ -1,0 +1,83 @@
+// This file keeps the lines that explain a failure: those that look like errors, and the last ones.
+
+package output
+
+import (
+	"slices"
+	"strings"
+	"sync"
+)
+
+const (
+	tailLines = 20
+	tailWidth = 1000
+	// excerptLines leaves room for the keeper's advice, because a daemon stores only the last tailLines of a report.
+	excerptLines = tailLines - 2
+	// maxErrors is how many error lines are kept. Half are the first ones. The others are the latest, because a program may
+	// log harmless errors before the fatal one.
+	maxErrors = 6
+)
+
+// Tail holds the last lines of one instance, and the errors that a long stack trace would push out of them.
+type Tail struct {
+	mu        sync.Mutex
+	last      []string
+	errors    []string
+	continued bool // whether the last error introduces the next line, as "rake aborted!" does
+}
+
+func (t *Tail) add(line []byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(line) > tailWidth {
+		line = line[:wholeLength(line[:tailWidth])]
+	}
+	text := string(line)
+	t.last = append(t.last[max(0, len(t.last)-tailLines+1):], text)
+	plain := strings.TrimSpace(withoutColours(text))
+	if plain == "" || !t.continued && !looksLikeError(plain) {
+		return
+	}
+	t.continued = strings.HasSuffix(plain, ":") || strings.HasSuffix(plain, "!")
+	if !slices.Contains(t.errors, text) { // A process that is restarted repeats its error.
+		if t.errors = append(t.errors, text); len(t.errors) > maxErrors {
+			t.errors = slices.Delete(t.errors, maxErrors/2, maxErrors/2+1)
+		}
+	}
+}
+
+// Lines returns a copy of the last lines. Earlier errors take the place of the oldest ones.
+func (t *Tail) Lines() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	errorsBefore := func(count int) (earlier, end []string) {
+		end = t.last[max(0, len(t.last)-count):]
+		return slices.DeleteFunc(slices.Clone(t.errors), func(line string) bool { return slices.Contains(end, line) }), end
+	}
+	if earlier, _ := errorsBefore(excerptLines); len(earlier) == 0 {
+		return slices.Clone(t.last)
+	}
+	earlier, end := errorsBefore(excerptLines - len(t.errors) - 1)
+	return slices.Concat(earlier, []string{"== the lines above are earlier errors; the output ends with:"}, end)
+}
+
+// looksLikeError sees every line of every service, and therefore uses no regular expression.
+func looksLikeError(line string) bool {
+	for _, frame := range []string{"at ", "from ", `File "`, "#", "raise ", "throw ", "== "} {
+		if strings.HasPrefix(line, frame) {
+			return false
+		}
+	}
+	if strings.Contains(line, ":in ") { // Ruby prints the message after the first frame.
+		return strings.Contains(line, "': ")
+	}
+	line = strings.ToLower(line)
+	for _, word := range []string{"error", "exception", "fatal", "panic", "emerg", "aborted", "failed", "caused by", "denied", "refused", "cannot"} {
+		for _, rest, found := strings.Cut(line, word); found; _, rest, found = strings.Cut(rest, word) {
+			if rest == "" || strings.IndexByte(" \t:!)]\"", rest[0]) >= 0 { // This excludes names such as error_log and errors.rb.
+				return true
+			}
+		}
+	}
+	return false
+}
