@@ -210,3 +210,11 @@ func Qualified(image string) string {
 	}
 	return image
 }
+
+// Entrypoint returns an image's ENTRYPOINT. A Dockerfile clears that of its base image with ENTRYPOINT [""].
+func Entrypoint(image v1.ImageConfig) []string {
+	if slices.Equal(image.Entrypoint, []string{""}) {
+		return nil
+	}
+	return image.Entrypoint
+}

@@ -9,8 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -73,34 +75,54 @@ const (
 
 // Listens looks at the sockets of a process's network. Connecting would prove nothing, because the forwarder of a
 // published port accepts before the container does.
-func Listens(pid, port int) Listening {
+func Listens(pid, port int) Listening { return listening(socketTables(pid), port) }
+
+// Listeners returns the TCP addresses on which anything listens in a process's network, in ascending order.
+func Listeners(pid int) []netip.AddrPort {
+	dockerResolver := netip.AddrFrom4([4]byte{127, 0, 0, 11})
+	all := slices.DeleteFunc(listeners(socketTables(pid)), func(a netip.AddrPort) bool { return a.Addr() == dockerResolver })
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return slices.Compact(all)
+}
+
+func socketTables(pid int) string {
 	var tables []byte
 	for _, table := range []string{"tcp", "tcp6"} {
 		text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", table)) // a process that has ended has none
 		tables = append(tables, text...)
 	}
-	return listening(string(tables), port)
+	return string(tables)
 }
 
 func listening(tables string, port int) (found Listening) {
+	for _, address := range listeners(tables) {
+		switch {
+		case int(address.Port()) != port:
+		case address.Addr().IsLoopback():
+			found = OnLoopback
+		default:
+			return Reachable
+		}
+	}
+	return found
+}
+
+func listeners(tables string) (found []netip.AddrPort) {
 	const listenState = "0A"
 	for line := range strings.Lines(tables) {
 		fields := strings.Fields(line)
 		if len(fields) < 4 || fields[3] != listenState {
 			continue
 		}
-		address, onPort := strings.CutSuffix(fields[1], fmt.Sprintf(":%04X", port))
-		ip, err := hex.DecodeString(address)
-		if !onPort || err != nil {
-			continue
-		}
+		hexIP, hexPort, _ := strings.Cut(fields[1], ":")
+		ip, badIP := hex.DecodeString(hexIP)
+		port, badPort := strconv.ParseUint(hexPort, 16, 16)
 		for i := 0; i+4 <= len(ip); i += 4 { // the kernel prints each word in the machine's byte order
 			binary.NativeEndian.PutUint32(ip[i:], binary.BigEndian.Uint32(ip[i:]))
 		}
-		if !net.IP(ip).IsLoopback() {
-			return Reachable
+		if address, ok := netip.AddrFromSlice(ip); ok && badIP == nil && badPort == nil {
+			found = append(found, netip.AddrPortFrom(address.Unmap(), uint16(port)))
 		}
-		found = OnLoopback
 	}
 	return found
 }

@@ -48,6 +48,8 @@ type Contained struct {
 	Replace bool `json:"replace,omitempty"`
 	// Volumes has the paths of the service's volumes, whose owners are checked for the ContainedReport.
 	Volumes []string `json:"volumes,omitempty"`
+	// Health is repeated while the command runs, and its result goes into the ContainedReport. It may be nil.
+	Health *HealthCommand `json:"health,omitempty"`
 }
 
 // contain returns the exit status of the container.
@@ -108,14 +110,26 @@ func contain() (int, error) {
 		everybody = -1
 	}
 	defer reports.end()
-	for status, stopping, poll := -1, false, time.Tick(ReportInterval); ; {
+	health, status := newHealthChecker(c.Health, reports.setHealth), -1
+	reaped := func(child, exitStatus int) {
+		if child == pid {
+			status = exitStatus
+		}
+		health.reaped(child, exitStatus)
+	}
+	for stopping, poll := false, time.Tick(ReportInterval); ; {
 		select {
+		case <-health.due:
+			health.advance()
 		case <-poll:
 			reports.update()
 		case <-orphaned:
 			_ = syscall.Kill(everybody, syscall.SIGKILL)
 			return 128 + int(syscall.SIGKILL), nil
 		case sig := <-signals:
+			if sig == syscall.SIGTERM {
+				health.stop()
+			}
 			to := -pid
 			if sig == syscall.SIGTERM && c.StopSignal != 0 {
 				to, sig = pid, c.StopSignal
@@ -126,7 +140,7 @@ func contain() (int, error) {
 			}
 			_ = syscall.Kill(to, sig.(syscall.Signal))
 		case <-children:
-			if childless := reapContained(pid, &status); status >= 0 && (childless || !stopping) {
+			if childless := reapContained(reaped); status >= 0 && (childless || !stopping) {
 				return status, nil
 			}
 		}
@@ -170,18 +184,18 @@ func startContained(argv []string) (int, error) {
 	return pid, nil
 }
 
-// reapContained collects exited children, notes the status of the command's own process, and reports whether none is left.
-func reapContained(main int, status *int) (childless bool) {
+// reapContained collects exited children, passes each to reaped, and reports whether none is left.
+func reapContained(reaped func(pid, status int)) (childless bool) {
 	for {
 		var ws syscall.WaitStatus
 		switch pid, err := syscall.Wait4(-1, &ws, syscall.WNOHANG, nil); {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil, pid == 0:
 			return err != nil
-		case pid == main && ws.Signaled():
-			*status = 128 + int(ws.Signal())
-		case pid == main:
-			*status = ws.ExitStatus()
+		case ws.Signaled():
+			reaped(pid, 128+int(ws.Signal()))
+		default:
+			reaped(pid, ws.ExitStatus())
 		}
 	}
 }

@@ -38,6 +38,8 @@ type ContainedReport struct {
 	RecentlyKilled bool `json:"recently_killed"`
 	// Unwritable is the first volume that is owned by a user other than the command's, or nil.
 	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
+	// Health is the result of Contained.Health.
+	Health HealthReport `json:"health,omitzero"`
 }
 
 // UnwritableVolume is a volume that a container's user cannot write to. The ids are those inside the container.
@@ -89,6 +91,11 @@ func (r *reporter) update() bool {
 		r.write()
 	}
 	return known
+}
+
+func (r *reporter) setHealth(h HealthReport) {
+	r.report.Health = h
+	r.write()
 }
 
 func (r *reporter) end() {

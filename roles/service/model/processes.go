@@ -192,7 +192,7 @@ func (s Service) checkProcess(name string, p Process) error {
 	if err := checkCount(name, p.Copies()); err != nil {
 		return fmt.Errorf("count: %w", err)
 	}
-	if err := p.Health.check(); err != nil {
+	if err := s.checkHealth(p.Health); err != nil {
 		return err
 	}
 	if err := checkHosts(p.Hosts); err != nil {

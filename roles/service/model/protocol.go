@@ -38,6 +38,8 @@ func (s Service) checkProtocol() error {
 		return errors.New("protocol: it is what the service's process speaks, and there is none; add run or image")
 	case protocol == ProtocolTCP && health.HTTP != "":
 		return errors.New("protocol: a tcp service is healthy when it listens on its port; remove health.http")
+	case protocol == ProtocolTCP && health.ChecksFrontPage():
+		return errors.New("protocol: a tcp service has no pages; remove health.front_page")
 	case protocol == ProtocolTCP && len(s.Static) > 0:
 		return errors.New("protocol: the proxy serves no files at the port of a tcp service; remove static")
 	}

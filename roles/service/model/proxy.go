@@ -26,6 +26,9 @@ type Proxy struct {
 	RequestLog *bool `json:"request_log,omitempty"` // defaults to true
 	// Compress makes the proxy compress text with gzip or zstd for the clients that accept it.
 	Compress bool `json:"compress,omitempty"`
+	// CacheControl is the Cache-Control header of static files. If it is set, HTML pages get no-cache instead, because they
+	// name the files of the current version.
+	CacheControl string `json:"cache_control,omitempty"`
 }
 
 // LogsRequests returns RequestLog or its default.
@@ -40,6 +43,10 @@ func (s Service) checkProxy() error {
 	case p.ErrorPage != "" && (path.Clean(p.ErrorPage) != p.ErrorPage || !slices.ContainsFunc(s.Mounts(), holdsPage)):
 		return fmt.Errorf("proxy.error_page: %.80q is not a path that static serves; write it like /assets/502.html, with static: {/assets/: public/assets}",
 			p.ErrorPage)
+	case p.CacheControl != "" && len(s.Static) == 0:
+		return fmt.Errorf("proxy.cache_control: it applies to static files, and the service has none; add a folder like static: dist")
+	case len(p.CacheControl) > 256 || strings.ContainsFunc(p.CacheControl, func(r rune) bool { return r < ' ' || r > '~' || r == ':' }):
+		return fmt.Errorf("proxy.cache_control: %.80q is not a value of that header; write it like \"max-age=31536000, immutable\"", p.CacheControl)
 	case p.SinglePage && len(s.Static) == 0:
 		return fmt.Errorf("proxy.single_page: it needs a folder with an index.html; add one like static: dist")
 	}

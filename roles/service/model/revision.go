@@ -104,7 +104,16 @@ type Health struct {
 	// Interval is the time between probes once the process is steady. It defaults to 2 s, or to 10 s for the command
 	// `check`.
 	Interval Duration `json:"interval,omitempty"`
+
+	// Command runs in the process's container, like an image's HEALTHCHECK, and must exit with 0. Its Timeout and Interval
+	// default to 30 s. It is a pointer so that Health stays comparable.
+	Command *[]string `json:"command,omitempty"`
+	// FrontPage requires a process that gets requests to answer GET / with a status below 500. HTTP takes precedence.
+	FrontPage *bool `json:"front_page,omitempty"`
 }
+
+// ChecksFrontPage returns FrontPage or its default.
+func (h Health) ChecksFrontPage() bool { return h.FrontPage != nil && *h.FrontPage }
 
 // File is one file of a release.
 type File struct {

@@ -124,7 +124,7 @@ func (s Service) ValidateAlone() error {
 			return fmt.Errorf("secrets[%d]: give only a name, such as DATABASE_URL; set the value with forgeyard secret set", i)
 		}
 	}
-	if err := s.Health.check(); err != nil {
+	if err := s.checkHealth(s.Health); err != nil {
 		return err
 	}
 	if err := s.checkProcesses(); err != nil {
@@ -171,11 +171,26 @@ func (s Service) ValidateAlone() error {
 
 var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
 
+// checkHealth checks the health settings of one of the service's processes.
+func (s Service) checkHealth(h Health) error {
+	switch err := h.check(); {
+	case err != nil || h.Command == nil:
+		return err
+	case s.Image == "":
+		return errors.New("health.command: it runs in the service's container, and the service has no image; use health.http")
+	case s.Init != nil && !*s.Init:
+		return errors.New("health.command: it is run by the init process, which init: false leaves out; use health.http or health.front_page")
+	case len(*h.Command) == 0:
+		return errors.New("health.command: it is empty; write it like [/app, health]")
+	}
+	return checkArguments("health.command", *h.Command)
+}
+
 func (h Health) check() error {
 	switch _, badPath := url.ParseRequestURI(h.HTTP); {
 	case h.HTTP != "" && (badPath != nil || !strings.HasPrefix(h.HTTP, "/")):
 		return fmt.Errorf("health.http: %.80q is no path; write it like /up, and a host name as health.host", h.HTTP)
-	case h.Host != "" && h.HTTP == "":
+	case h.Host != "" && h.HTTP == "" && !h.ChecksFrontPage():
 		return errors.New("health.host: it is the Host header of a request; add the path as health.http")
 	case h.Host != "" && !hostHeader.MatchString(h.Host):
 		return fmt.Errorf("health.host: %.80q is no host name; write it like shop.example.org", h.Host)

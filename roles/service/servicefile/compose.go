@@ -25,7 +25,7 @@ func composeAdvice(field string) string {
 	case "environment", "env_file":
 		return "variables belong in the env of the environment, and the names of secret ones in secrets"
 	case "healthcheck":
-		return "write a path as health, like health: /up"
+		return "write a path as health, like health: /up, or a command as health.command"
 	case "mem_limit", "cpus":
 		return "write it like limits: {memory: 512MiB, cpus: 0.5}"
 	case "stop_grace_period":

@@ -113,7 +113,7 @@ func loosenService(name string, v *ron.Value) error {
 			}
 		}
 		return nil
-	case "run", "before", "activate", "deactivate", "check":
+	case "run", "before", "activate", "deactivate", "check", "command":
 		if text && strings.TrimSpace(v.Text) != "" {
 			v.Kind, v.Items = ron.List, []ron.Value{word("/bin/sh"), word("-ec"), *v}
 		}
@@ -150,7 +150,7 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // health: /up
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "request_log", "compress", "init", "home", "stop":
+	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {

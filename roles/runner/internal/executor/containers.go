@@ -157,7 +157,7 @@ func (c *Containers) addLauncher(ctx context.Context, t Task, spec *container.Sp
 		if err != nil {
 			return err
 		}
-		argv = slices.Concat(image.Entrypoint, spec.Args)
+		argv = slices.Concat(container.Entrypoint(image), spec.Args)
 		if len(spec.Args) == 0 {
 			argv = append(argv, image.Cmd...)
 		}

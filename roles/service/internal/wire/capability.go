@@ -53,7 +53,9 @@ const (
 	CanCompress Capability = "compression"
 	CanRules    Capability = "access-rules" // it obeys Order.Rules
 
-	CanPreflight Capability = "access-origins" // it obeys Access.Origins
+	CanPreflight    Capability = "access-origins" // it obeys Access.Origins
+	CanImageHealth  Capability = "image-health"   // health.command and health.front_page
+	CanCacheControl Capability = "cache-control"
 )
 
 // feature4 lists what the keepers of feature version 4 can do.
@@ -74,7 +76,7 @@ var feature7 = []Capability{CanVerifyBackups}
 var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 
 // feature10 lists what the keepers of feature version 10 can do besides.
-var feature10 = []Capability{CanPreflight}
+var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {
@@ -125,12 +127,22 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanImageStatic, slices.ContainsFunc(s.Mounts(), func(m model.Mount) bool { return m.InImage != "" }))
 	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
 	need(CanCompress, s.Proxy.Compress)
+	need(CanCacheControl, s.Proxy.CacheControl != "")
+	need(CanImageHealth, usesImageHealth(s))
 	need(CanArgs, s.HasArgs())
 	need(CanContainerSettings, s.HasContainerSettings())
 	need(CanBackups, !s.Backup.IsZero())
 	need(CanAddresses, len(r.Uses) > 0 || model.ListensPrivately(r.Listen))
 	need(CanOwnCopy, slices.ContainsFunc(slices.Collect(maps.Values(r.Addresses)), IsOwnCopy))
 	return needs
+}
+
+func usesImageHealth(s model.Service) bool {
+	all := []model.Health{s.Health}
+	for _, p := range s.Processes {
+		all = append(all, p.Health)
+	}
+	return slices.ContainsFunc(all, func(h model.Health) bool { return h.Command != nil || h.FrontPage != nil })
 }
 
 // Missing returns the needs that are not among a host's capabilities.

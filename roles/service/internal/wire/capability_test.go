@@ -34,6 +34,8 @@ var fieldsOf = map[Capability]string{
 	CanLimits:            "limits.memory limits.cpus processes.limits.memory processes.limits.cpus",
 	CanProtocols:         "protocol processes.protocol",
 	CanProxySettings:     "proxy.timeout proxy.keep_alive proxy.error_page proxy.single_page proxy.request_log",
+	CanCacheControl:      "proxy.cache_control",
+	CanImageHealth:       "health.command health.front_page processes.health.command processes.health.front_page",
 	CanCompress:          "proxy.compress",
 	CanContainerSettings: "shm_size hostname init",
 	CanBackups:           "backup.dump backup.load backup.volumes backup.stop",

@@ -8,9 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -108,7 +111,47 @@ func (c *containers) checkListens(ctx context.Context, s *supervised) (pid int, 
 	}
 	pid = int(s.insidePID.Load())
 	if container.Listens(pid, s.insidePort) != container.Reachable {
-		return 0, fmt.Errorf("nothing in the container listens on 0.0.0.0:%d; name the process's port in service.yaml as `port`", s.insidePort)
+		return 0, fmt.Errorf("nothing in the container listens on 0.0.0.0:%d; %s", s.insidePort, adviseOnListeners(container.Listeners(pid), s.insidePort))
 	}
 	return pid, nil
+}
+
+// adviseOnListeners says where a container listens instead of its service's port, and what to change.
+func adviseOnListeners(found []netip.AddrPort, port int) string {
+	if len(found) == 0 {
+		return "it has opened no TCP port"
+	}
+	advice := "name the process's port in service.yaml as `port`, or without that file with ship --port"
+	var addresses []string
+	for _, address := range found {
+		if addresses = append(addresses, address.String()); int(address.Port()) == port {
+			advice = "make the process listen on 0.0.0.0, because nothing reaches a container's loopback"
+		}
+	}
+	return fmt.Sprintf("it listens on %.200s; %s", strings.Join(addresses, ", "), advice)
+}
+
+// CheckListens implements probe.Containers.
+func (m *Machine) CheckListens(ctx context.Context, address string) (err error) {
+	if s := m.running.containerAt(address); s != nil {
+		_, err = m.containers.checkListens(ctx, s)
+	}
+	return err
+}
+
+// CheckHealthCommand implements probe.Containers.
+func (m *Machine) CheckHealthCommand(address string) error {
+	var report supervisor.HealthReport
+	if s := m.running.containerAt(address); s != nil {
+		report = supervisor.ReadContainedReport(m.containers.folder(s.Container, reportFile)).Health
+	}
+	switch {
+	case report.Healthy:
+		return nil
+	case report.TimedOut:
+		return errors.New("health.command did not end within health.timeout")
+	case report.Status != 0:
+		return fmt.Errorf("health.command: exit status %d", report.Status)
+	}
+	return errors.New("health.command has not ended yet")
 }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
@@ -39,7 +40,7 @@ func addUser(spec *container.Spec, user account, rootless bool) {
 func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (supervisor.Contained, error) {
 	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.Service.Signal == model.SignalMain}
 	if len(c.Argv) == 0 {
-		inside.Argv = slices.Concat(image.Entrypoint, c.Args)
+		inside.Argv = slices.Concat(container.Entrypoint(image), c.Args)
 		if len(c.Args) == 0 {
 			inside.Argv = append(inside.Argv, image.Cmd...)
 		}
@@ -48,6 +49,12 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 	inside.Replace = c.Purpose == process.Run && c.Service.Init != nil && !*c.Service.Init
 	if len(inside.Argv) == 0 {
 		return inside, errors.New("the image has neither ENTRYPOINT nor CMD; add run to service.yaml")
+	}
+	if h := c.Service.Health; c.Purpose == process.Run && h.Command != nil {
+		const byDefault = 30 * time.Second // Docker has the same defaults.
+		inside.Health = &supervisor.HealthCommand{
+			Argv: *h.Command, Interval: cmp.Or(time.Duration(h.Interval), byDefault), Timeout: cmp.Or(time.Duration(h.Timeout), byDefault),
+		}
 	}
 	env := maps.Clone(c.Env)
 	env["FORGEYARD_DATA"] = insideData

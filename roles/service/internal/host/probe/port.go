@@ -29,6 +29,29 @@ type Network interface {
 	CheckRoute(ctx context.Context, address string) error
 }
 
+// Containers looks into the container whose private port is at an address. A Network that runs containers implements it too.
+type Containers interface {
+	// CheckListens fails if nothing listens on the service's port. The error names the addresses that are open instead.
+	CheckListens(ctx context.Context, address string) error
+	// CheckHealthCommand returns the current result of health.command.
+	CheckHealthCommand(address string) error
+}
+
+// Worker returns the probe of a process that has no port.
+func Worker(n Network, t Target) Probe {
+	if t.Health.Command == nil {
+		return Probe{}
+	}
+	return Command(t.Health, func(context.Context) error { return t.checkHealthCommand(n) })
+}
+
+func (t Target) checkHealthCommand(n Network) error {
+	if containers, ok := n.(Containers); ok && t.Health.Command != nil {
+		return containers.CheckHealthCommand(t.Address)
+	}
+	return nil
+}
+
 // Target is a process that listens on a port.
 type Target struct {
 	Address     string
@@ -58,7 +81,7 @@ var errNoAnswer = errors.New("no answer within health.timeout")
 // Port returns a probe that asks for health.http, or else connects to the port.
 func Port(n Network, t Target, o Observer) Probe {
 	port := &portProbe{
-		network: n, limit: cmp.Or(time.Duration(t.Health.Timeout), probeTimeout),
+		network: n, began: time.Now(), limit: cmp.Or(time.Duration(t.Health.Timeout), probeTimeout),
 		httpProbe: httpProbe{Target: t, transport: n.Transport(t.Protocol), observer: o},
 	}
 	p := Probe{
@@ -75,6 +98,7 @@ func Port(n Network, t Target, o Observer) Probe {
 type portProbe struct {
 	httpProbe
 	network Network
+	began   time.Time
 	limit   time.Duration
 	steady  bool // steady is set once watch has been called.
 	closes  bool // closes is set once the process has answered a Ping. Some servers never do, and are only connected to.
@@ -90,20 +114,29 @@ func (p *portProbe) probe(outer context.Context) error {
 	defer cancel()
 	var err error
 	switch {
-	case p.Health.HTTP != "":
+	case p.Health.HTTP != "" || p.Health.ChecksFrontPage():
 		err = p.run(ctx)
 	case p.InContainer && p.Protocol != model.ProtocolTCP: // the runtime accepts connections before the process listens
 		_, _, err = p.get(ctx, false)
 	default:
 		err = p.connect(ctx)
 	}
-	if err == nil || outer.Err() != nil {
+	if err == nil {
+		return p.checkHealthCommand(p.network)
+	}
+	if outer.Err() != nil {
 		return err
 	}
 	timedOut, unanswered := ctx.Err() != nil, errors.As(err, new(noAnswer))
 	if p.InContainer && (timedOut || unanswered && p.steady) {
 		if noRoute := p.network.CheckRoute(outer, p.Address); noRoute != nil {
 			return noRoute
+		}
+	}
+	// Looking inside needs a call of the runtime, which would slow down a quick start.
+	if containers, ok := p.network.(Containers); ok && unanswered && !timedOut && time.Since(p.began) > time.Second {
+		if notListening := containers.CheckListens(outer, p.Address); notListening != nil {
+			return notListening
 		}
 	}
 	switch {
@@ -144,7 +177,7 @@ type httpProbe struct {
 }
 
 func (p *httpProbe) run(ctx context.Context) error {
-	path := p.Health.HTTP
+	path := cmp.Or(p.Health.HTTP, "/")
 	status, to, err := p.get(ctx, false)
 	if err == nil && strings.HasPrefix(to, "https://") { // the framework sends plain HTTP away before the path is reached
 		status, to, err = p.get(ctx, true)
@@ -154,6 +187,7 @@ func (p *httpProbe) run(ctx context.Context) error {
 		return fmt.Errorf("GET %s: %v; a gRPC server may refuse every GET, so remove health.http", path, err)
 	case err != nil:
 		return fmt.Errorf("GET %s: %w", path, err)
+	case p.Health.HTTP == "" && status < http.StatusInternalServerError: // A front page may be missing or private.
 	case status == http.StatusBadRequest && p.Health.Host == "":
 		return fmt.Errorf("GET %s answered %d; if the service answers only to its own name, set health.host", path, status)
 	case status < 200 || status >= 400:

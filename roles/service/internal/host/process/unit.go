@@ -306,7 +306,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if u.cfg.Inherited.takeHealthy(u.Key()) { // a busy process may be slow to answer a probe
 			u.assumeSteady(backend)
 		}
-		var check probe.Probe
+		check := probe.Worker(r.Machine, target)
 		if listens {
 			check = probe.Port(r.Machine, target, observer{u, backend})
 		}

@@ -207,6 +207,13 @@ func TestSinglePageApplication(t *testing.T) {
 	}
 }
 
+func TestCacheControlSparesPagesAndMissingFiles(t *testing.T) {
+	_, r := shopBehind(t, "", func(e *routes.Entry) { e.Settings.SinglePage, e.Settings.CacheControl = true, "max-age=60" })
+	for path, want := range map[string]string{"/assets/new.js": "max-age=60", "/docs/": "no-cache", "/orders/7": "no-cache", "/assets/gone.js": ""} {
+		require.Equal(t, want, visitWith(r, http.MethodGet, path, http.Header{"Accept": {"text/html"}}).Header().Get("Cache-Control"), path)
+	}
+}
+
 func TestOtherDomainsRedirect(t *testing.T) {
 	for _, c := range []struct{ to, method, url, want string }{
 		{"shop.test", "GET", "http://www.shop.test:8080/a%2Fb?from=mail", "301 http://shop.test:8080/a%2Fb?from=mail"},

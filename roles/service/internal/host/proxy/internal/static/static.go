@@ -85,6 +85,7 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 		for _, revision := range m.Revisions {
 			if f, info, err := files.open(m, revision, name); err == nil {
 				defer f.Close()
+				setCacheControl(w.Header(), route.Settings.CacheControl, name)
 				send(m, w, req, revision, f, info)
 				return true
 			}
@@ -99,6 +100,7 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 			if f, info, err := files.open(m, m.Revisions[0], "index.html"); err == nil {
 				defer f.Close()
 				w.Header().Set("Vary", "Accept")
+				setCacheControl(w.Header(), route.Settings.CacheControl, info.Name())
 				send(m, w, req, m.Revisions[0], f, info)
 				return true
 			}
@@ -110,6 +112,17 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 // asksForPage reports whether a browser navigates to a route of an application, and does not ask for a file that is missing.
 func asksForPage(req *http.Request) bool {
 	return strings.Contains(req.Header.Get("Accept"), "text/html") && mime.TypeByExtension(path.Ext(req.URL.Path)) == ""
+}
+
+// setCacheControl applies proxy.cache_control to a file. A cached page would hide the next deployment, so browsers must revalidate it.
+func setCacheControl(h http.Header, value, name string) {
+	if value == "" {
+		return
+	}
+	if strings.HasPrefix(mime.TypeByExtension(path.Ext(name)), "text/html") && !strings.Contains(value, "no-store") {
+		value = "no-cache"
+	}
+	h.Set("Cache-Control", value)
 }
 
 // send gives no Last-Modified: a file's time differs between hosts, and goes backwards in a rollback.

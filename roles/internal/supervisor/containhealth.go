@@ -1,0 +1,132 @@
+// This file runs a service's health command in the first process of its container. Unlike the runtime's exec, that process has
+// the service's variables and secrets.
+
+package supervisor
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// HealthCommand is a command that checks the health of a container.
+type HealthCommand struct {
+	Argv     []string      `json:"argv"`
+	Interval time.Duration `json:"interval"`
+	Timeout  time.Duration `json:"timeout"`
+}
+
+// HealthReport summarizes the runs of a HealthCommand. The zero value means that none has ended yet.
+type HealthReport struct {
+	Healthy  bool `json:"healthy"`
+	Status   int  `json:"status"` // the exit status of the last run
+	TimedOut bool `json:"timed_out"`
+}
+
+const (
+	// healthRetries is how many runs in a row must fail before a healthy container counts as unhealthy.
+	healthRetries = 3
+	// healthStartInterval is the longest pause between runs while the container is not healthy.
+	healthStartInterval = time.Second
+	maxHealthOutput     = 16 << 10
+)
+
+// healthChecker repeats a HealthCommand. It is driven by the first process's loop, because that loop reaps every child.
+type healthChecker struct {
+	command *HealthCommand
+	publish func(HealthReport)
+	due     <-chan time.Time // fires when advance must be called; nil if there is nothing to do
+
+	pid      int // of the current run, or 0
+	output   chan string
+	timedOut bool
+	failures int
+	report   HealthReport
+}
+
+// newHealthChecker returns a checker that is never due if command is nil.
+func newHealthChecker(command *HealthCommand, publish func(HealthReport)) *healthChecker {
+	h := &healthChecker{command: command, publish: publish}
+	if command != nil {
+		h.due = time.After(healthStartInterval / 4)
+	}
+	return h
+}
+
+// stop starts no further run, and ignores the result of the current one.
+func (h *healthChecker) stop() { h.due, h.pid = nil, 0 }
+
+// advance starts a run, or kills the one that has reached its timeout.
+func (h *healthChecker) advance() {
+	if h.timedOut = h.pid != 0; h.timedOut {
+		_ = syscall.Kill(-h.pid, syscall.SIGKILL) // It may have just ended.
+		return
+	}
+	h.due = time.After(h.command.Timeout)
+	if err := h.start(); err != nil {
+		h.record(*cmp.Or(startStatus(err), new(1)), err.Error())
+	}
+}
+
+func (h *healthChecker) start() error {
+	path, err := findProgram(h.command.Argv)
+	if err != nil {
+		return err
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	output := make(chan string, 1)
+	go func() { // It ends when the run's processes have closed the pipe.
+		defer r.Close()
+		text, _ := io.ReadAll(io.LimitReader(r, maxHealthOutput))
+		if more, _ := io.Copy(io.Discard, r); more > 0 { // A secret that is cut in two would not be masked.
+			text = []byte("(its output is too long to show)")
+		}
+		output <- string(text)
+	}()
+	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, w.Fd(), w.Fd()}, Sys: &syscall.SysProcAttr{Setpgid: true}}
+	h.output = output
+	h.pid, err = syscall.ForkExec(path, h.command.Argv, attr)
+	return err
+}
+
+// reaped is told about every child that has ended.
+func (h *healthChecker) reaped(pid, status int) {
+	if pid != h.pid {
+		return
+	}
+	_ = syscall.Kill(-pid, syscall.SIGKILL) // Usually the run has left no process behind.
+	select {
+	case text := <-h.output:
+		h.record(status, text)
+	case <-time.After(time.Second): // A process outside of the group holds the pipe.
+		h.record(status, "")
+	}
+}
+
+// record schedules the next run. It logs the output of a failure when the failure is new, and then ever more rarely.
+func (h *healthChecker) record(status int, output string) {
+	if h.failures++; status == 0 {
+		h.failures = 0
+	}
+	next := HealthReport{Healthy: status == 0 || h.report.Healthy && h.failures < healthRetries, Status: status, TimedOut: h.timedOut}
+	powerOfTwo := h.failures&(h.failures-1) == 0
+	if status != 0 && output != "" && (next != h.report || powerOfTwo) {
+		fmt.Fprintln(os.Stderr, "== health.command:", strings.TrimSuffix(output, "\n"))
+	}
+	if next != h.report {
+		h.publish(next)
+	}
+	pause := h.command.Interval
+	if !next.Healthy {
+		pause = min(pause, healthStartInterval)
+	}
+	h.pid, h.report, h.due = 0, next, time.After(pause)
+}
