@@ -25,7 +25,7 @@ WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BI
 BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs packagetools
+.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -75,8 +75,8 @@ programs: git tutorial
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda actionlint actionlint
 
-packagetools:
-	@.ci/ensure-program lintian lintian + rpm rpm
+nightlytools:
+	@.ci/ensure-program lintian lintian + rpm rpm + ruby ruby + python3 python3 + node nodejs + javac default-jdk-headless + php php-cli
 
 test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
@@ -90,7 +90,7 @@ race: build postgres git ## the tests that run in one process, except the costly
 racebuild:
 	@GOGC=400 go list -race -export -test -deps $$(.ci/packages race) >/dev/null
 
-e2e: build postgres programs packagetools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
+e2e: build postgres programs nightlytools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
 	$(NO_INLINING) PACKAGES_AT_ONCE=$(PACKAGES_AT_ONCE) $(WITHPG) .ci/e2e $(TESTFLAGS)
 
 core: build postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
@@ -101,7 +101,7 @@ costly: testbuild postgres git ## the tests in one process that test and race le
 
 area: ## all tests of an area, such as AREA=services or AREA="recovery cli", including the nightly ones; installs what e2e does
 	@.ci/packages area $(AREA) >/dev/null
-	@$(MAKE) --no-print-directory build postgres programs packagetools
+	@$(MAKE) --no-print-directory build postgres programs nightlytools
 	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" -tags e2e -p 2 $(TESTFLAGS)
 
 # Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.

@@ -10,7 +10,8 @@ import (
 )
 
 // ExpandImage reads what podman save or docker save writes, and returns the files of the OCI layout that a daemon would
-// make of it. put stores the bytes of one file, and returns their digest and size.
+// make of it. put stores the bytes of one file, and returns their digest and size. If those bytes can be read again from the
+// archive, put's reader has the method ArchiveOffset() int64.
 func ExpandImage(archive io.Reader, put func(io.Reader) (model.File, error)) ([]model.File, error) {
 	return imagefile.Expand(archive, put)
 }

@@ -26,10 +26,15 @@ type ImageReceiver interface {
 
 // ReceiveImage serves a registry while push runs, and returns the manifest or index that was pushed. push gets the name
 // to push to, and a folder with Docker's config.json, which has the credential. The sizes in the manifest are not checked, so
-// the caller must write a manifest of its own.
+// the caller must write a manifest of its own. The blobs are kept in the temporary directory, unless the receiver names another
+// with a method ScratchDir() string.
 func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
 	const repository, tag = "forgeyard/ship", "latest" // Docker remembers by the address and the repository which layers it has pushed
-	dir, err := os.MkdirTemp("", "forgeyard-push")
+	parent := ""
+	if chooser, ok := to.(interface{ ScratchDir() string }); ok {
+		parent = chooser.ScratchDir()
+	}
+	dir, err := os.MkdirTemp(parent, "forgeyard-push")
 	if err != nil {
 		return image, err
 	}

@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Commit is the source of a release, as its creator has stated it.
@@ -68,6 +69,22 @@ type ShipmentPlan struct {
 
 	// Images are those of the environment's stored rollouts. The one that first went live most recently comes first.
 	Images []DeployedImage `json:"images,omitempty"`
+
+	// ImageHealth says that every daemon accepts health.command and health.front_page.
+	ImageHealth bool `json:"image_health,omitempty"`
+	// Live is nil if the environment has never served, or if the caller lacks env.read.
+	Live *LiveService `json:"live,omitempty"`
+}
+
+// LiveService describes the service that is live in an environment, or was until a stop.
+type LiveService struct {
+	Rollout string         `json:"rollout"`
+	Version string         `json:"version"`
+	Image   string         `json:"image,omitempty"`  // a folder of the release, or a name in a registry
+	Pulled  bool           `json:"pulled,omitempty"` // whether Image is a name in a registry
+	Port    int            `json:"port,omitempty"`
+	Health  service.Health `json:"health,omitzero"`
+	File    []byte         `json:"file,omitempty"` // the content of the service's file, if the request has asked for it
 }
 
 // DeployedImage is an image that has been live in an environment.

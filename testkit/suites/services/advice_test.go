@@ -73,6 +73,7 @@ func TestRecipeAndItsAdviceBringNoOldImageBack(t *testing.T) {
 		admin.follows(refusal, "to apply only the settings")
 		w.serve(second, w.Hosts...)
 		require.Contains(t, w.Hosts[0].Variables(production, "B"), "from-advice")
+		admin.follows(refusal, "to ship service.yaml with the live image")
 		admin.follows(refusal, "to go back")
 		w.serve(first, w.Hosts...)
 	})
@@ -131,7 +132,7 @@ func TestAdviceOfAFailedShipWorks(t *testing.T) {
 		w.serve("2", w.Hosts...)
 
 		t.Log("a version fails")
-		require.Contains(t, ci.follows(ci.exits(1, "", w.shipping("run: [serve, exit-at-start]"+probed)...), "now:"), "reverted")
+		require.Contains(t, ci.follows(ci.exits(1, "", w.shipping("run: [serve, exit-at-start]"+probed)...), "now:"), "exit-at-start")
 		require.Contains(t, ci.follows(ci.exits(1, "", w.shipping(diesLate)...), "now:"), "die-after=4s: started")
 
 		t.Log("an old name in a registry is refused, also after a stop")

@@ -28,9 +28,9 @@ func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
 		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.environments`))
 
 		first := blog(good, "--domain", "Blog.localhost.")
-		require.Contains(t, admin.exits(0, "answers at https://blog.localhost", first...), "created blog/production")
+		require.Contains(t, admin.exits(0, "is live at https://blog.localhost", first...), "created blog/production")
 		admin.exits(0, "3/3", "env", "list")
-		require.NotContains(t, admin.exits(0, "answers at https://blog.localhost", first...), "created")
+		require.NotContains(t, admin.exits(0, "is live at https://blog.localhost", first...), "created")
 		admin.exits(5, "--domain changes no environment", blog(good, "--domain", "other.localhost")...)
 		require.Equal(t, 1, w.rolloutCount())
 

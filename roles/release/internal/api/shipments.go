@@ -32,6 +32,7 @@ func (a api) shipmentRoutes() []access.Route {
 			Parameters: []access.Parameter{
 				access.Query[string]("channel", "The channel to which the client will promote, without its project."),
 				access.Query[string]("commit", "The full hash of the commit that the client will ship."),
+				access.Query[bool]("file", "Include the live release's service.yaml. This needs env.read and release.create."),
 			},
 		},
 	}, {
@@ -144,6 +145,10 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 	plan.Files, plan.Layers = slices.Collect(maps.Keys(recent.holders)), recent.layers
 	if err == nil {
 		err = a.DB.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &plan.Images, imagesSQL, environment) })
+	}
+	plan.ImageHealth = view.Feature >= fsm.Feature10
+	if err == nil && access.CallerOf(ctx).MayOn(access.EnvRead, environment) {
+		plan.Live, err = a.liveService(ctx, project, environment, r.URL.Query().Get("file") == "true")
 	}
 	if err != nil || commit == "" {
 		return http.StatusOK, plan, err

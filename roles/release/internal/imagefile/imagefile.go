@@ -72,14 +72,16 @@ func Expand(archive io.Reader, put Put) ([]model.File, error) {
 
 // read stores every file, because the manifest that names them usually comes last.
 func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte, err error) {
-	plain, err := decompress(bufio.NewReader(archive))
+	buffered := bufio.NewReader(archive)
+	uncompressed := compressionOf(buffered) == ""
+	plain, err := decompress(buffered)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrNoImage, err)
 	}
 	defer plain.Close()
-	remembered := 0
+	remembered, position := 0, &countingReader{Reader: plain}
 	entries = map[string]entry{}
-	for r, count := tar.NewReader(plain), 0; err == nil; count++ {
+	for r, count := tar.NewReader(position), 0; err == nil; count++ {
 		var h *tar.Header
 		if h, err = r.Next(); errors.Is(err, io.EOF) {
 			return entries, manifest, nil
@@ -97,12 +99,16 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 		case name == "manifest.json":
 			manifest, err = io.ReadAll(io.LimitReader(r, maxManifest))
 		default:
+			offset := position.count
 			body := bufio.NewReader(r)
 			e := entry{compression: compressionOf(body)}
 			var content io.Reader = body
 			var document bytes.Buffer
 			if first, _ := body.Peek(1); string(first) == "{" && h.Size <= maxDocument && remembered < maxRemembered {
 				content = io.TeeReader(body, &document)
+			}
+			if uncompressed && !isSparse(h) {
+				content = locatedReader{content, offset}
 			}
 			if e.File, err = put(content); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil, nil, err
@@ -113,6 +119,30 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 	}
 	return nil, nil, fmt.Errorf("%w: %w", ErrNoImage, err)
 }
+
+func isSparse(h *tar.Header) bool {
+	return h.PAXRecords["GNU.sparse.major"] != "" || h.PAXRecords["GNU.sparse.map"] != ""
+}
+
+type countingReader struct {
+	io.Reader
+	count int64
+}
+
+func (r *countingReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	r.count += int64(n)
+	return n, err
+}
+
+// locatedReader reads a file whose bytes are stored unchanged in the archive.
+type locatedReader struct {
+	io.Reader
+	offset int64
+}
+
+// ArchiveOffset returns the position of the file's first byte in the archive.
+func (r locatedReader) ArchiveOffset() int64 { return r.offset }
 
 // fromDocker returns the image that manifest.json names.
 func fromDocker(entries map[string]entry, manifest []byte) (p Platform, err error) {

@@ -34,6 +34,9 @@ type Platform struct {
 	configFile model.File
 }
 
+// ConfigFile returns the blob of the image's configuration.
+func (p Platform) ConfigFile() model.File { return p.configFile }
+
 func (p Platform) name() string {
 	return path.Join(p.config.OS, p.config.Architecture, p.config.Variant)
 }

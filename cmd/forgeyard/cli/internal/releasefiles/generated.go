@@ -1,11 +1,14 @@
-// This file generates the service's file for an image that is shipped without one.
+// This file adds the port and the health check to a service's file, from the live release or from the image.
 
 package releasefiles
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -20,33 +23,147 @@ func HasGeneratedService(r model.Release) bool {
 	return slices.ContainsFunc(r.Files, func(f model.File) bool { return f.Name == generatedMarker })
 }
 
-// completeGenerated adds the port to the generated file, once the image has been read.
-func (s *Shipment) completeGenerated(text []byte, from Sources) (err error) {
-	if s.Port = from.Port; s.Port == 0 {
-		if s.Pulled != "" {
-			return shell.Usagef("add --port NUMBER, the port on which the application listens for HTTP",
-				"there is no %s, and ship does not read the ports of a registry's image", service.DefaultServiceFile)
-		}
-		if s.Port, err = onlyPort(from.Image, s.exposed); err != nil {
-			return err
-		}
-	}
-	s.remove(service.DefaultServiceFile)
+func (s *Shipment) markGenerated() {
 	s.remove(generatedMarker)
-	s.Files = append(s.Files, inMemory(service.DefaultServiceFile, fmt.Appendf(text, "port: %d\n", s.Port)),
-		inMemory(generatedMarker, []byte("forgeyard ship has generated the service.yaml of this release.\n")))
+	s.Files = append(s.Files, inMemory(generatedMarker, []byte("forgeyard ship has generated the service.yaml of this release.\n")))
 	s.sort()
-	return nil
 }
 
-func onlyPort(image string, exposed []int) (int, error) {
-	switch len(exposed) {
-	case 0:
-		return 0, shell.Usagef("add --port NUMBER, the port on which the application listens for HTTP, or add EXPOSE to the Dockerfile",
-			"%s exposes no TCP port, and there is no %s; nothing was deployed", image, service.DefaultServiceFile)
-	case 1:
-		return exposed[0], nil
+func (s *Shipment) note(format string, args ...any) {
+	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
+}
+
+// complete returns the service's file with the fields that it omits, once the image has been read.
+func (s *Shipment) complete(text []byte, described service.Service, from Sources, settings service.Settings) (_ []byte, err error) {
+	web, place := service.Process{Port: described.Port, Health: described.Health}, []string(nil)
+	if len(described.Processes) > 0 {
+		if !described.HasWeb() {
+			return text, nil
+		}
+		web, place = described.Processes[service.Web], []string{"processes", service.Web}
 	}
-	return 0, shell.Usagef(fmt.Sprintf("name the one that speaks plain HTTP, for example with --port %d", exposed[0]),
-		"%s exposes several ports (%.200s); nothing was deployed", image, strings.ReplaceAll(strings.Trim(fmt.Sprint(exposed), "[]"), " ", ", "))
+	web.Protocol = cmp.Or(web.Protocol, described.Protocol)
+	live := cmp.Or(s.To.Plan.Live, &model.LiveService{})
+	var added service.Process
+	if web.Port == 0 && (from.Generate || settings.Public()) {
+		if added.Port, err = s.choosePort(from, live.Port, web.Protocol); err != nil {
+			return nil, err
+		}
+	}
+	// A first service.yaml must not drop the check that the generated file had.
+	omitted := web.Health.HTTP == "" && web.Health.Command == nil && web.Health.FrontPage == nil
+	if from.Generate || omitted && (live.Health.Command != nil || live.Health.ChecksFrontPage()) {
+		offered := s.healthcheck.health()
+		if from.Keep != nil || s.Pulled != "" {
+			offered = service.Health{Command: live.Health.Command, Timeout: live.Health.Timeout}
+			if live.Health.Within > service.Duration(service.DefaultWithin) {
+				offered.Within = live.Health.Within
+			}
+		}
+		if described.Init != nil && !*described.Init {
+			offered.Command = nil
+		}
+		added.Health = s.chooseHealth(offered, web.Protocol != service.ProtocolTCP && (len(settings.Domains) > 0 || live.Health.ChecksFrontPage()))
+	}
+	if added.Port == 0 && added.Health == (service.Health{}) {
+		return text, nil
+	}
+	return withDefaults(text, place, added)
+}
+
+// chooseHealth prefers the offered command to the front page.
+func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.Health {
+	switch {
+	case offered.Command == nil && !hasPages:
+	case !s.To.Plan.ImageHealth:
+		s.note("warning: any answer counts as healthy until the fleet has feature version 10; see: forgeyard cluster versions")
+	case offered.Command != nil:
+		s.note("it is healthy once its HEALTHCHECK succeeds (health.command): %.200s", strings.Join(*offered.Command, " "))
+		return offered
+	default:
+		s.note("it is healthy once / answers with a status below 500 (health.front_page)")
+		return service.Health{FrontPage: new(true)}
+	}
+	return service.Health{}
+}
+
+// choosePort returns 0 if the process of a written file must listen on $PORT.
+func (s *Shipment) choosePort(from Sources, live int, protocol service.Protocol) (int, error) {
+	const addPort = "add --port NUMBER, the port on which the application listens for HTTP"
+	candidates := s.exposed
+	if len(candidates) > 1 && protocol != service.ProtocolTCP {
+		candidates = slices.DeleteFunc(slices.Clone(candidates), isForOtherProtocol)
+	}
+	switch {
+	case from.Port != 0:
+		s.note("it gets requests on its port %d", from.Port)
+		return from.Port, nil
+	case live != 0:
+		s.note("it gets requests on its port %d, as the live version does", live)
+		if len(candidates) > 0 && !slices.Contains(s.exposed, live) {
+			s.note("the image exposes %s instead; to change the port, set it in service.yaml, or without that file with --port", listPorts(candidates))
+		}
+		return live, nil
+	case len(candidates) == 1:
+		s.note("it gets requests on its port %d, which the image exposes", candidates[0])
+		return candidates[0], nil
+	case !from.Generate:
+		return 0, nil
+	case s.Pulled != "":
+		return 0, shell.Usagef(addPort+", or --pull", "there is no %s, and ship does not read the ports of a registry's image", service.DefaultServiceFile)
+	case len(candidates) == 0:
+		return 0, shell.Usagef(addPort+", or add EXPOSE to the Dockerfile",
+			"%s exposes no TCP port for HTTP, and there is no %s; nothing was deployed", from.Image, service.DefaultServiceFile)
+	}
+	return 0, shell.Usagef(fmt.Sprintf("name the one that speaks plain HTTP, for example with --port %d", candidates[0]),
+		"%s exposes several ports (%s); nothing was deployed", from.Image, listPorts(s.exposed))
+}
+
+// isForOtherProtocol reports whether a port is commonly used for SSH, mail, DNS, TLS or a database.
+func isForOtherProtocol(port int) bool {
+	return slices.Contains([]int{22, 2222, 25, 110, 143, 465, 587, 993, 995, 1025, 53, 443, 8443, 9443, 3306, 5432, 6379, 11211, 27017}, port)
+}
+
+func listPorts(ports []int) string {
+	return fmt.Sprintf("%.200s", strings.ReplaceAll(strings.Trim(fmt.Sprint(ports), "[]"), " ", ", "))
+}
+
+// healthcheck has the fields that Docker adds to an image's configuration for HEALTHCHECK and SHELL.
+type healthcheck struct {
+	Shell       []string
+	Healthcheck struct {
+		Test                 []string
+		Timeout, StartPeriod time.Duration
+	}
+}
+
+func readHealthcheck(config File) (healthcheck, error) {
+	var image struct{ Config healthcheck }
+	text, err := config.read()
+	if err == nil {
+		err = json.Unmarshal(text, &image)
+	}
+	return image.Config, err
+}
+
+// health returns the zero value for an image without a check. The image's times only extend the defaults.
+func (c healthcheck) health() (h service.Health) {
+	check := c.Healthcheck
+	switch {
+	case len(check.Test) < 2: // This includes NONE.
+		return h
+	case check.Test[0] != "CMD-SHELL":
+		h.Command = new(check.Test[1:])
+	case len(c.Shell) > 0:
+		h.Command = new(slices.Concat(c.Shell, []string{strings.Join(check.Test[1:], " ")}))
+	default:
+		h.Command = &[]string{"/bin/sh", "-c", strings.Join(check.Test[1:], " ")}
+	}
+	if check.StartPeriod > 0 {
+		h.Within = service.Duration(min(check.StartPeriod, time.Hour-service.DefaultWithin) + service.DefaultWithin)
+	}
+	if check.Timeout > 30*time.Second {
+		h.Timeout = service.Duration(min(check.Timeout, time.Hour))
+	}
+	return h
 }

@@ -129,12 +129,23 @@ func (l *layout) add(d v1.Descriptor) (bool, error) {
 
 // spool holds the blobs of an archive, and compressed layers. Its file has no name, so a process that is killed leaves nothing behind.
 type spool struct {
-	file  *os.File
-	size  int64
-	blobs map[artifact.Digest]io.ReaderAt
+	file    *os.File
+	archive *os.File // a regular file whose blobs are read in place, or nil
+	size    int64
+	blobs   map[artifact.Digest]io.ReaderAt
+}
+
+func (s *spool) add(d artifact.Digest, content io.ReaderAt) {
+	if s.blobs == nil {
+		s.blobs = map[artifact.Digest]io.ReaderAt{}
+	}
+	s.blobs[d] = content
 }
 
 func (s *spool) close() {
+	if s.archive != nil {
+		_ = s.archive.Close() // It was only read.
+	}
 	if s.file != nil {
 		_ = s.file.Close() // nothing in it is needed any more
 	}
@@ -143,10 +154,9 @@ func (s *spool) close() {
 // write adds the blob that produce writes.
 func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
 	if s.file == nil {
-		if s.file, err = os.CreateTemp("", "forgeyard-image"); err != nil {
+		if s.file, err = os.CreateTemp(scratchDir(), "forgeyard-image"); err != nil {
 			return f, err
 		}
-		s.blobs = map[artifact.Digest]io.ReaderAt{}
 		if err := os.Remove(s.file.Name()); err != nil {
 			return f, err
 		}
@@ -155,12 +165,19 @@ func (s *spool) write(produce func(io.Writer) error) (f model.File, err error) {
 	err = produce(io.MultiWriter(out, sum))
 	f = model.File{Digest: artifact.Digest(sum.Sum(nil)), Mode: model.Regular}
 	f.Size, _ = out.Seek(0, io.SeekCurrent) // it only reads a counter
-	s.blobs[f.Digest] = io.NewSectionReader(s.file, s.size, f.Size)
+	s.add(f.Digest, io.NewSectionReader(s.file, s.size, f.Size))
 	s.size += f.Size
 	return f, err
 }
 
 func (s *spool) put(r io.Reader) (model.File, error) {
+	if located, ok := r.(interface{ ArchiveOffset() int64 }); ok && s.archive != nil {
+		sum := sha256.New()
+		size, err := io.Copy(sum, r)
+		f := model.File{Digest: artifact.Digest(sum.Sum(nil)), Size: size, Mode: model.Regular}
+		s.add(f.Digest, io.NewSectionReader(s.archive, located.ArchiveOffset(), size))
+		return f, err
+	}
 	return s.write(func(w io.Writer) error { _, err := io.Copy(w, r); return err })
 }
 
@@ -183,8 +200,13 @@ func (s *spool) readPath(ctx context.Context, name string) ([]File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	if info, err := f.Stat(); err == nil && info.IsDir() {
+	info, err := f.Stat()
+	if err == nil && info.Mode().IsRegular() {
+		s.archive = f
+	} else {
+		defer f.Close()
+	}
+	if err == nil && info.IsDir() {
 		return readLayout(name)
 	}
 	files, err := s.expand(interruptible{ctx, f})

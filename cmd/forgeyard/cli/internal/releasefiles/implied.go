@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -22,7 +23,7 @@ type ImpliedImage struct {
 // impliedImage returns nil if --image names the image, or if its ID is not known. source is where it was read from.
 func (s *Shipment) impliedImage(from Sources, source string) *ImpliedImage {
 	switch {
-	case from.Image != "":
+	case from.Image != "" || from.Keep != nil:
 		return nil
 	case s.Pulled != "":
 		return &ImpliedImage{Source: s.Pulled, Pulled: true, id: s.Pulled, written: writtenAt(from.Service)}
@@ -47,7 +48,7 @@ func writtenAt(path string) time.Time {
 // decides. If they lack this image, as after its release was pruned, the time of its file decides.
 func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
 	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
-	if live < 0 {
+	if live < 0 || strings.HasPrefix(deployed[live].ID, i.id+"@") { // --keep-image adds the digest to a registry's name.
 		return ""
 	}
 	own := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.ID == i.id })

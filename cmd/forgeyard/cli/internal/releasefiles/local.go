@@ -80,6 +80,24 @@ func findLocal(ctx context.Context, name string, programs []Origin) (image local
 	return image, nil
 }
 
+// pull fetches a registry's image with the caller's login, and returns the program that has it now. Each program has its own
+// logins, so both are tried unless the user has chosen one.
+func pull(ctx context.Context, name string, chosen Origin) (Origin, error) {
+	var refusals []string
+	for _, program := range []Origin{Docker, Podman} {
+		if chosen != "" && chosen != program {
+			continue
+		}
+		_, err := run(ctx, program, "pull", "--quiet", "--", name)
+		if err == nil {
+			return program, nil
+		}
+		refusals = append(refusals, err.Error())
+	}
+	return "", shell.Usagef("check the name, and log in on this machine with docker login or podman login",
+		"%s cannot be pulled: %s", name, strings.Join(refusals, "; "))
+}
+
 // readLocal has the runtime push the image, which skips the layers that the fleet has. If that fails, the runtime saves the image.
 func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, programs ...Origin) ([]File, error) {
 	image, err := findLocal(ctx, name, programs)

@@ -128,6 +128,9 @@ func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file
 	return nil
 }
 
+// ScratchDir keeps the pushed blobs out of memory.
+func (r *receiver) ScratchDir() string { return scratchDir() }
+
 // Get fails, because a push downloads nothing.
 func (r *receiver) Get(context.Context, digest.Digest, io.Writer) error { return errors.ErrUnsupported }
 

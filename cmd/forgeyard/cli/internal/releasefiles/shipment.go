@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -15,11 +16,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -47,7 +50,10 @@ type Sources struct {
 	Files   []string // the values of --file
 
 	Generate bool // the service's file is generated from the image
-	Port     int  // for a generated file; 0 stands for the image's only exposed port
+	Port     int  // for a generated file; 0 stands for the live port, or else the exposed one
+
+	Pull bool       // a registry's image is fetched on this machine, and uploaded
+	Keep *KeptImage // takes the place of Image; it may be nil
 }
 
 // Shipment is the content of a release. Set To, call Gather and Pack, upload Files, and then call Close.
@@ -58,17 +64,19 @@ type Shipment struct {
 	Pulled string
 	// ImageFolder has the layout of the image that was read, or is "".
 	ImageFolder string
-	// Port is the port in a generated service's file.
-	Port int
+	// Notes tell the user what was added to the service's file.
+	Notes []string
 	// Implied is nil unless the image is named only by the service's file.
 	Implied *ImpliedImage
 
-	exposed   []int
-	platforms release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
-	pushedBy  Origin
-	received  []*os.File // the blobs that were pushed
-	untagging sync.WaitGroup
-	spool     spool
+	exposed     []int
+	healthcheck healthcheck
+	imageID     *artifact.Digest       // nil if the fleet records none for this image
+	platforms   release.ImagePlatforms // nil without such an image, and for a fleet that cannot describe images yet
+	pushedBy    Origin
+	received    []*os.File // the blobs that were pushed
+	untagging   sync.WaitGroup
+	spool       spool
 }
 
 // Close frees the space of the image's blobs, and waits until its temporary tag is removed.
@@ -83,9 +91,9 @@ func (s *Shipment) Close() {
 // Version is derived from the names, modes and bytes of the files. An image counts by its ID, so that its format does not matter.
 func (s *Shipment) Version() string {
 	sum, files := sha256.New(), Entries(s.Files)
-	if s.platforms != nil {
+	if s.imageID != nil {
 		files = s.besideImage(files)
-		fmt.Fprintf(sum, "%s image\n", s.platforms.ID())
+		fmt.Fprintf(sum, "%s image\n", *s.imageID)
 	}
 	for _, f := range files {
 		fmt.Fprintf(sum, "%s %s %s\n", f.Digest, f.Mode, f.Name)
@@ -96,10 +104,10 @@ func (s *Shipment) Version() string {
 // Matches reports whether a release has the same content, apart from the format of its image.
 func (s *Shipment) Matches(r model.Release) bool {
 	own := Entries(s.Files)
-	if s.platforms == nil || r.Image == nil {
+	if s.imageID == nil || r.Image == nil {
 		return slices.Equal(r.Files, own)
 	}
-	sameImage := r.Image.Folder == s.ImageFolder && r.Image.ID == s.platforms.ID()
+	sameImage := r.Image.Folder == s.ImageFolder && r.Image.ID == *s.imageID
 	return sameImage && slices.Equal(s.besideImage(r.Files), s.besideImage(own))
 }
 
@@ -118,6 +126,9 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 			if from.Image != "" {
 				hint += "; the first version of an image needs none if you give --domain or --port"
 			}
+			if s.To.Plan.Live != nil {
+				hint += "; this writes the file of the live release: forgeyard env service " + settings.Name + " --write"
+			}
 			return shell.Usagef(hint, "the service's file cannot be read: %v", err)
 		}
 	}
@@ -134,6 +145,9 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	}
 	if s.Files, err = FromFlags(a, from.Files); err != nil {
 		return err
+	}
+	if from.Keep != nil {
+		s.keepFiles(*from.Keep)
 	}
 	s.remove(name) // a folder of --file may have it too
 	image, source, err := s.locateImage(from, described.Image)
@@ -164,6 +178,11 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if err != nil {
 		return err
 	}
+	if from.Pull {
+		if from.From, err = pull(ctx, source, from.From); err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+	}
 	if source != "" {
 		if err := s.readImage(ctx, a, from, source); ctx.Err() != nil {
 			return ctx.Err()
@@ -171,14 +190,25 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 			return imageError(err)
 		}
 	}
+	if image == "" {
+		return nil
+	}
+	if text, err = s.complete(text, described, from, settings); err != nil {
+		return err
+	}
+	s.Files[s.index(name)] = inMemory(name, text)
 	if from.Generate {
-		return s.completeGenerated(text, from)
+		s.markGenerated()
 	}
 	s.Implied = s.impliedImage(from, source)
-	return nil
+	_, err = read(service.Service.ValidateAlone)
+	return err
 }
 
 func imageError(cause error) error {
+	if errors.Is(cause, syscall.ENOSPC) {
+		return shell.Usagef("free some space in "+scratchDir()+", or name a larger directory in TMPDIR", "%v", cause)
+	}
 	return shell.Usagef("--image takes an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry", "%v", cause)
 }
 
@@ -202,10 +232,14 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 	isFolder := fs.ValidPath(folder) && folder != "." && !strings.ContainsAny(folder, ":@")
 	beside := filepath.Join(filepath.Dir(from.Service), folder)
 	switch {
+	case from.Keep != nil:
+		return from.Keep.Image, "", nil
 	case source != "":
+	case written == "" && from.Pull:
+		return "", "", fmt.Errorf("--pull needs --image, or an image in %s", from.Service)
 	case written == "" && from.From != "":
 		return "", "", fmt.Errorf("--from needs --image, or an image in %s", from.Service)
-	case from.From != "":
+	case from.From != "" || from.Pull:
 		source = written
 	case written == "", s.index(path.Join(folder, "index.json")) >= 0:
 		return written, "", nil
@@ -218,7 +252,9 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 		return written, "", nil
 	}
 	switch {
-	case from.From == Registry, from.From == "" && !exists(source) && namesRegistry(source):
+	case from.Pull && !namesRegistry(source):
+		return "", "", fmt.Errorf("--pull needs a name that begins with its registry, and %s does not", source)
+	case from.From == Registry, from.From == "" && !from.Pull && !exists(source) && namesRegistry(source):
 		s.Pulled = source
 		return source, "", nil
 	case isFolder:
@@ -244,7 +280,10 @@ func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Sources, so
 		var platforms release.ImagePlatforms
 		platforms, err = release.ReadImage(Entries(layout), func(f model.File) ([]byte, error) { return withDigest(layout, f.Digest).read() })
 		if s.exposed = platforms.ExposedPorts(); s.To.Plan.Detailed {
-			s.platforms = platforms
+			s.platforms, s.imageID = platforms, new(platforms.ID())
+		}
+		if err == nil {
+			s.healthcheck, err = readHealthcheck(withDigest(layout, platforms[0].ConfigFile().Digest))
 		}
 	}
 	s.setImage(layout)

@@ -172,6 +172,7 @@ func TestImageWithoutServiceFileRunsOnItsOnlyPort(t *testing.T) {
 		"none":                {``, 0, "exposes no TCP port"},
 		"only UDP":            {`"53/udp": {}`, 0, "exposes no TCP port"},
 		"one of a base image": {`"3000/tcp": {}, "80/tcp": {}`, 0, "several ports (80, 3000)"},
+		"one besides SSH":     {`"22/tcp": {}, "3000/tcp": {}`, 0, "port: 3000\n"},
 		"a range":             {`"8000-8010/tcp": {}`, 0, "several ports (8000, 8010)"},
 	} {
 		t.Run(name, func(t *testing.T) {

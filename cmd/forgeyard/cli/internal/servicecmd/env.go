@@ -28,7 +28,7 @@ func (a *app) envCommand(read VariablesReader) *cobra.Command {
 		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
-	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envLogsCommand())
+	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envServiceCommand(), a.envLogsCommand())
 	return c
 }
 

@@ -150,7 +150,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	case err != nil || !wait:
 		return err
 	case !slices.Contains(wanted, r.State):
-		return errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason).Hinted("see: forgeyard env status %s", r.Environment)
+		return notLive(r)
 	case r.Undone:
 		return errNotLive.Because("the rollout went live, and is being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
 	case behind != nil:
@@ -203,8 +203,10 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 	}
 	view := rolloutView{app: a}
 	defer view.erase()
+	migration := migrationLog{view: &view}
 	undecided := time.Now()
 	for {
+		migration.show(ctx, r)
 		if !r.State.Final() {
 			undecided = time.Now()
 		} else if r.Undone || !mayYetSwitch(r, time.Since(undecided)) {

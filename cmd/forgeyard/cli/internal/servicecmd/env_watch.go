@@ -106,7 +106,7 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 	}
 	var failure error
 	if r.State != model.Live {
-		failure = errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason).Hinted("see: forgeyard env status %s", r.Environment)
+		failure = notLive(r)
 	} else {
 		w := watcher{app: a, rollout: r, began: time.Now()}
 		failure = w.await(c.Context())
@@ -281,7 +281,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
 		message += quoteLastLines(lines)
 	}
-	return errWatch.Because("%s", message).Hinted("see: forgeyard env logs %s", r.Environment)
+	return errWatch.Because("%s", message).Hinted("see: %s", logsCommand(r))
 }
 
 // quoteLastLines formats a candidate's output for an error message, which is printed without colours.

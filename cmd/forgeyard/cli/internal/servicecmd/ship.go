@@ -33,6 +33,7 @@ type shipper struct {
 	version          string
 	commit           *release.Commit // nil if it is not known
 	noDeploy         bool
+	keepImage        bool
 	absent           *int
 	domains          []string                     // of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
@@ -52,7 +53,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
 			"With --domain, an environment that does not exist is created on all hosts, and an image needs no service.yaml: " +
-			"its own command runs, and gets requests on its only exposed port. Only --settings changes an existing environment. " +
+			"its own command runs, and gets requests on the live or the exposed port. Only --settings changes an existing environment. " +
 			"It keeps each protection (" + fieldsOf(servicefile.Protections()) + ") that the file does not set to none.\n\n" +
 			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
 			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken, " +
@@ -62,6 +63,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
 			"  forgeyard ship shop/production --image shop.tar --settings production.yaml\n" +
 			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
+			"  forgeyard ship shop/production --keep-image           # after a change of service.yaml\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
 		RunE: withEnv(func(c *cobra.Command, name string, rest []string) (err error) {
 			switch {
@@ -82,6 +84,10 @@ func (a *app) shipCommand() *cobra.Command {
 				return shell.Usagef("list the domains in the file", "--domain does not go with --settings")
 			case s.noDeploy && (len(s.domains) > 0 || c.Flags().Changed("settings")):
 				return shell.Usagef("store the settings with forgeyard env set", "--no-deploy changes no environment, so it takes no --domain or --settings")
+			case s.keepImage && (sources.Image != "" || sources.From != "" || sources.Pull):
+				return shell.Usagef("leave one of them out", "--keep-image ships the live image, so it takes no --image, --from or --pull")
+			case sources.Pull && sources.From == releasefiles.Registry:
+				return shell.Usagef("leave one of them out", "--pull uploads the image, and --from registry lets the hosts fetch it")
 			case absent < 0:
 				return shell.Usagef("for example --absent 1", "--absent must not be negative")
 			case c.Flags().Changed("version"):
@@ -111,10 +117,12 @@ func (a *app) shipCommand() *cobra.Command {
 	s.flags = f
 	f.StringVar(&sources.Image, "image", "", "an archive, an OCI layout, an image of Podman or Docker, or a name that begins with its registry")
 	f.StringVar((*string)(&sources.From), "from", "", "where the image is, if its name does not tell: "+strings.Join(origins, "|"))
+	f.BoolVar(&sources.Pull, "pull", false, "fetch a registry's image with this machine's Docker or Podman and its login, and upload it")
+	f.BoolVar(&s.keepImage, "keep-image", false, "release a changed service.yaml with the image that is live")
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
 	f.StringVar(&sources.Service, "service", "", "the service's `file` (default: service.yaml, or what the environment names)")
 	f.StringSliceVar(&s.domains, "domain", nil, "create the environment with this `name` unless it exists, and wait for HTTPS; repeat it for more")
-	f.IntVar(&sources.Port, "port", 0, "without a service.yaml: the `port` on which the image listens (default: its only exposed port)")
+	f.IntVar(&sources.Port, "port", 0, "without a service.yaml: the `port` on which the image listens (default: the live port, or else the exposed one)")
 	f.StringVar(&settingsFile, "settings", "", "apply the environment's `file` before the deployment; a change needs the permission env.manage")
 	f.StringVar(&s.givenVersion, "version", "", "the release's version (default: derived from its content)")
 	f.StringVar(&commit, "commit", "", "the full `hash` of the commit that was built, or "+noCommit+" (default $CI_COMMIT_SHA or $GITHUB_SHA)")
@@ -178,6 +186,9 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {
 			s.Note("warning: the version was live already, so the new settings wait for: forgeyard env deploy %s", s.environment)
 		}
+	}
+	if sources.Generate {
+		s.progress("to write the service.yaml of this version: forgeyard env service %s --write", s.environment)
 	}
 	if len(s.domains) == 0 {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -56,11 +57,13 @@ func checkRecords(ctx context.Context, names []string) error {
 func (s *shipper) awaitDomains(ctx context.Context) error {
 	deadline := time.Now().Add(certificatePatience)
 	var domains []model.Domain
+	var inMaintenance bool
 	err := s.poll(ctx, s.environment, func() (bool, string, error) {
 		e, err := s.readEnvironment(ctx)
 		if err != nil {
 			return false, "", err
 		}
+		inMaintenance = e.Maintenance != nil
 		domains = slices.DeleteFunc(e.Domains, func(d model.Domain) bool { return !slices.Contains(s.domains, d.Name) })
 		return judgeDomains(domains, time.Now(), deadline)
 	})
@@ -72,7 +75,9 @@ func (s *shipper) awaitDomains(ctx context.Context) error {
 		if d.TLS == model.TLSNone {
 			scheme = "http"
 		}
-		s.progress("%s answers at %s://%s", s.environment, scheme, d.Name)
+		if err := s.reportSite(ctx, url.URL{Scheme: scheme, Host: d.Name}, inMaintenance); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image of service.yaml is older than the live one"}
 
-// checkImplied refuses an image that is older than the live one, and names the two commands that the user may have meant.
+// checkImplied refuses an image that is older than the live one, and names the commands that the user may have meant.
 func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {
 	if image == nil || s.noDeploy {
 		return nil
@@ -29,7 +29,13 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 		forward = fmt.Sprintf("to apply only the settings: forgeyard env set %s --keep-protections && forgeyard env deploy %s --wait-for-watch",
 			s.flagValue("settings"), s.environment)
 	}
+	if from.From == "" {
+		forward += "\n  to ship service.yaml with the live image: " + ship + " --keep-image"
+	}
 	back := ship + " --image " + render.Path(image.Source)
+	if from.Pull {
+		back += " --pull"
+	}
 	if image.Pulled && from.From == "" { // After --image, a short name would mean a local image.
 		back += " --from " + string(releasefiles.Registry)
 	}

@@ -104,6 +104,7 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 
 // awaitFollow waits until the environment has deployed the version that was promoted at the given time, or has given up.
 func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.Rollout, err error) {
+	migration := migrationLog{view: &rolloutView{app: s.app}}
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {
 		// The reasons for giving up are read before the rollout, so that they cannot be newer than it.
 		h, err := s.readChannel(ctx)
@@ -121,6 +122,7 @@ func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.
 		if err != nil {
 			return false, "", err
 		}
+		migration.show(ctx, r)
 		settled := e.Live != nil && e.Live.ID == r.ID && (e.Latest == nil || e.Latest.State.Final()) // it was live before, and needs no rollout
 		current := o.Rollout != "" && (settled || !r.State.Final() || !r.RequestedAt.Before(promoted))
 		switch {

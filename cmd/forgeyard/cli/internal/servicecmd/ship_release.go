@@ -45,6 +45,11 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 	if s.commit != nil && !plan.Detailed {
 		s.progress("warning: the commit is not recorded until the fleet has feature version 7, so a repeated job can undo a rollback")
 	}
+	if s.keepImage {
+		if sources.Keep, err = s.liveImage(ctx, plan.Live); err != nil {
+			return release.Release{}, err
+		}
+	}
 	r, err := s.releaseWith(ctx, plan, sources, settings)
 	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 { // the store has lost a file, or its release was deleted meanwhile
 		s.progress("uploading all files after: %v", err)
@@ -68,13 +73,21 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 		return r, err
 	}
 	if from.Generate {
-		s.progress("there is no service.yaml, so the image's own command runs, and gets requests on its port %d", shipment.Port)
+		s.progress("there is no service.yaml, so the image's own command runs")
+	}
+	for _, note := range shipment.Notes {
+		s.progress("%s", note)
 	}
 	if s.givenVersion == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
 		return r, shell.Usagef("use a tag for each build or a digest, or give each build a --version",
 			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)
 	}
 	s.version = cmp.Or(s.givenVersion, shipment.Version())
+	if from.Keep != nil && !s.noDeploy {
+		if err := s.checkStillLive(ctx, from.Keep.Release.Version); err != nil {
+			return r, err
+		}
+	}
 	if r, err = s.existingRelease(ctx, &shipment); !refusedAs(err, access.ErrNotFound) {
 		return r, err
 	}
@@ -119,7 +132,7 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		}
 	}
 	s.progress("release %s %s exists already", s.project, s.version)
-	if shipment.Pulled != "" {
+	if shipment.Pulled != "" && !s.keepImage {
 		s.progress("if the tag of %s has moved since, ship it with another --version", shipment.Pulled)
 	}
 	return r, nil

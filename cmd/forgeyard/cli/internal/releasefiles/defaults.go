@@ -1,0 +1,84 @@
+// This file adds fields to a service's file, and keeps its comments and its other values.
+
+package releasefiles
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// withDefaults adds those fields of a process that the file does not set. place lists the keys that lead to the process.
+func withDefaults(text []byte, place []string, process service.Process) ([]byte, error) {
+	var doc, defaults yaml.Node
+	encoded, err := json.Marshal(process)
+	if err = errors.Join(err, yaml.Unmarshal(encoded, &defaults), yaml.Unmarshal(userinput.Text(text), &doc)); err != nil {
+		return nil, err
+	}
+	doc = *copyNode(&doc) // Otherwise a change of an anchored value would also reach its aliases.
+	target := doc.Content[0]
+	for _, key := range place {
+		target = ownField(target, key)
+	}
+	if target.Kind != yaml.MappingNode && !isNull(target) { // The process is written as its command alone.
+		*target = yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "run"}, new(*target)}}
+	}
+	fill(target, defaults.Content[0])
+	var out bytes.Buffer
+	encoder := yaml.NewEncoder(&out)
+	encoder.SetIndent(2)
+	err = errors.Join(encoder.Encode(&doc), encoder.Close())
+	return out.Bytes(), err
+}
+
+func isNull(n *yaml.Node) bool { return n.ShortTag() == "!!null" }
+
+// fill copies defaults into the places where target has no value.
+func fill(target, defaults *yaml.Node) {
+	if defaults.Kind != yaml.MappingNode {
+		if isNull(target) {
+			*target = *defaults
+		}
+		return
+	}
+	if target.Kind != yaml.MappingNode {
+		*target = yaml.Node{Kind: yaml.MappingNode}
+	}
+	for pair := range slices.Chunk(defaults.Content, 2) {
+		fill(ownField(target, pair[0].Value), pair[1])
+	}
+}
+
+// ownField returns the value of a key for editing, and adds the key if it is missing. A value that comes from a
+// merge is copied first.
+func ownField(mapping *yaml.Node, key string) *yaml.Node {
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		if pair[0].Value == key {
+			return pair[1]
+		}
+	}
+	var merged map[string]yaml.Node
+	_ = mapping.Decode(&merged) // The file has been validated.
+	value := copyNode(new(merged[key]))
+	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
+	return value
+}
+
+// copyNode returns a deep copy without anchors and aliases.
+func copyNode(n *yaml.Node) *yaml.Node {
+	if n.Alias != nil {
+		n = n.Alias
+	}
+	copied := *n
+	copied.Anchor, copied.Content = "", nil
+	for _, child := range n.Content {
+		copied.Content = append(copied.Content, copyNode(child))
+	}
+	return &copied
+}

@@ -1,0 +1,72 @@
+// This file tests the fields that ship adds to a service's file, and that it reads an archive in place.
+
+package releasefiles
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+func TestFileGetsOnlyThePortAndHealthThatItOmits(t *testing.T) {
+	const (
+		frontPage = "health: {front_page: true}"
+		check     = `"Healthcheck": {"Test": ["CMD-SHELL", "test $A > 'b'"], "StartPeriod": 30000000000}`
+	)
+	generated := &model.LiveService{Port: 80, Health: service.Health{FrontPage: new(true)}}
+	read := func(t *testing.T, text string) service.Service {
+		s, err := servicefile.ReadService("service.yaml", strings.NewReader(text), service.Service.ValidateAlone)
+		require.NoError(t, err, text)
+		return s
+	}
+	for name, c := range map[string]struct {
+		file, config string
+		live         *model.LiveService
+		want         string
+	}{
+		"no file":               {"", "", nil, "port: 3000\n" + frontPage},
+		"HEALTHCHECK":           {"", check, nil, "port: 3000\nhealth: {command: [/bin/sh, -c, \"test $A > 'b'\"], within: 90s}"},
+		"HEALTHCHECK as a list": {"", `"Healthcheck": {"Test": ["CMD", "/app", "true"]}`, nil, "port: 3000\nhealth: {command: [/app, 'true']}"},
+		"HEALTHCHECK NONE":      {"", `"Healthcheck": {"Test": ["NONE"]}`, generated, "port: 80\n" + frontPage},
+		"always a file":         {"drain: 1s", check, nil, "drain: 1s\nport: 3000"},
+		"a first file":          {"health: {within: 5s}\r\nport:\r\n", "", generated, "port: 80\nhealth: {within: 5s, front_page: true}"},
+		"its own values":        {"port: 1\nhealth: /up", check, generated, "port: 1\nhealth: /up"},
+		"turned off":            {"health: {front_page: false}", check, generated, "port: 80\nhealth: {front_page: false}"},
+		"no init":               {"init: false", check, generated, "init: false\nport: 80\n" + frontPage},
+		"an empty process":      {"processes:\n  web:\n  job: work", "", nil, "processes: {web: {port: 3000}, job: work}"},
+		"a bare command":        {"processes: {web: serve}", "", nil, "processes: {web: {run: serve, port: 3000}}"},
+		"an alias":              {"processes: {job: &p {run: a}, web: *p}", "", nil, "processes: {job: a, web: {run: a, port: 3000}}"},
+		"an anchor":             {"processes: {web: &p {run: a}, job: *p}", "", generated, "processes: {job: a, web: {run: a, port: 80, " + frontPage + "}}"},
+		"a merge":               {"x-a: &a {health: {within: 5s}}\n<<: *a", "", generated, "port: 80\nhealth: {within: 5s, front_page: true}"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			check, err := readHealthcheck(inMemory("", []byte(`{"config": {`+c.config+`}}`)))
+			require.NoError(t, err)
+			s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{ImageHealth: true, Live: c.live}}, exposed: []int{22, 3000}, healthcheck: check}
+			text := "image: image\n" + c.file
+			got, err := s.complete([]byte(text), read(t, text), Sources{Generate: c.file == ""}, service.Settings{Domains: []string{"shop.test"}})
+			require.NoError(t, err)
+			require.Equal(t, read(t, "image: image\n"+c.want), read(t, string(got)))
+		})
+	}
+}
+
+func TestOlderFleetGetsNoNewHealthField(t *testing.T) {
+	s := Shipment{To: &Uploader{}}
+	require.Zero(t, s.chooseHealth(service.Health{}, true))
+	require.Contains(t, s.Notes[0], "feature version 10")
+}
+
+func TestArchiveIsReadInPlace(t *testing.T) {
+	s, err := gather(t, project(t), Sources{Image: "shop.tar"})
+	require.NoError(t, err)
+	_, name, _ := strings.Cut(blobName("layer"), "/")
+	source, _, _ := s.Files[s.index("image/"+name)].content.(*io.SectionReader).Outer()
+	require.Same(t, s.spool.archive, source)
+}

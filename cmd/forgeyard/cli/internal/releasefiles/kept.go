@@ -1,0 +1,33 @@
+// This file reuses the image of an earlier release.
+
+package releasefiles
+
+import (
+	"path"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/release/model"
+)
+
+// KeptImage is the image of the live release.
+type KeptImage struct {
+	Release model.Release
+	Image   string // a folder of the release, or a registry's name with its digest
+	Pulled  bool
+}
+
+// keepFiles adds the files of the kept image, which need no upload. The release's other files stay too, unless --file names new ones.
+func (s *Shipment) keepFiles(kept KeptImage) {
+	folder, keepOthers := path.Clean(kept.Image), len(s.Files) == 0
+	if kept.Pulled {
+		s.Pulled = kept.Image
+	} else if s.remove(folder); kept.Release.Image != nil {
+		s.ImageFolder, s.imageID = kept.Release.Image.Folder, &kept.Release.Image.ID
+	}
+	for _, f := range kept.Release.Files {
+		if strings.HasPrefix(f.Name, folder+"/") || keepOthers && f.Name != generatedMarker {
+			s.Files = append(s.Files, File{File: f})
+			s.To.markSent(f.Digest)
+		}
+	}
+}

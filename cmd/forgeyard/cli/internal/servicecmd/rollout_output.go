@@ -1,0 +1,87 @@
+// This file shows what a rollout's commands print: a migration's output while it runs, and where to find the output of a failure.
+
+package servicecmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// migrationReadTimeout keeps a slow host or a flood of output from delaying the rollout's result.
+const migrationReadTimeout = 3 * time.Second
+
+// migrationLog follows the output of the command `before`.
+type migrationLog struct {
+	view    *rolloutView
+	cursors map[string]string // by host; nil while no migration is being followed
+}
+
+// show prints the new lines while the migration runs, and the remaining ones after its end. A failed read is repeated by the
+// next call, and never affects the rollout.
+func (m *migrationLog) show(ctx context.Context, r model.Rollout) {
+	i := slices.IndexFunc(r.Phases, func(p model.PhaseStart) bool { return p.Phase == model.Before })
+	if i < 0 || m.view.Structured() || m.view.Format == shell.FormatName || r.Phase != model.Before && m.cursors == nil {
+		return
+	}
+	if m.cursors == nil {
+		m.cursors = map[string]string{}
+	}
+	query := model.LogQuery{Since: r.Phases[i].At}
+	if i+1 < len(r.Phases) {
+		query.Until = r.Phases[i+1].At
+	}
+	ctx, cancel := context.WithTimeout(ctx, migrationReadTimeout)
+	defer cancel()
+	for _, h := range r.Hosts {
+		for more := h.Present; more; {
+			more = m.showPage(ctx, r, h.Name, query)
+		}
+	}
+	if r.Phase != model.Before {
+		m.cursors = nil
+	}
+}
+
+func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host string, query model.LogQuery) (more bool) {
+	api, err := m.view.Client(ctx)
+	if err != nil {
+		return false
+	}
+	logs, err := api.SearchServiceLog(ctx, r.Environment, host, query, 0, m.cursors[host])
+	if err != nil || len(logs.Hosts) != 1 || !logs.Hosts[0].Paged || logs.Hosts[0].Error != "" {
+		return false
+	}
+	page := logs.Hosts[0]
+	for _, line := range page.Lines() {
+		if line.Version != r.Version || line.Process != "" {
+			continue
+		}
+		if m.view.drawn > 0 { // The grid is drawn again below the lines.
+			m.view.erase()
+			m.view.said = ""
+		}
+		_, _ = fmt.Fprintf(m.view.IO.Err, "%s | %s\n", shell.Clean(host), render.CleanLog(line.Text, false)) // This is only progress.
+	}
+	m.cursors[host] = page.Next
+	return page.More
+}
+
+// notLive returns the error of a rollout that has ended in an unwanted state.
+func notLive(r model.Rollout) error {
+	failure := errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason)
+	if r.Receipt != nil && len(r.Receipt.Log) > 0 {
+		return failure.Hinted("see: %s", logsCommand(r))
+	}
+	return failure.Hinted("see: forgeyard env status %s", r.Environment)
+}
+
+// logsCommand returns the command that prints all output since a rollout was requested.
+func logsCommand(r model.Rollout) string {
+	return fmt.Sprintf("forgeyard env logs %s --since %s", r.Environment, r.RequestedAt.UTC().Format(time.RFC3339))
+}

@@ -1,0 +1,43 @@
+// This file tests what ship says about a site that it has asked.
+
+package servicecmd
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+)
+
+func TestShipReportsTheStatusOfTheSite(t *testing.T) {
+	for _, c := range []struct {
+		status        int // 0 stands for a closed port.
+		maintenance   bool
+		note, failure string
+	}{
+		{status: 200, note: "with the status 200; this machine does not trust"},
+		{status: 401, note: "with the status 401"},
+		{status: 503, maintenance: true, note: "it is in maintenance"},
+		{status: 503, failure: "answers with the status 503"},
+		{note: "got no answer"},
+	} {
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }))
+		if t.Cleanup(server.Close); c.status == 0 {
+			server.Close()
+		}
+		var out strings.Builder
+		s := shipper{app: &app{&shell.App{IO: shell.IO{Err: &out}, Format: shell.FormatTable}}}
+		site := url.URL{Scheme: "https", Host: strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "shop.localhost", 1)}
+		if err := s.reportSite(t.Context(), site, c.maintenance); c.failure != "" {
+			require.ErrorContains(t, err, c.failure)
+		} else {
+			require.NoError(t, err)
+			require.Contains(t, out.String(), c.note)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+// This file describes the live service of an environment, so that a new release can keep its image and its settings.
+
+package api
+
+import (
+	"context"
+	"io"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// liveServiceSQL selects what environment $1 has served last, and the entry of its service's file, whose default name is $2.
+const liveServiceSQL = `
+SELECT r.id, r.version, r.revision->'service', r.revision ? 'pull',
+       coalesce((SELECT f FROM jsonb_array_elements(r.revision->'files') f WHERE f->>'name' = coalesce(e.settings->>'service', $2)), '{}')
+  FROM forge.environments e JOIN forge.rollouts r ON r.id = (SELECT forge.last_served($1))
+ WHERE e.name = $1 AND NOT e.deleted AND r.ordinal > e.since AND r.revision ? 'service'`
+
+// liveService returns nil if the environment has never served.
+func (a api) liveService(ctx context.Context, project, environment string, withFile bool) (*model.LiveService, error) {
+	var rows []struct {
+		Rollout, Version string
+		Service          service.Service
+		Pulled           bool
+		File             service.File
+	}
+	err := a.DB.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, liveServiceSQL, environment, service.DefaultServiceFile) })
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	row, s := rows[0], rows[0].Service
+	live := &model.LiveService{Rollout: row.Rollout, Version: row.Version, Image: s.Image, Pulled: row.Pulled, Port: s.Port, Health: s.Health}
+	if !withFile || row.File.Name == "" || a.Files == nil {
+		return live, nil
+	}
+	if !access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {
+		return nil, access.ErrDenied.Because("reading the service's file needs %s:%s", access.ReleaseCreate, project)
+	}
+	digest, err := artifact.ParseDigest(row.File.Digest)
+	if err != nil {
+		return nil, err
+	}
+	content, _, err := a.Files.Get(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	defer content.Close()
+	live.File, err = io.ReadAll(content)
+	return live, err
+}
