@@ -27,7 +27,7 @@ type App struct {
 	Labels      []string
 	// Image is an archive or a registry's name.
 	Image string
-	// Port is 0 if the image listens on $PORT.
+	// Port is 0 if the image exposes its port, or listens on $PORT.
 	Port int
 	// Health is a path, or "".
 	Health string
@@ -35,6 +35,10 @@ type App struct {
 	Database string
 	// Volumes have the form NAME=PATH.
 	Volumes []string
+	// Worker is the shell command of a second process, or "".
+	Worker string
+	// Static has the form PREFIX=PATH, with a folder of the image.
+	Static []string
 	// Repository is restic's address for the backups of the volumes, or "".
 	Repository string
 }
@@ -53,6 +57,8 @@ func (a App) Check() error {
 		return errors.New("--image is empty")
 	case len(a.VolumePaths()) < len(a.Volumes):
 		return errors.New("--volume: write NAME=PATH, and give each name once")
+	case len(a.StaticPaths()) < len(a.Static):
+		return errors.New("--static: write PREFIX=PATH, like /assets/=/app/public/assets, and give each prefix once")
 	case a.Repository != "" && len(a.Volumes) == 0:
 		return errors.New("--backups: without a --volume the application has nothing to back up")
 	}
@@ -99,10 +105,15 @@ func checkDescription(folder string, r Recipe, repository string) error {
 func (a App) SettingsFile() string { return path.Base(a.Environment) + ".yaml" }
 
 // VolumePaths returns the path of each well-formed volume, by its name.
-func (a App) VolumePaths() map[string]string {
+func (a App) VolumePaths() map[string]string { return namedPaths(a.Volumes) }
+
+// StaticPaths returns the path of each well-formed static folder, by its prefix.
+func (a App) StaticPaths() map[string]string { return namedPaths(a.Static) }
+
+func namedPaths(entries []string) map[string]string {
 	paths := map[string]string{}
-	for _, volume := range a.Volumes {
-		if name, folder, ok := strings.Cut(volume, "="); ok {
+	for _, entry := range entries {
+		if name, folder, ok := strings.Cut(entry, "="); ok {
 			paths[name] = folder
 		}
 	}
@@ -128,7 +139,7 @@ func (a App) Next(dir string) []Step {
 	}
 	purpose := "Read both files, and deploy"
 	if a.Port == 0 {
-		purpose = "Read both files. If the image does not listen on $PORT, set its port in service.yaml. Then deploy"
+		purpose = "Read both files. If the image neither exposes one port nor listens on $PORT, set its port in service.yaml. Then deploy"
 	}
 	steps := []Step{{purpose, []string{ship}}}
 	if a.Repository != "" {

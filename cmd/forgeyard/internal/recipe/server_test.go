@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -52,6 +53,26 @@ func TestAppFilesSayWhatTheFlagsSay(t *testing.T) {
 		assert.Equal(t, a.Port, service.Port)
 		assert.Equal(t, a.Health, service.Health.HTTP)
 		assert.Equal(t, a.VolumePaths()["uploads"], service.Volumes["uploads"])
+	}
+}
+
+func TestAppExamplesWorkWithoutTheirCommentSigns(t *testing.T) {
+	full := plainApp()
+	full.Worker, full.Static = `celery -A "shop" worker`, []string{"/assets/=/app/public/assets"}
+	for _, a := range []App{plainApp(), full} {
+		dir := t.TempDir()
+		require.NoError(t, a.Check())
+		write(t, dir, a)
+		text := regexp.MustCompile(`(?m)^( *)# ([a-z_]+: )`).ReplaceAll(read(t, dir, "service.yaml"), []byte("$1$2"))
+		service, err := servicefile.ReadService("service.yaml", bytes.NewReader(text), model.Service.ValidateAlone)
+		require.NoError(t, err)
+		assert.Equal(t, "image:/app/public/assets", service.Static["/assets/"])
+		assert.NotEmpty(t, service.Proxy.CacheControl)
+		assert.NotZero(t, service.Timeout)
+		if a.Worker != "" {
+			assert.Contains(t, service.Processes["worker"].Run, a.Worker)
+			assert.Equal(t, 3000, service.Processes[model.Web].Port)
+		}
 	}
 }
 
