@@ -1,0 +1,63 @@
+//go:build e2e
+
+// This file measures forgeyard ship of a large archive beside the last release.
+
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+)
+
+// archiveScript writes shop.tar with four new layers of $size kB each, which compress to a third.
+const archiveScript = `rm -rf shop.tar layers; mkdir layers; cd layers
+for n in 1 2 3 4; do
+	{ head -c $((size*3/10))kB /dev/urandom; head -c $((size*7/10))kB /dev/zero; } >$n
+	ids="${ids:+$ids,}\"sha256:$(sha256sum $n | cut -c-64)\""
+done
+echo '{"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ['$ids']}}' >config.json
+echo '[{"Config": "config.json", "Layers": ["1", "2", "3", "4"]}]' >manifest.json
+tar --remove-files -cf ../shop.tar *; sync`
+
+// BenchmarkShipArchive gives this build a /tmp of a twentieth of the archive. The last release needs a disk there.
+// ARCHIVE_MB changes the size of 2 GB.
+func BenchmarkShipArchive(b *testing.B) {
+	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("ARCHIVE_MB"), "2000"))
+	require.NoError(b, err)
+	m := newTeam(b, fleet.Options{Nodes: 1, Hosts: 1, Fsync: true, Unrelayed: true}, "")
+	m.write("service.yaml", "port: 80")
+	m.sh("cp forgeyard current; cp '" + released.Binary(b) + "' previous")
+	const ship, rounds = " ship " + production + " --commit none --no-deploy --image shop.tar", 3
+	commands := [][2]string{
+		{"previous", "TMPDIR=/var/tmp ./previous" + ship},
+		{"current", fmt.Sprintf("unset TMPDIR; unshare -rm sh -ec 'mount -t tmpfs -o size=%dk tmpfs /tmp; ./current%s'", megabytes*50, ship)},
+	}
+	took, peakKB := map[string]time.Duration{}, map[string]int64{}
+	for range rounds {
+		for _, command := range commands {
+			m.sh(fmt.Sprintf("size=%d; %s", megabytes*250, archiveScript))
+			name, cmd, began := command[0], m.shell(command[1]), time.Now()
+			out, err := cmd.CombinedOutput()
+			require.NoError(b, err, strings.TrimSpace(string(out)))
+			took[name] += time.Since(began) / rounds
+			peakKB[name] = max(peakKB[name], cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
+		}
+	}
+	for name := range took {
+		b.ReportMetric(took[name].Seconds(), name+"-s")
+		b.ReportMetric(float64(peakKB[name])*1024/1e6, name+"-MB")
+	}
+	b.ReportMetric(took["current"].Seconds()/took["previous"].Seconds(), "x-previous")
+	b.ReportMetric(0, "ns/op")
+}
