@@ -81,7 +81,9 @@ func notLive(r model.Rollout) error {
 	return failure.Hinted("see: forgeyard env status %s", r.Environment)
 }
 
-// logsCommand returns the command that prints all output since a rollout was requested.
+// logsCommand returns the command that prints all output since a rollout was requested. It begins a little earlier, because
+// the clocks of the database and the hosts may differ.
 func logsCommand(r model.Rollout) string {
-	return fmt.Sprintf("forgeyard env logs %s --since %s", r.Environment, r.RequestedAt.UTC().Format(time.RFC3339))
+	since := slices.MinFunc([]time.Time{r.RequestedAt, time.Now()}, time.Time.Compare).Add(-time.Minute)
+	return fmt.Sprintf("forgeyard env logs %s --since %s", r.Environment, since.UTC().Format(time.RFC3339))
 }
