@@ -71,7 +71,7 @@ func (s *oneServer) firstHourWithMistakes() {
 		s.root(s.shell, `runuser -u postgres -- psql -Atc "SELECT rolname FROM pg_roles WHERE rolname ~ 'forgeyard' ORDER BY 1"`))
 
 	s.root(outside, `cd /srv/share; tar -cf /tmp/small.tar -C /etc hostname
-podman import -q /tmp/small.tar localhost/none; podman import -q -c 'EXPOSE 80' -c 'EXPOSE 443' /tmp/small.tar localhost/several
+podman import -q /tmp/small.tar localhost/none; podman import -q -c 'EXPOSE 80' -c 'EXPOSE 3000' /tmp/small.tar localhost/several
 for image in none several; do podman save -q -o $image.tar localhost/$image; done; chmod 644 *.tar`)
 	s.refuses("cp /srv/share/none.tar shop.tar\n"+ship, "exposes no TCP port")
 	s.refuses("cp /srv/share/several.tar shop.tar\n"+ship, "--port 80")
