@@ -63,7 +63,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
 			"  forgeyard ship shop/production --image shop.tar --settings production.yaml\n" +
 			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
-			"  forgeyard ship shop/production --keep-image           # after a change of service.yaml\n" +
+			"  forgeyard ship shop/production --keep-image           # a new service.yaml\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
 		RunE: withEnv(func(c *cobra.Command, name string, rest []string) (err error) {
 			switch {
