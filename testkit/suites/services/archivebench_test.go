@@ -31,7 +31,7 @@ echo '[{"Config": "config.json", "Layers": ["1", "2", "3", "4"]}]' >manifest.jso
 tar --remove-files -cf ../shop.tar *; sync`
 
 // BenchmarkShipArchive gives this build a /tmp of a twentieth of the archive. The last release needs a disk there.
-// ARCHIVE_MB changes the size of 2 GB.
+// ARCHIVE_MB changes the size of 2 GB. The peak memory is an upper bound, because Linux starts it at that of the parent process.
 func BenchmarkShipArchive(b *testing.B) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("ARCHIVE_MB"), "2000"))
 	require.NoError(b, err)
