@@ -11,10 +11,10 @@ import (
 	"os/exec"
 	"testing"
 
-	"gitp.com/stretchr/testify/require"
+	"github.com/stretchr/testify/require"
 
-	"gitp.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
-	"gitp.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
