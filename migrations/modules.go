@@ -60,6 +60,7 @@ var moduleFolders = []string{
 	"unattended",
 	"snapshots",
 	"maintenance",
+	"variables",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

@@ -72,11 +72,13 @@ func withoutQuotes(err error) error {
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
+       CASE WHEN v.variables->s.name ? 'secret' THEN ARRAY['env var'] END ||
        CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END ||
        CASE WHEN e.settings->'access'->>'password_secret' = s.name THEN ARRAY['` + model.UsedByAccess + `'] END,
        live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
   FROM forge.secrets s
   LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
+  LEFT JOIN forge.variables v ON s.kind = 'environment' AND v.environment = s.scope
   LEFT JOIN forge.rollouts live ON live.id = e.live AND live.revision->'service'->'secrets' ? s.name
   LEFT JOIN (
     SELECT r.name AS repository, n.name, array_agg(DISTINCT 'job ' || (j->>'name')) AS jobs

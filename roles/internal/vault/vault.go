@@ -85,11 +85,16 @@ SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext
   FROM forge.secrets s LEFT JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = (s.kind, s.scope, s.name, s.version) AND NOT s.removed
  WHERE (s.kind, s.scope) = ($1, $2) AND s.name = ANY ($3)`
 
-// The row changes only if it still has the version before. Otherwise the version's NULL fails the transaction.
+// highestSQL selects the highest stored version of each name. That may be a proposed one.
+const highestSQL = `
+SELECT coalesce(jsonb_object_agg(name, version), '{}')
+  FROM (SELECT name, max(version) AS version FROM forge.secret_versions WHERE (kind, scope) = ($1, $2) AND name = ANY ($3) GROUP BY name) v`
+
+// The row changes only if it still has an earlier version. Otherwise the version's NULL fails the transaction.
 const putSQL = `
 WITH s AS (
   INSERT INTO forge.secrets AS s (kind, scope, name, version, set_by) VALUES ($1, $2, $3, $4, $7)
-  ON CONFLICT (kind, scope, name) DO UPDATE SET version = $4, removed = false, set_by = $7, set_at = coordination.clock() WHERE s.version = $4::bigint - 1
+  ON CONFLICT (kind, scope, name) DO UPDATE SET version = $4, removed = false, set_by = $7, set_at = coordination.clock() WHERE s.version < $4
   RETURNING version)
 INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $5, $6)`
 
@@ -100,8 +105,10 @@ const overtaken = "23502"
 // that a mistake can be taken back. An empty kind stands for every scope.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
- WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version < s.version)
-   AND (s.removed OR s.kind NOT IN ('repository', 'environment') OR v.version < s.version - 1 OR s.set_at < coordination.clock() - interval '7 days')
+ WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version <> s.version)
+   AND (s.removed OR s.kind NOT IN ('repository', 'environment') OR v.proposed OR s.set_at < coordination.clock() - interval '7 days'
+        OR EXISTS (SELECT FROM forge.secret_versions n
+                    WHERE (n.kind, n.scope, n.name) = (v.kind, v.scope, v.name) AND n.version > v.version AND n.version < s.version AND NOT n.proposed))
    AND NOT EXISTS (SELECT FROM forge.rollouts r WHERE v.kind = 'environment' AND r.environment = v.scope AND forge.runs_with(r, v.name, v.version))`
 
 // QueuePrune deletes the values of all scopes that are removed or replaced, and that no stored rollout has.
@@ -118,6 +125,7 @@ type Write struct {
 	by       string
 	held     []string
 	versions []version
+	replaces map[string]int64 // the present version of each secret that has a value
 }
 
 // Prepare encrypts values as the next versions. It is for a caller that stores them in its own transaction, such as a
@@ -127,18 +135,26 @@ func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]stri
 	if err != nil {
 		return Write{}, err
 	}
-	w, names := Write{scope: scope, by: by, held: keys.IDs()}, slices.Sorted(maps.Keys(values))
+	w, names := Write{scope: scope, by: by, held: keys.IDs(), replaces: map[string]int64{}}, slices.Sorted(maps.Keys(values))
 	var have []version
-	if err := v.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names) }); err != nil {
+	var highest map[string]int64
+	err = v.Store.Batch(ctx, func(b *pgx.Batch) { // In this order, a write between the two reads is seen in have.
+		query.Row(b, &highest, highestSQL, scope.Kind, scope.Name, names)
+		query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names)
+	})
+	if err != nil {
 		return Write{}, err
 	}
 	for _, name := range names {
-		next := version{Kind: scope.Kind, Scope: scope.Name, Name: name, Version: 1}
+		next := version{Kind: scope.Kind, Scope: scope.Name, Name: name, Version: highest[name] + 1}
 		if i := slices.IndexFunc(have, func(h version) bool { return h.Name == name }); i >= 0 {
 			if old, err := keys.decrypt(have[i]); err == nil && old == values[name] {
 				continue
 			}
-			next.Version = have[i].Version + 1
+			next.Version = max(next.Version, have[i].Version+1)
+			if have[i].Ciphertext != nil {
+				w.replaces[name] = have[i].Version
+			}
 		}
 		w.Changed, w.versions = append(w.Changed, name), append(w.versions, keys[0].encrypt(next, values[name]))
 	}
@@ -161,7 +177,7 @@ func (v *Vault) Put(ctx context.Context, scope Scope, values map[string]string, 
 		if err == nil {
 			err = v.Store.Batch(ctx, w.Queue)
 		}
-		if query.State(err) != overtaken { // each repetition means that another writer has succeeded
+		if !Overtaken(err) { // each repetition means that another writer has succeeded
 			return w.Changed, v.Explain(ctx, err)
 		}
 	}
@@ -186,7 +202,7 @@ func (v *Vault) Newest(ctx context.Context, scope Scope, names []string) (map[st
 
 const earlierSQL = `
 SELECT v.kind, v.scope, v.name, v.version, v.key_id, v.ciphertext FROM forge.secrets s JOIN forge.secret_versions v USING (kind, scope, name)
- WHERE (s.kind, s.scope, s.name) = ($1, $2, $3) AND NOT s.removed
+ WHERE (s.kind, s.scope, s.name) = ($1, $2, $3) AND NOT s.removed AND NOT v.proposed
    AND (v.version = s.version OR s.kind <> 'environment' OR NOT forge.secret_refused(s.scope, s.name, v.version)) ORDER BY v.version DESC`
 
 // Previous returns the newest earlier value of a secret that differs from the present one, and has not made a restart

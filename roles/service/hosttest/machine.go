@@ -99,6 +99,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 		name: c.Name, env: c.Env, kill: kill, gone: make(chan struct{}),
 	}
 	defer close(p.gone)
+	if name, limited := p.program["only-with"]; limited && c.Env[name] == "" {
+		p.program = program{c.Argv[0]: ""}
+	}
 	take, _ := time.ParseDuration(p.program["take"])
 	p.listensAt = time.Now().Add(take)
 	if c.Attached != nil {

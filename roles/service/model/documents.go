@@ -148,6 +148,8 @@ type Rollout struct {
 	// SkippedSecrets lists the secrets for which a rollback did not use the newest value, because that value made a
 	// restart fail.
 	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
+	// Variables names the variables that a restart changes.
+	Variables []string `json:"variables,omitempty"`
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`

@@ -60,6 +60,8 @@ func askEnvironments(w *world) {
 	w.ok(c.Commands(ctx, name, "", client.Page{Limit: 1}))
 	conclude(request(model.Rollback, ""))
 	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)
+	conclude(must(c.ChangeVariables(ctx, "", name, model.VariableRequest{Set: map[string]string{"LOG_LEVEL": "debug"}, EndWatch: true}))(w).Rollout.ID)
+	w.ok(c.Variables(ctx, name))
 	w.ok(c.Environments(ctx))
 	w.ok(c.BeginEnvironmentMaintenance(ctx, name, model.MaintenanceRequest{Page: "<p>Back soon", Allow: []string{"203.0.113.7"}, Reason: "a move"}))
 	w.ok(c.EndEnvironmentMaintenance(ctx, name))

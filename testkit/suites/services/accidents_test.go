@@ -23,7 +23,7 @@ func (w *world) backUp(more ...string) (restore func()) {
 	sql := `BEGIN; SET LOCAL session_replication_role = replica; ALTER TABLE forge.rollout_receipts DISABLE TRIGGER rollout_receipts_immutable;`
 	for _, table := range append([]string{
 		"environments", "rollouts", "rollout_receipts", "host_orders", "host_reports", "watch_failures", "commands", "task_schedules",
-		"secrets", "secret_versions", "domains", "own_certificates", "issuances",
+		"secrets", "secret_versions", "domains", "own_certificates", "issuances", "variables",
 	}, more...) {
 		w.exec(`DROP TABLE IF EXISTS saved_` + table + `; CREATE TEMP TABLE saved_` + table + ` AS TABLE forge.` + table)
 		var columns string // a generated column takes no value

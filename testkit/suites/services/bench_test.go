@@ -108,6 +108,24 @@ func BenchmarkRollout(b *testing.B) {
 	reportMedians(b, figures)
 }
 
+// BenchmarkVariableBesideRestart alternates env var set with env restart --wait, on three hosts.
+func BenchmarkVariableBesideRestart(b *testing.B) {
+	m, figures := newTeam(b, fleet.Options{Fsync: true}, "rollout: {watch: 0s}"), map[string][]time.Duration{}
+	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait")
+	measure := func(unit string, args ...string) {
+		begun := time.Now()
+		m.run(args...)
+		figures[unit] = append(figures[unit], time.Since(begun))
+	}
+	for i := range trials + 1 {
+		measure("restart-p50-ms", "env", "restart", production, "--wait")
+		measure("var-set-p50-ms", envVar("set", fmt.Sprint("ROUND=", i))...)
+	}
+	reportMedians(b, figures)
+	median := func(unit string) float64 { return float64(slices.Sorted(slices.Values(figures[unit][1:]))[trials/2]) }
+	b.ReportMetric(median("var-set-p50-ms")/median("restart-p50-ms"), "x-restart")
+}
+
 // BenchmarkPushToLive measures from the return of git push until all hosts answer with the new text, less the time
 // of the jobs' commands and the example's steady time.
 func BenchmarkPushToLive(b *testing.B) {

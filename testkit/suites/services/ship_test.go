@@ -37,6 +37,7 @@ type pipeline struct {
 	uploaded int64
 	columns  int // of the terminal; 0: there is none
 	environ  []string
+	piped    string     // standard input without a terminal
 	typed    string     // what a person types at a terminal; "" means that there is none
 	mu       sync.Mutex // files are uploaded concurrently
 }
@@ -73,7 +74,7 @@ func (p *pipeline) try(ctx context.Context, args ...string) (code int, out strin
 	for _, n := range p.w.Nodes {
 		args = append(args, "--endpoint", "http://"+n.Name)
 	}
-	streams := cli.IO{In: strings.NewReader(p.typed), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}
+	streams := cli.IO{In: strings.NewReader(p.typed + p.piped), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}
 	streams.InTTY, streams.OutTTY = p.typed != "", p.typed != ""
 	code = cli.Run(ctx, streams, cli.Deps{Transport: p}, args)
 	p.w.t.Logf("forgeyard %s: %d\n%s", strings.Join(args[:2], " "), code, &text)

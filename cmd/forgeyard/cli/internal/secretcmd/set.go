@@ -48,7 +48,7 @@ func (a *app) setCommand() *cobra.Command {
 	c := s.flags(&cobra.Command{
 		Use: "set NAME", Short: "Store a secret from a prompt, standard input or a file",
 		Long: "Store a secret of at most 64 KiB of text. A value of one line loses its final line break, and one of several lines stays byte for byte. " +
-			"The next job gets it; a service gets it with its next rollout.",
+			"The next job gets it; a service that names it gets it with its next rollout. To store and pass it in one step, use env var set --secret.",
 		Example: "  forgeyard secret set DATABASE_URL --env shop/production --restart\n  forgeyard secret " +
 			"set DEPLOY_KEY --repo acme/shop --from-file id_ed25519",
 		Args: func(c *cobra.Command, given []string) error {
@@ -63,20 +63,11 @@ func (a *app) setCommand() *cobra.Command {
 			if err := s.check(); err != nil {
 				return err
 			}
-			if err := model.CheckName(name); err != nil {
-				return err
-			}
-			var raw []byte
-			var err error
-			if file == "-" && a.IO.InTTY {
-				raw, err = a.prompt(c.Context(), name)
-			} else {
-				raw, err = a.read(c.Context(), file)
-			}
+			value, err := a.readValue(c.Context(), name, file)
 			if err != nil {
 				return err
 			}
-			return a.store(c, s, map[string]string{name: singleValue(raw)})
+			return a.store(c, s, map[string]string{name: value})
 		},
 	})
 	c.Flags().StringVar(&file, "from-file", "-", "read the value from this `file`; - is standard input")
@@ -126,6 +117,25 @@ func (a *app) revertCommand() *cobra.Command {
 	})
 }
 
+// ReadValue reads a secret from a prompt or from standard input, as secret set does.
+func ReadValue(ctx context.Context, invocation *shell.App, name string) (string, error) {
+	return (&app{invocation}).readValue(ctx, name, "-")
+}
+
+func (a *app) readValue(ctx context.Context, name, file string) (string, error) {
+	if err := model.CheckName(name); err != nil {
+		return "", err
+	}
+	var raw []byte
+	var err error
+	if file == "-" && a.IO.InTTY {
+		raw, err = a.prompt(ctx, name)
+	} else {
+		raw, err = a.read(ctx, file)
+	}
+	return singleValue(raw), err
+}
+
 // read reads a file, or standard input for "-".
 func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 	raw, err := shell.UntilInterrupted(ctx, func() ([]byte, error) {
@@ -156,7 +166,7 @@ func (a *app) read(ctx context.Context, file string) ([]byte, error) {
 func (a *app) prompt(ctx context.Context, name string) ([]byte, error) {
 	terminal, ok := a.IO.In.(*os.File)
 	if a.NoInput || !ok {
-		return nil, shell.Usagef("pipe it in, or use --from-file", "no value is given for %s", name)
+		return nil, shell.Usagef("pipe it in, or read it from a file with < FILE", "no value is given for %s", name)
 	}
 	// A terminal's own line editing would cut a long value short, and leave all but the first line of a paste to the shell.
 	before, err := term.MakeRaw(int(terminal.Fd()))
@@ -182,7 +192,8 @@ func readHidden(in io.Reader) (line []byte, err error) {
 				return nil, context.Canceled
 			case '\r', '\n', ctrlD:
 				if strings.Trim(string(chunk[i+1:n]), "\r\n") != "" {
-					return nil, shell.Usagef("use --from-file, or pipe it in", "the prompt takes one line, and several were pasted; nothing was stored")
+					return nil, shell.Usagef("pipe it in, or read it from a file with < FILE",
+						"the prompt takes one line, and several were pasted; nothing was stored")
 				}
 				return line, nil
 			case ctrlU:
@@ -220,6 +231,7 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		}
 	}})
 	a.warn(change.Warnings)
+	a.noteUnused(s.scope.Environment, change.Secrets)
 	if err == nil {
 		err = a.awaitPassword(c.Context(), change, s.absent)
 	}
@@ -235,6 +247,22 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
 	}
 	return err
+}
+
+// noteUnused says which secrets of an environment no process will get. A backup's keys are often stored before the settings
+// name them, so it leaves out the names that are evidently for one.
+func (a *app) noteUnused(environment string, secrets []model.Secret) {
+	var unused []string
+	for _, x := range secrets {
+		if len(x.UsedBy) == 0 && !strings.HasPrefix(x.Name, "RESTIC_") && !strings.HasPrefix(x.Name, "BACKUP_") {
+			unused = append(unused, x.Name)
+		}
+	}
+	if environment == "" || len(unused) == 0 {
+		return
+	}
+	a.Note("no process will get %s, unless the next release's service.yaml has the name under secrets", strings.Join(unused, ", "))
+	a.Note("to pass what is meant for the application: forgeyard env var set %s --stored-secret %s", environment, strings.Join(unused, ","))
 }
 
 // awaitPassword waits for the hosts if one of the secrets is the password of a site.

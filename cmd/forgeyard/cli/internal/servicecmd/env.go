@@ -18,14 +18,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func (a *app) envCommand(read VariablesReader) *cobra.Command {
+func (a *app) envCommand(read VariablesReader, readSecret SecretReader) *cobra.Command {
 	c := shell.Group(&cobra.Command{
 		Use: "env", Short: "Deploy your applications, and back up and restore their data",
 		Long: "An environment is one project's service on the hosts that carry its labels.\nENV is PROJECT/NAME, such as shop/production.",
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envSettingsCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
-		a.envRollbackCommand(), a.envRestartCommand(), a.envStopCommand(), a.envMaintenanceCommand())
+		a.envRollbackCommand(), a.envRestartCommand(), a.envVarCommand(readSecret), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envServiceCommand(), a.envLogsCommand())

@@ -168,6 +168,9 @@ func rolloutResult(r model.Rollout) shell.Result {
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
 			{"commit", r.Commit}, {"to", r.To}, {"snapshot", r.Snapshot},
 			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
+		if len(r.Variables) > 0 {
+			facts = append(facts, [2]string{"variables", strings.Join(r.Variables, ", ")})
+		}
 		if len(r.SkippedSecrets) > 0 {
 			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
 				" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})

@@ -18,7 +18,9 @@ type app struct{ *shell.App }
 type VariablesReader func(ctx context.Context, a *shell.App, file string) (map[string]string, error)
 
 // EnvCommand returns "forgeyard env".
-func EnvCommand(a *shell.App, read VariablesReader) *cobra.Command { return (&app{a}).envCommand(read) }
+func EnvCommand(a *shell.App, read VariablesReader, readSecret SecretReader) *cobra.Command {
+	return (&app{a}).envCommand(read, readSecret)
+}
 
 // ShipCommand returns "forgeyard ship".
 func ShipCommand(a *shell.App) *cobra.Command { return (&app{a}).shipCommand() }

@@ -78,7 +78,7 @@ func (p place) document() model.Environment {
 	_, doc.Behind = p.Course(p.Now)
 	if live := p.Live; live != nil && live.Ordinal > p.Since {
 		doc.Live = new(live.Document())
-		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || !maps.Equal(live.Revision.Env, p.Settings.Env) ||
+		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || p.VariablesPending() ||
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
 			!maps.Equal(live.Revision.Count, p.Settings.Count) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
 			live.Revision.RedirectTo != p.Settings.RedirectTo || !maps.Equal(live.Revision.Uses, p.Settings.Uses) ||

@@ -20,13 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func lastOrdinal(e *record.Environment) int64 {
-	if e.Newest == nil {
-		return 0
-	}
-	return e.Newest.Ordinal
-}
-
 // rollBack requests the rollback of all hosts, after one has switched back by itself.
 func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Environment) error {
 	var prior []record.Rollout
@@ -37,7 +30,7 @@ func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Envir
 		return errors.Join(err, errors.New("the prior rollout cannot be read"))
 	}
 	request := e.RollbackRequest(prior[0])
-	request.ID, request.By, request.Undoes, request.Unless = ulid.Make().String(), record.ByWatch, e.LiveID, new(lastOrdinal(e))
+	request.ID, request.By, request.Undoes, request.Unless = ulid.Make().String(), record.ByWatch, e.LiveID, new(e.LastOrdinal())
 	if prior[0].Action == model.Stop {
 		request.Action = model.Stop
 	}

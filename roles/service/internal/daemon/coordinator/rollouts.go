@@ -100,7 +100,7 @@ func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *plan.Planner) (_
 		if !p.WantsToFollow() {
 			return nil
 		}
-		return func(ctx, _ context.Context) error { return r.follow(ctx, g, *e, lastOrdinal(e)) }
+		return func(ctx, _ context.Context) error { return r.follow(ctx, g, *e, e.LastOrdinal()) }
 	})
 	step := p.Step()
 	if step.Empty() {
@@ -131,6 +131,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		query.PlanOnce(b)
 		if step.Receipt != nil && step.Receipt.Outcome == model.Live { // lock this row first, in the same order as a request does
 			b.Queue(`UPDATE forge.environments SET live = $2 WHERE name = $1`, e.Name, e.LiveID)
+		}
+		if step.Variables != nil {
+			step.Variables.Queue(b, e.Name)
 		}
 		if step.HomeChanged {
 			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, e.Name, e.Home)

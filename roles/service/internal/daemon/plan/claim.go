@@ -87,6 +87,9 @@ func (p admission) admit(r *record.Rollout) bool {
 	case p.exposedSecret(r) != nil:
 		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))
 		return false
+	case p.hasStaleVariables(r): // `follow` repeats a superseded request.
+		p.drop(r, model.Superseded, "the variables have changed since the request; repeat it")
+		return false
 	case p.outdated(r):
 		p.drop(r, model.Refused, "another rollout has gone live since the request")
 		return false
@@ -120,6 +123,8 @@ func (p admission) outdated(r *record.Rollout) bool {
 		onlyReaddressed := p.Live != nil && p.Live.RequestedBy == record.ByAddress && p.Live.Progress.Prior == t.Live
 		sameLive := t.Live == p.LiveID || onlyReaddressed
 		return !sameLive || t.Home != p.Home.Number || t.Generation != p.term.Generation
+	case r.VariableChange != nil:
+		return r.VariableChange.Base != p.LiveID
 	case r.Action == model.Restart:
 		return p.Live == nil || p.Live.Revision.ID != r.Revision.ID
 	case r.RequestedBy == record.ByWatch:

@@ -56,6 +56,7 @@ type Step struct {
 	Rollouts    []record.Rollout    // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
+	Variables   *record.VariableUpdate // only beside the receipt of a live rollout
 	// Narrowed is the live rollout if hosts have been left out of its watch. Only its progress changes.
 	Narrowed *record.Rollout
 	Orders   []Order  // that need a new stamp
@@ -92,7 +93,7 @@ func (p *Planner) Step() Step {
 	}
 	homes.chooseFirst() // a first rollout and the choice of its host are stored together
 	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
-	step.Narrowed = narrowed
+	step.Narrowed, step.Variables = narrowed, next.variables
 	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
 	return step
 }

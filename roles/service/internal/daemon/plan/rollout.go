@@ -22,8 +22,9 @@ var imageDigest = regexp.MustCompile(`^sha(256|512):[0-9a-f]{64,128}$`)
 // rolloutPlanner advances the rollouts of its planner's environment in place, and collects what is to be stored.
 type rolloutPlanner struct {
 	*Planner
-	changed []record.Rollout
-	receipt *model.Receipt
+	changed   []record.Rollout
+	receipt   *model.Receipt
+	variables *record.VariableUpdate
 }
 
 func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
@@ -136,6 +137,9 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 			ofFleet.reason = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
 		}
 	}
+	if ofFleet.reason == "" && p.yieldsToDeployment(r) {
+		ofFleet.reason = "a deployment was requested meanwhile, and goes first; repeat the change of variables"
+	}
 	return ofFleet
 }
 
@@ -205,6 +209,7 @@ func (p *rolloutPlanner) decide(r *record.Rollout) {
 		outcome = "ordered"
 	}
 	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
+	p.variables = p.variableUpdate(r)
 	p.Live, p.LiveID = r, r.ID
 	if r.Action != model.Stop {
 		p.Served = r

@@ -44,6 +44,9 @@ type Rollout struct {
 	Skipped      []string // secrets; see model.Rollout
 	Restore      *Restore // of a restore or a move
 	Commit       string
+
+	Overlay        Overlay
+	VariableChange *VariableChange // of a restart that changes variables
 }
 
 // ByFollow and ByWatch request the rollouts that no person has asked for.
@@ -109,7 +112,7 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
-       coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, '')
+       coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, ''), coalesce(r.revision->'overlay', '{}'), r.variable_change
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -119,6 +122,9 @@ func (r Rollout) Document() model.Rollout {
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
 		SkippedSecrets: r.Skipped, Commit: r.Commit,
+	}
+	if r.VariableChange != nil {
+		doc.Variables = r.VariableChange.Names
 	}
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
@@ -197,6 +203,7 @@ type Environment struct {
 	Maintenance        *model.Maintenance
 	PasswordVersion    int64         // see PasswordVersionSQL
 	StoredEditions     wire.Editions // see RuleEditions
+	Variables          Variables     // of `env var`; never nil in a row that was read
 
 	Live      *Rollout               `db:"-"`
 	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
@@ -235,6 +242,14 @@ func (e *Environment) Open() []Rollout {
 		open = append(open, *e.Running)
 	}
 	return open
+}
+
+// LastOrdinal returns the ordinal of the newest rollout, or 0 if there is none.
+func (e *Environment) LastOrdinal() int64 {
+	if e.Newest == nil {
+		return 0
+	}
+	return e.Newest.Ordinal
 }
 
 // Holds reports whether a host runs a decision that the database does not have.
@@ -290,7 +305,8 @@ const environmentsSQL = `
 SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
-       e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition)
+       e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition),
+       coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}')
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (

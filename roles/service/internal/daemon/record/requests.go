@@ -93,6 +93,8 @@ type Request struct {
 	ID, Environment  string
 	Action           model.Action
 	Revision         *model.Revision
+	Overlay          Overlay // of Revision
+	VariableChange   *VariableChange
 	From             string
 	Instance         string // "": a new one
 	Selector         []string
@@ -110,15 +112,16 @@ type Request struct {
 // storedRevision has the digest of its files beside them, so that the coordinator need not read those.
 type storedRevision struct {
 	model.Revision
-	FilesDigest string `json:"files_digest"`
+	FilesDigest string  `json:"files_digest"`
+	Overlay     Overlay `json:"overlay,omitzero"`
 }
 
 const insertSQL = `
 INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy,
-  undoes, requested_by, idempotency_key, request, state, progress, channel, restore)
+  undoes, requested_by, idempotency_key, request, state, progress, channel, restore, variable_change)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END,
   x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
-       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16
+       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16, $17
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
 
@@ -127,19 +130,20 @@ SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE 
 func (r Request) Queue(b *pgx.Batch) {
 	var revision *storedRevision
 	if r.Revision != nil {
-		revision = &storedRevision{*r.Revision, model.FilesDigest(r.Revision.Files)}
+		revision = &storedRevision{*r.Revision, model.FilesDigest(r.Revision.Files), r.Overlay}
 	} else if r.Version != "" {
 		revision = &storedRevision{Revision: model.Revision{Version: r.Version}}
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
 	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
-		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore)
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange)
 }
 
-// DeployRequest returns the request that deploys a revision with the environment's settings. If that revision is live
+// DeployRequest returns the request that deploys a revision with the environment's settings and variables. If it is live
 // already, its processes stay. If it was live until a stop, it keeps its image, although the image's tag may have moved.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
-	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
+	revision, overlay := e.Variables.Over(revision)
+	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
 		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest // a stop has no instance
 	}

@@ -1,0 +1,210 @@
+// This file turns a change of variables into a restart of the live revision, or stores it if nothing has to restart.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/masking"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// variablesOvertaken is the SQLSTATE of forge.lock_variables.
+const variablesOvertaken = "FY610"
+
+// variableEdit handles one request for a change of variables.
+type variableEdit struct {
+	api              API
+	in               model.VariableRequest
+	by, key, summary string
+
+	place    place
+	secrets  vault.Write
+	versions map[string]int64 // of the secrets that the request names
+	warnings []string
+}
+
+func (a API) changeVariables(w http.ResponseWriter, r *http.Request) (_ int, doc model.VariableChange, err error) {
+	ctx, e := r.Context(), variableEdit{api: a, by: caller(r)}
+	if err := access.ReadJSON(w, r, &e.in); errors.Is(err, access.ErrBadRequest) { // The decoder's error may quote a secret.
+		return 0, doc, access.ErrBadRequest.Because("the body is not the expected JSON document").Hinted("its fields are in /v1/openapi.json")
+	} else if err != nil {
+		return 0, doc, err
+	}
+	if err := e.in.Validate(); err != nil {
+		return 0, doc, err
+	}
+	if e.key, err = access.IdempotencyKey(r); err != nil {
+		return 0, doc, err
+	}
+	if err := a.available(); err != nil {
+		return 0, doc, err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "changing variables"); err != nil {
+		return 0, doc, err
+	}
+	doc = model.VariableChange{Meta: meta("VariableChange"), Environment: nameOf(r), Outcome: model.VariablesRollingOut}
+	access.Describe(ctx, "environment/"+doc.Environment, strings.Join(e.in.Names(), ", "))
+	e.summary = fmt.Sprintf("variables %x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", doc.Environment, e.in.Set, e.in.SecretNames(), e.in.Unset)))
+	if earlier, found, err := a.repeated(ctx, e.by, e.key, e.summary); found || err != nil {
+		doc.Rollout = &earlier
+		return http.StatusOK, doc, err
+	}
+	if err := e.check(ctx, doc.Environment); err != nil {
+		return 0, doc, err
+	}
+	if err := e.prepareSecrets(ctx); err != nil {
+		return 0, doc, err
+	}
+	doc.Warnings = e.warnings
+	switch {
+	case !e.place.Serves():
+		doc.Outcome = model.VariablesStored
+	case e.isLive():
+		doc.Outcome = model.VariablesLive
+	default:
+		rollout, err := e.rollOut(ctx)
+		doc.Rollout = &rollout
+		return http.StatusCreated, doc, err
+	}
+	update := record.VariableUpdate{Variables: e.place.Variables.With(e.in), Accept: e.secrets.Proposals(), By: e.by}
+	return http.StatusOK, doc, e.commit(ctx, func(b *pgx.Batch) { update.Queue(b, doc.Environment) })
+}
+
+// check reads the environment, and refuses a request that does not suit it.
+func (e *variableEdit) check(ctx context.Context, name string) (err error) {
+	if e.place, err = e.api.findForVariables(ctx, name); err != nil {
+		return err
+	}
+	if err := e.place.checkSecretVariables(access.CallerOf(ctx), e.in); err != nil {
+		return err
+	}
+	if e.warnings, err = e.place.checkVariables(e.in); err != nil {
+		return err
+	}
+	if e.place.Deleted {
+		e.warnings = append(e.warnings, fmt.Sprintf("the fleet has no environment %s yet; check its spelling", name))
+	}
+	if err := e.place.refuseHold(); err != nil {
+		return err
+	}
+	return e.place.refuseBusy(e.in.EndWatch)
+}
+
+// prepareSecrets encrypts the new values, and finds the version of each secret that the request names.
+func (e *variableEdit) prepareSecrets(ctx context.Context) (err error) {
+	p := e.place
+	if len(e.in.Secrets) > 0 {
+		if e.api.Vault == nil {
+			return vault.ErrNoKey
+		}
+		if e.secrets, err = e.api.Vault.Prepare(ctx, vault.Scope{Kind: vault.Environment, Name: p.Name}, e.in.Secrets, e.by); err != nil {
+			return err
+		}
+	}
+	named := model.Revision{Service: model.Service{Secrets: e.in.SecretNames()}}
+	for _, name := range e.in.Unset {
+		if v, set := p.Variables[name]; set && !v.Secret && p.Serves() && slices.Contains(p.Live.Overlay.FileSecrets, name) {
+			named.Service.Secrets = append(named.Service.Secrets, name) // The plain value has hidden this secret.
+		}
+	}
+	if e.versions, err = e.api.newestSecrets(ctx, p.Name, named); err != nil {
+		return err
+	}
+	for _, proposal := range e.secrets.Proposals() {
+		e.versions[proposal.Name] = proposal.Version
+	}
+	for _, name := range e.in.StoredSecrets {
+		if e.versions[name] == 0 {
+			return access.ErrNotFound.Because("%s has no stored secret %s", p.Name, name).Hinted("run: forgeyard env var set %s --secret %s", p.Name, name)
+		}
+	}
+	if p.Serves() {
+		named.Stored.Versions = e.versions
+		present, _ := p.Place(p.Environment, p.Live.Selector)
+		_, hidden := e.api.missingSecrets(ctx, p, named, present)
+		e.warnings = append(e.warnings, hidden...)
+	}
+	e.warnings = append(e.warnings, masking.Warnings(e.in.Secrets)...)
+	return nil
+}
+
+// isLive reports whether the request would leave the live instance as it is.
+func (e *variableEdit) isLive() bool {
+	live := e.place.Live
+	for name, version := range e.versions {
+		if live.Revision.Stored.Versions[name] != version {
+			return false
+		}
+	}
+	return maps.Equal(live.Overlay.Variables, live.Overlay.Variables.With(e.in))
+}
+
+// rollOut requests the restart. It starts from the live revision, with its hosts, its image and its versions of secrets, so
+// nothing else that waits for a deployment takes effect.
+func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
+	p := e.place
+	var live model.Revision // Unlike that of p.Live, it has its files.
+	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &live, `SELECT `+record.RevisionSQL+` - 'addresses' FROM forge.rollouts r WHERE id = $1`, p.Live.ID)
+	})
+	if err != nil {
+		return model.Rollout{}, err
+	}
+	revision, overlay := p.Live.Overlay.Variables.With(e.in).Over(p.Live.Overlay.Remove(live))
+	change := record.VariableChange{
+		Names: e.in.Names(), Base: p.Live.ID, Before: p.Variables, After: p.Variables.With(e.in),
+		Versions: map[string]int64{}, Proposals: e.secrets.Proposals(),
+	}
+	for _, name := range revision.Service.Secrets {
+		if version := cmp.Or(e.versions[name], live.Stored.Versions[name]); version != 0 {
+			change.Versions[name] = version
+		}
+	}
+	request := record.Request{
+		ID: ulid.Make().String(), Environment: p.Name, Action: model.Restart, Revision: &revision, Overlay: overlay, VariableChange: &change,
+		Selector: p.Live.Selector, Policy: p.Settings.Rollout, By: e.by, Key: e.key, Summary: e.summary,
+	}
+	request.Policy.Absent = *cmp.Or(e.in.Absent, &request.Policy.Absent)
+	if err := e.commit(ctx, request.Queue); err != nil {
+		return model.Rollout{}, err
+	}
+	e.api.Bus.Notify(events.Rollouts)
+	return e.api.rollout(ctx, request.ID)
+}
+
+// commit stores the proposed secrets and whatever fill adds, unless the environment has changed since it was read.
+func (e *variableEdit) commit(ctx context.Context, fill func(*pgx.Batch)) error {
+	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
+		b.Queue(`SELECT forge.lock_variables($1, $2, $3)`, e.place.Name, e.place.LastOrdinal(), e.place.Variables)
+		if len(e.secrets.Changed) > 0 {
+			e.secrets.QueueProposed(b)
+		}
+		fill(b)
+	})
+	switch {
+	case query.State(err) == variablesOvertaken || vault.Overtaken(err):
+		return model.ErrBusy
+	case len(e.secrets.Changed) > 0:
+		return e.api.Vault.Explain(ctx, err)
+	}
+	return err
+}

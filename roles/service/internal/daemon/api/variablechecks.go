@@ -1,0 +1,122 @@
+// This file decides whether a change of variables is allowed, and whether it may begin now.
+
+package api
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// maxSecretBytes is MaxValue of roles/secret/model, which this role may not import.
+const maxSecretBytes = 64 << 10
+
+// checkSecretVariables checks the secrets that a request passes to the service.
+func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest) error {
+	permitted := who.MayOn(access.SecretManage, "env/"+p.Name) || who.MayOn(access.SecretManage, "env/"+p.Settings.Project())
+	for _, name := range in.SecretNames() {
+		switch value, isNew := in.Secrets[name]; {
+		case !permitted:
+			return access.ErrDenied.Because("a secret variable also needs the permission %s:env/%s", access.SecretManage, p.Name)
+		case p.Settings.Backup != nil && slices.Contains(p.Settings.Backup.Secrets, name):
+			return model.ErrInvalid.Because("%s belongs to the backup of %s, and must not reach the service", name, p.Name).
+				Hinted("choose another name, or name the backup's secret BACKUP_%s", model.ResticVariable(name))
+		case isNew && p.Settings.Access != nil && p.Settings.Access.PasswordSecret == name:
+			return model.ErrInvalid.Because("%s is the password of the site", name).
+				Hinted("choose another name, or change the password with: forgeyard secret set %s --env %s", name, p.Name)
+		case isNew && value == "":
+			return model.ErrInvalid.Because("the value of %s is empty", name).Hinted("check the command that was to write it")
+		case len(value) > maxSecretBytes:
+			return model.ErrInvalid.Because("the value of %s has more than %d bytes", name, maxSecretBytes).Hinted("encrypt the file, and store only its key")
+		}
+	}
+	return nil
+}
+
+// checkVariables compares a request with the variables that exist.
+func (p place) checkVariables(in model.VariableRequest) (warnings []string, err error) {
+	existing := map[string]model.Variable{}
+	for _, v := range p.variables(nil) {
+		existing[v.Name] = v
+	}
+	for _, name := range slices.Sorted(maps.Keys(in.Set)) {
+		if existing[name].Secret {
+			return nil, model.ErrInvalid.Because("%s is a secret, and a plain value would be visible to everybody who may read %s", name, p.Name).
+				Hinted("run: forgeyard env var set %s --secret %s", p.Name, name)
+		}
+	}
+	files := map[model.VariableSource]string{model.FromSettings: "the environment's file", model.FromService: "service.yaml"}
+	for _, name := range in.Unset {
+		_, stored := p.Variables[name]
+		switch v, exists := existing[name]; {
+		case !exists:
+			warnings = append(warnings, fmt.Sprintf("%s has no variable %s", p.Name, name))
+		case !stored && v.Source != model.FromCommand:
+			return nil, model.ErrInvalid.Because("%s comes from %s", name, files[v.Source]).
+				Hinted("remove it there, and then apply that file: service.yaml with ship, and the settings with env set and env deploy")
+		case files[v.Overrides] != "":
+			warnings = append(warnings, fmt.Sprintf("%s still defines %s", files[v.Overrides], name))
+		}
+	}
+	if len(in.Unset) == len(in.Names()) { // A variable that later settings forbid must remain removable.
+		return warnings, nil
+	}
+	return warnings, p.checkVariablesFit(in)
+}
+
+// checkVariablesFit applies the rules of the files to the variables that the service would have after a request.
+func (p place) checkVariablesFit(in model.VariableRequest) error {
+	files := model.Revision{Env: p.Settings.Env}
+	if p.Served != nil {
+		files.Service = p.Served.Overlay.Remove(p.Served.Revision).Service
+	}
+	next, _ := p.Variables.With(in).Over(files)
+	if n := len(next.Service.Secrets); n > runs.MaxSecrets {
+		return model.ErrInvalid.Because("the service would have %d secrets; the limit is %d", n, runs.MaxSecrets).
+			Hinted("set those that are not confidential as plain variables")
+	}
+	settings := p.Settings
+	settings.Env = next.Env
+	for _, name := range in.SecretNames() {
+		settings.Env[name] = ""
+	}
+	if p.Deleted { // It has no settings yet, and valid ones need a label.
+		settings.Hosts = []string{"any"}
+	}
+	if err := settings.Validate(); err != nil {
+		return model.ErrInvalid.Because("%v", err).Hinted("nothing was changed; see: forgeyard env var list %s", p.Name)
+	}
+	return nil
+}
+
+// refuseBusy refuses a change on top of a rollout that may still fail. The change would end that rollout's watch, and its own
+// failure would then return to an unproven revision. A plain restart has introduced no revision, so its watch does not count.
+func (p place) refuseBusy(endWatch bool) error {
+	if open := p.Open(); len(open) > 0 {
+		return model.ErrBusy.Because("the %s by %s is in progress", strings.TrimSpace(string(open[0].Action)+" "+open[0].Revision.Version), open[0].RequestedBy)
+	}
+	live := p.Live
+	if !p.Serves() || live.Progress.Prior == "" || live.Irreversible {
+		return nil
+	}
+	watched := p.Now.Sub(*live.FinishedAt).Abs() < live.Policy.WatchTime()
+	for _, h := range p.Hosts {
+		r := p.Reports[h.Name]
+		if !h.Present || !p.Member(h) || r.Decision != live.ID || slices.Contains(live.Progress.Absent, h.Name) {
+			continue
+		}
+		if r.Rejected != "" {
+			return model.ErrBusy.Because("the last rollout has failed on %s, and is being rolled back", h.Name)
+		}
+		watched = watched || r.Watching
+	}
+	if watched && !endWatch && (live.Action != model.Restart || live.VariableChange != nil) {
+		return model.ErrBusy.Because("the last rollout is in its watch of %s, which --end-watch would cut short", live.Policy.WatchTime())
+	}
+	return nil
+}

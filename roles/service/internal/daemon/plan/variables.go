@@ -1,0 +1,42 @@
+// This file decides when a change of variables is stored, and when it is taken back.
+
+package plan
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// variableUpdate returns what must be stored when r goes live, or nil. A rollback within one version takes a change of
+// variables back. A rollback to another version blames the version, so the variables stay stored for the next deployment.
+func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
+	if change := r.VariableChange; change != nil {
+		return &record.VariableUpdate{Variables: change.After, Accept: change.Proposals, By: r.RequestedBy}
+	}
+	undone := p.Served
+	if r.Action != model.Rollback || undone == nil || undone.Revision.Version != r.Revision.Version {
+		return nil
+	}
+	if change := undone.VariableChange; change != nil && r.RequestedBy == record.ByWatch {
+		return &record.VariableUpdate{Variables: p.Variables.Patched(change.After, change.Before), Withdraw: change.Proposals, By: r.RequestedBy}
+	}
+	if maps.Equal(undone.Overlay.Variables, r.Overlay.Variables) {
+		return nil
+	}
+	return &record.VariableUpdate{Variables: p.Variables.Patched(undone.Overlay.Variables, r.Overlay.Variables)}
+}
+
+// yieldsToDeployment reports whether r changes variables while a deployment waits. That deployment was made with the
+// previous variables, and would silently take the change out of service again.
+func (p *Planner) yieldsToDeployment(r *record.Rollout) bool {
+	deploys := func(w record.Rollout) bool { return w.Action == model.Deploy && w.State == model.Waiting }
+	return r.VariableChange != nil && slices.ContainsFunc(p.Waiting, deploys)
+}
+
+// hasStaleVariables reports whether r is a deployment that was requested just as a change of variables was stored.
+func (p *Planner) hasStaleVariables(r *record.Rollout) bool {
+	return r.Action == model.Deploy && !maps.Equal(r.Overlay.Variables, p.Variables)
+}

@@ -1,0 +1,130 @@
+// This file defines the variables of `env var`, and how they are laid over those of the two files.
+
+package record
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Variable is a plain value, or a reference to the secret of the same name.
+type Variable struct {
+	Value  string `json:"value,omitempty"`
+	Secret bool   `json:"secret,omitempty"`
+}
+
+// Variables holds variables by name. Its methods return copies.
+type Variables map[string]Variable
+
+// With returns the variables after a request. The result is never nil.
+func (v Variables) With(in model.VariableRequest) Variables {
+	next := Variables{}
+	maps.Copy(next, v)
+	for name, value := range in.Set {
+		next[name] = Variable{Value: value}
+	}
+	for _, name := range in.SecretNames() {
+		next[name] = Variable{Secret: true}
+	}
+	for _, name := range in.Unset {
+		delete(next, name)
+	}
+	return next
+}
+
+// Patched returns the variables with the differences between from and to applied. The result is never nil.
+func (v Variables) Patched(from, to Variables) Variables {
+	next := Variables{}
+	maps.Copy(next, v)
+	for name := range from {
+		if _, stays := to[name]; !stays {
+			delete(next, name)
+		}
+	}
+	for name, value := range to {
+		if old, had := from[name]; !had || old != value {
+			next[name] = value
+		}
+	}
+	return next
+}
+
+// Overlay records which variables of a revision come from `env var`, and what the files had defined. It is stored inside the
+// revision's JSON, so restarts, rollbacks and restores copy it. Hosts never get it.
+type Overlay struct {
+	Variables   Variables         `json:"variables,omitempty"`
+	FileEnv     map[string]string `json:"file_env,omitempty"`
+	FileSecrets []string          `json:"file_secrets,omitempty"`
+}
+
+// Over lays the variables over a revision that was made of the files alone.
+func (v Variables) Over(r model.Revision) (model.Revision, Overlay) {
+	if len(v) == 0 {
+		return r, Overlay{}
+	}
+	overlay := Overlay{Variables: v, FileEnv: r.Env, FileSecrets: r.Service.Secrets}
+	env, secrets := map[string]string{}, slices.Clone(r.Service.Secrets)
+	maps.Copy(env, r.Env)
+	for _, name := range slices.Sorted(maps.Keys(v)) {
+		if !v[name].Secret {
+			env[name] = v[name].Value
+			secrets = slices.DeleteFunc(secrets, func(secret string) bool { return secret == name })
+			continue
+		}
+		delete(env, name)
+		if !slices.Contains(secrets, name) {
+			secrets = append(secrets, name)
+		}
+	}
+	r.Env, r.Service.Secrets = env, secrets
+	return r.Seal(), overlay
+}
+
+// Remove undoes Variables.Over.
+func (o Overlay) Remove(r model.Revision) model.Revision {
+	if len(o.Variables) == 0 {
+		return r
+	}
+	r.Env, r.Service.Secrets = o.FileEnv, o.FileSecrets
+	return r.Seal()
+}
+
+// VariablesPending reports whether a deployment would have other variables than the live rollout, which must exist.
+func (e *Environment) VariablesPending() bool {
+	next, _ := e.Variables.Over(model.Revision{Env: e.Settings.Env})
+	return !maps.Equal(next.Env, e.Live.Revision.Env) || !maps.Equal(e.Variables, e.Live.Overlay.Variables)
+}
+
+// VariableChange belongs to a restart that changes variables.
+type VariableChange struct {
+	Names     []string         `json:"names"`
+	Base      string           `json:"base"`   // the rollout that was live at the request
+	Before    Variables        `json:"before"` // the environment's variables at the request
+	After     Variables        `json:"after"`
+	Versions  map[string]int64 `json:"versions,omitempty"` // of all stored secrets that the new instance gets
+	Proposals []vault.Proposal `json:"proposals,omitempty"`
+}
+
+// VariableUpdate replaces the stored variables of an environment, and settles the proposed values of its secrets.
+type VariableUpdate struct {
+	Variables        Variables
+	Accept, Withdraw []vault.Proposal
+	By               string
+}
+
+// Queue adds the update to a transaction.
+func (u VariableUpdate) Queue(b *pgx.Batch, environment string) {
+	scope := vault.Scope{Kind: vault.Environment, Name: environment}
+	for _, p := range u.Accept {
+		p.QueueAccept(b, scope, u.By)
+	}
+	for _, p := range u.Withdraw {
+		p.QueueWithdraw(b, scope, u.By)
+	}
+	b.Queue(`INSERT INTO forge.variables VALUES ($1, $2) ON CONFLICT (environment) DO UPDATE SET variables = $2`, environment, u.Variables)
+}

@@ -1,0 +1,111 @@
+// This file defines the requests and responses for an environment's variables.
+
+package model
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+)
+
+// ErrBusy refuses a change of variables until another rollout and its watch have ended. The request may be repeated.
+var ErrBusy = &access.Fault{
+	Status: http.StatusConflict, Code: "FY-SVC-019", Message: "another change of the environment is in progress",
+	Hint: "nothing was changed; try again when that has ended",
+}
+
+// VariableRequest changes some variables of an environment, all of them or none. A name may appear only once.
+type VariableRequest struct {
+	Set           map[string]string `json:"set,omitempty"`            // plain values, by name
+	Secrets       map[string]string `json:"secrets,omitempty"`        // values to store as secrets and pass to the service, by name
+	StoredSecrets []string          `json:"stored_secrets,omitempty"` // secrets that are stored already, to pass to the service
+	Unset         []string          `json:"unset,omitempty"`
+	Absent        *int              `json:"absent,omitempty"`    // how many disconnected hosts may be left out; overrides the environment's policy
+	EndWatch      bool              `json:"end_watch,omitempty"` // whether to proceed although the previous rollout is still being watched
+}
+
+// SecretNames returns the sorted names of the secrets that the request passes to the service.
+func (r VariableRequest) SecretNames() []string {
+	return slices.Sorted(slices.Values(slices.Concat(names(r.Secrets), r.StoredSecrets)))
+}
+
+// Names returns the sorted names of all variables that the request changes.
+func (r VariableRequest) Names() []string {
+	return slices.Sorted(slices.Values(slices.Concat(names(r.Set), r.SecretNames(), r.Unset)))
+}
+
+// Validate performs the checks that do not depend on the environment. Its errors quote no value.
+func (r VariableRequest) Validate() error {
+	all := r.Names()
+	switch {
+	case len(all) == 0:
+		return ErrInvalid.Because("the request names no variable")
+	case r.Absent != nil && *r.Absent < 0:
+		return ErrInvalid.Because("absent must be 0 or more")
+	}
+	values := map[string]string{}
+	maps.Copy(values, r.Set)
+	maps.Copy(values, r.Secrets)
+	for i, name := range all {
+		switch {
+		case !runs.ValidSecretName(name): // The name may be a secret's value by mistake.
+			return ErrInvalid.Because("a variable's name is not valid").Hinted("write it like LOG_LEVEL, in at most 128 letters, digits and underscores")
+		case i > 0 && all[i-1] == name:
+			return ErrInvalid.Because("%s is named twice", name).Hinted("name each variable once")
+		case !utf8.ValidString(values[name]) || strings.ContainsRune(values[name], 0):
+			return ErrInvalid.Because("the value of %s is not text", name).Hinted("store binary data in base64")
+		}
+	}
+	return nil
+}
+
+// VariableOutcome says what a VariableRequest has done.
+type VariableOutcome string
+
+// These are the values of VariableOutcome.
+const (
+	VariablesRollingOut VariableOutcome = "rolling_out" // the change is stored if its rollout goes live
+	VariablesStored     VariableOutcome = "stored"      // the environment runs nothing, so its next deployment applies the change
+	VariablesLive       VariableOutcome = "live"        // the live revision has these values already
+)
+
+// VariableChange is the response to a VariableRequest.
+type VariableChange struct {
+	Meta
+	Environment string          `json:"environment"`
+	Outcome     VariableOutcome `json:"outcome"`
+	Rollout     *Rollout        `json:"rollout,omitempty"`
+	Warnings    []string        `json:"warnings,omitempty"`
+}
+
+// VariableSource says where a variable is defined.
+type VariableSource string
+
+// These are the values of VariableSource.
+const (
+	FromCommand  VariableSource = "command"  // forgeyard env var set
+	FromSettings VariableSource = "settings" // env or uses in the environment's file
+	FromService  VariableSource = "service"  // secrets in the release's service.yaml
+)
+
+// Variable describes one variable of a service.
+type Variable struct {
+	Name      string         `json:"name"`
+	Value     string         `json:"value"` // empty for a secret
+	Secret    bool           `json:"secret,omitempty"`
+	Source    VariableSource `json:"source"`
+	Overrides VariableSource `json:"overrides,omitempty"` // another source that defines the name too
+	Pending   bool           `json:"pending,omitempty"`   // whether the live revision lacks this value
+	Removed   bool           `json:"removed,omitempty"`   // whether only the live revision still has the variable
+}
+
+// VariableList lists the variables of an environment by name.
+type VariableList struct {
+	Meta
+	Variables []Variable `json:"variables"`
+}
