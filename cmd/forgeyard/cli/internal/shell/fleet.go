@@ -170,9 +170,28 @@ func (a *App) WorkOn(dir string) { a.folder = userinput.Path(dir) }
 
 var folderCommand = regexp.MustCompile(`forgeyard fleet (add|apply|backup|move|plan|reboot|remove|renew|upgrade)\b`)
 
-// Advice adds --dir to the fleet commands in a text, unless they would choose the folder of WorkOn anyway.
-// Notes and errors pass through it.
-func (a *App) Advice(text string) string {
+var apiCommand = regexp.MustCompile(
+	`\bforgeyard (agents|build|cluster|deploy|domain|env|gc|host (label|list|remove)|migrate|release|repo|run|secret|ship|token)\b`)
+
+// Advice makes the commands in a text act on the same fleet as this invocation. Notes and errors pass through it.
+func (a *App) Advice(text string) string { return a.withEndpoint(a.withFolder(text)) }
+
+// withEndpoint repeats --endpoint in the commands of a text, if they would otherwise call another fleet.
+func (a *App) withEndpoint(text string) string {
+	if len(a.endpoints) == 0 || !apiCommand.MatchString(text) || strings.Contains(text, "--endpoint") {
+		return text
+	}
+	next, _ := fleetchoice.Choose(fleetchoice.Command{}, a.shellSources()) // A read is never refused.
+	if next.Source == "" || next.Same(a.calledFleet()) {
+		return text
+	}
+	return apiCommand.ReplaceAllStringFunc(text, func(command string) string {
+		return strings.Replace(command, " ", " --endpoint "+render.Path(a.endpoints[0])+" ", 1)
+	})
+}
+
+// withFolder adds --dir to the fleet commands in a text, unless they would choose the folder of WorkOn anyway.
+func (a *App) withFolder(text string) string {
 	if a.folder == "" || !folderCommand.MatchString(text) {
 		return text
 	}
