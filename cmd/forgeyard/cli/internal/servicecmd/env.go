@@ -135,6 +135,8 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 		return p.Bad("failing")
 	case e.Live == nil:
 		return shell.Plain("new")
+	case e.Live.Action == model.Stop && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && h.Version != "" }):
+		return p.Warn("stopping") // An absent host may still serve it.
 	case e.Live.Action == model.Stop:
 		return shell.Plain("stopped")
 	case e.HealthState() == model.Degraded:

@@ -1,0 +1,20 @@
+// This file tests the word with which env status begins.
+
+package servicecmd
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestEnvironmentIsNotStoppedWhileAnAbsentHostServesIt(t *testing.T) {
+	for version, want := range map[string]string{"1.4": "stopping\n", "": "stopped\n"} {
+		p, e := new(shell.Painter), model.Environment{Live: &model.Rollout{Action: model.Stop}, Hosts: []model.HostStatus{{Version: version}}}
+		p.Line("%s", environmentStateCell(p, e))
+		require.Equal(t, want, p.String())
+	}
+}
