@@ -249,3 +249,16 @@ func TestVariablesBeforeAndAfterTheirEnvironment(t *testing.T) {
 		w.haveVariable("OLD", "")
 	})
 }
+
+func TestDeployPermissionAloneChangesNoVariable(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const deploys = "env.read,env.deploy:shop"
+		operator := w.withToken("operator", "--permission", deploys+",release.create:blog,env.manage:shop/staging,env.exec:shop/staging")
+		operator.exits(7, "release.create:shop", envVar("set", "MODE=refused")...)
+		operator.exits(0, "no variables", envVar("list")...)
+		for name, second := range map[string]string{"ci": "release.create:shop", "manager": "env.manage:" + production, "developer": "env.exec:shop"} {
+			w.withToken(name, "--permission", deploys+","+second).exits(0, "stored", envVar("set", "MODE="+name)...)
+		}
+		operator.exits(7, "release.create:shop", envVar("unset", "MODE")...)
+	})
+}

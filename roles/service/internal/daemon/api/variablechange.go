@@ -94,6 +94,9 @@ func (e *variableEdit) check(ctx context.Context, name string) (err error) {
 	if e.place, err = e.api.findForVariables(ctx, name); err != nil {
 		return err
 	}
+	if err := e.place.checkMayChangeVariables(access.CallerOf(ctx)); err != nil {
+		return err
+	}
 	if err := e.place.checkSecretVariables(access.CallerOf(ctx), e.in); err != nil {
 		return err
 	}

@@ -16,6 +16,17 @@ import (
 // maxSecretBytes is MaxValue of roles/secret/model, which this role may not import.
 const maxSecretBytes = 64 << 10
 
+// checkMayChangeVariables refuses a caller who may only choose among existing releases. A variable such as NODE_OPTIONS runs
+// code with the service's secrets, so the caller needs one of the permissions that allow that anyway.
+func (p place) checkMayChangeVariables(who access.Caller) error {
+	project := p.Settings.Project()
+	if who.MayOn(access.ReleaseCreate, access.Project(project)) || who.MayOn(access.EnvManage, p.Name) || who.MayOn(access.EnvExec, p.Name) {
+		return nil
+	}
+	return access.ErrDenied.Because("a variable can run code in the service, so a change also needs the permission %s:%s, or else %s or %s for %s",
+		access.ReleaseCreate, project, access.EnvManage, access.EnvExec, p.Name)
+}
+
 // checkSecretVariables checks the secrets that a request passes to the service.
 func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest) error {
 	permitted := who.MayOn(access.SecretManage, "env/"+p.Name) || who.MayOn(access.SecretManage, "env/"+p.Settings.Project())
