@@ -262,3 +262,14 @@ func TestDeployPermissionAloneChangesNoVariable(t *testing.T) {
 		operator.exits(7, "release.create:shop", envVar("unset", "MODE")...)
 	})
 }
+
+func TestAdvicePassesNoKeyOfAFutureBackup(t *testing.T) {
+	sample.Costly(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		admin := w.piping("API_KEY=the-api-key\nAWS_SECRET_ACCESS_KEY=the-bucket-key\nB2_ACCOUNT_KEY=the-other-key\nRESTIC_PASSWORD=the-backup-key\n")
+		out := admin.exits(0, "--stored-secret API_KEY", "secret", "import", "-", "--env", production)
+		require.NotRegexp(t, `--stored-secret .*(AWS|B2|RESTIC)_`, out)
+		require.Contains(t, out, "backup.secrets")
+	})
+}
