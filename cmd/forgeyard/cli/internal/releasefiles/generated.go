@@ -45,7 +45,9 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 	web.Protocol = cmp.Or(web.Protocol, described.Protocol)
 	live := cmp.Or(s.To.Plan.Live, &model.LiveService{})
 	var added service.Process
-	if web.Port == 0 && (from.Generate || settings.Public()) {
+	// A service that is live on $PORT stays there. Its EXPOSE may come from a base image, and name a port that it cannot open.
+	onAssignedPort := live.Image != "" && live.Port == 0
+	if web.Port == 0 && (from.Generate || settings.Public() && !onAssignedPort) {
 		if added.Port, err = s.choosePort(from, live.Port, web.Protocol); err != nil {
 			return nil, err
 		}

@@ -35,6 +35,7 @@ func TestFileGetsOnlyThePortAndHealthThatItOmits(t *testing.T) {
 		"HEALTHCHECK as a list": {"", `"Healthcheck": {"Test": ["CMD", "/app", "true"]}`, nil, "port: 3000\nhealth: {command: [/app, 'true']}"},
 		"HEALTHCHECK NONE":      {"", `"Healthcheck": {"Test": ["NONE"]}`, generated, "port: 80\n" + frontPage},
 		"always a file":         {"drain: 1s", check, nil, "drain: 1s\nport: 3000"},
+		"live on $PORT":         {"drain: 1s", "", &model.LiveService{Image: "image"}, "drain: 1s"},
 		"a first file":          {"health: {within: 5s}\r\nport:\r\n", "", generated, "port: 80\nhealth: {within: 5s, front_page: true}"},
 		"its own values":        {"port: 1\nhealth: /up", check, generated, "port: 1\nhealth: /up"},
 		"turned off":            {"health: {front_page: false}", check, generated, "port: 80\nhealth: {front_page: false}"},
