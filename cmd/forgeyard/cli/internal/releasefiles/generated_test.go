@@ -4,6 +4,8 @@ package releasefiles
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -62,6 +64,13 @@ func TestOlderFleetGetsNoNewHealthField(t *testing.T) {
 	s := Shipment{To: &Uploader{}}
 	require.Zero(t, s.chooseHealth(service.Health{}, true))
 	require.Contains(t, s.Notes[0], "feature version 10")
+}
+
+func TestFileOfTheLiveReleaseAsksForAnImage(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "service.yaml")
+	require.NoError(t, os.WriteFile(file, []byte("image: image\nport: 3000"), 0o600))
+	s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{Live: &model.LiveService{Image: "image"}}}}
+	require.ErrorContains(t, s.Gather(t.Context(), nil, Sources{Service: file}, service.Settings{}), "no image to ship")
 }
 
 func TestArchiveIsReadInPlace(t *testing.T) {

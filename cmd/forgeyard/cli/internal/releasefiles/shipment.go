@@ -154,6 +154,10 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if err != nil {
 		return imageError(err)
 	}
+	isInImage := func(f File) bool { return strings.HasPrefix(f.Name+"/", imageFolder+"/") }
+	if live := s.To.Plan.Live; live != nil && live.Image != "" && image == imageFolder && source == "" && !slices.ContainsFunc(s.Files, isInImage) {
+		return shell.Usagef("name one with --image, or add --keep-image to use the live one", "there is no image to ship; nothing was uploaded")
+	}
 	if image != described.Image {
 		if text, err = withImage(text, image); err != nil {
 			return shell.Usagef("correct the file; nothing was uploaded", "%s: %v", from.Service, err)
