@@ -10,7 +10,7 @@ import (
 // Permille is a share of packets, in thousandths.
 type Permille uint16
 
-// lossy is the share of lost packets from which a daemon can be sick. docs/operations.md lists it.
+// lossy is the share of lost packets from which a daemon can be sick. docs/reference/elections.md lists it.
 const lossy Permille = 50
 
 // Loss is the share of packets that a daemon has lost on its best link to another voter. If even that link is bad, the

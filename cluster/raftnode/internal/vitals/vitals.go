@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// These are the latencies above which a daemon can be sick. docs/operations.md lists them.
+// These are the latencies above which a daemon can be sick. docs/reference/elections.md lists them.
 const (
 	slowDisk     = 250 * time.Millisecond
 	slowPostgres = 50 * time.Millisecond
