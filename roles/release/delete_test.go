@@ -20,7 +20,7 @@ func (s *standalone) versions() string {
 	return strings.Join(strings.Fields(strings.ReplaceAll(s.ok("list app -o name"), "release/app/", "")), " ")
 }
 
-// shown is why a release cannot be shown, on one line.
+// shown returns the error of release show for a version, on one line.
 func (s *standalone) shown(version string) string {
 	return strings.Join(strings.Fields(s.run("show app "+version).err), " ")
 }

@@ -40,8 +40,8 @@ const role = fsm.ReleaseCoordinator
 type trap struct {
 	step    string
 	reached atomic.Bool
-	resume  chan error // nil: the call goes on; an error: it never happens
-	outcome chan error // of the call, once it has resumed
+	resume  chan error // nil resumes the call, and an error makes it fail without running
+	outcome chan error // receives the call's result once it has resumed
 }
 
 // trapped is a real directory publisher and an inspectable webhook receiver, with a trap around each call.
@@ -108,7 +108,7 @@ func (s *trapped) Received(_ context.Context, key string) (bool, error) {
 	return slices.ContainsFunc(s.received, func(p model.Pointer) bool { return p.Promotion+"-hook" == key }), nil
 }
 
-// fleet is three daemons in a bubble with the channel app/stable, which is global.
+// fleet is three simulated daemons with the global channel app/stable.
 type fleet struct {
 	*bubble.Fleet
 	t        *testing.T
@@ -201,7 +201,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 
 func TestTakeoverAtEachStep(t *testing.T) {
 	sample.Long(t)
-	// The first step meets a channel that has no pointer yet.
+	// The first step runs on a channel that has no pointer yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
 	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {
@@ -237,12 +237,12 @@ func (f *fleet) takeOver(fault, step string) {
 		f.Isolate(owner)
 	}
 	f.ActiveAbove(role, epoch, others...)
-	if fault == "cut off" { // it goes on while its successor works
+	if fault == "cut off" { // The old coordinator continues while its successor works.
 		trap.resume <- nil
 	}
 	p = f.published(others[0], p)
 	require.True(t, webhook || p.Epoch > uint64(epoch), "a new epoch decides it")
-	if fault == "paused" { // it wakes when the channel has moved on
+	if fault == "paused" { // The old coordinator resumes after the channel has advanced.
 		p = f.published(others[0], f.promote(others[1]))
 		trap.resume <- nil
 	}
@@ -264,7 +264,7 @@ func (f *fleet) takeOver(fault, step string) {
 // lossMark is the notice after which a connection loses the rest of the reply.
 const lossMark = "lose this reply"
 
-// lossy breaks once the transaction that raised lossMark has committed.
+// lossy is a connection that breaks once the transaction that raised lossMark has committed.
 type lossy struct{ net.Conn }
 
 func (c lossy) Read(p []byte) (int, error) {
@@ -280,7 +280,7 @@ func (c lossy) Read(p []byte) (int, error) {
 
 func TestLostCommitReply(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
-		for _, state := range []model.State{model.Promoting, model.Published} { // the claim, the decision
+		for _, state := range []model.State{model.Promoting, model.Published} { // These are the commits of the claim and the decision.
 			_, epoch, others := f.settled()
 			_, err := f.sql.Exec(t.Context(), `
 				CREATE OR REPLACE FUNCTION public.lose() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE '`+lossMark+`'; RETURN NULL; END $$;
@@ -332,7 +332,7 @@ func TestMaintenanceHoldsPromotions(t *testing.T) {
 }
 
 // A publisher that never answers makes the publication Unknown, not Failed, and its late write is refused.
-func TestTimeoutIsUnknown(t *testing.T) {
+func TestPublisherTimeoutLeavesThePublicationUnknown(t *testing.T) {
 	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, epoch, _ := f.settled()
@@ -348,7 +348,8 @@ func TestTimeoutIsUnknown(t *testing.T) {
 	})
 }
 
-// The successor fences the pointer even though it never publishes, so Failed stays true when the predecessor wakes.
+// The successor fences the pointer even though it never publishes, so a predecessor that resumes cannot publish the
+// failed promotion.
 func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, others := f.settled()

@@ -21,23 +21,23 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ModuleConfig is what the module uses besides its host.
+// ModuleConfig holds the module's settings and the dependencies that its host does not provide.
 type ModuleConfig struct {
 	Configured  []config.Publisher
-	Receivers   []config.Receiver                                                // of notifications
-	PublicURL   string                                                           // begins their links
-	ToReceivers http.RoundTripper                                                // nil: the network
-	Own         Destinations                                                     // an embedder's
-	Runnable    bool                                                             // this daemon's configuration has the role
-	Admit       func(context.Context, model.Intent) (revision string, err error) // as Config.Admit
-	Warn        func(string)                                                     // hears what is unwise in the configuration
-	Retention   time.Duration                                                    // as Config.Retention
+	Receivers   []config.Receiver                                                // the receivers of notifications
+	PublicURL   string                                                           // the base URL of links in notifications
+	ToReceivers http.RoundTripper                                                // the transport for notifications; nil uses the real network
+	Own         Destinations                                                     // the destinations that an embedding program adds
+	Runnable    bool                                                             // whether this daemon is configured to run the role
+	Admit       func(context.Context, model.Intent) (revision string, err error) // see Config.Admit
+	Warn        func(string)                                                     // receives warnings about the configuration
+	Retention   time.Duration                                                    // see Config.Retention
 
-	Doctor    diagnosis.AlarmSource // nil: receivers are not told of the fleet's own failures
+	Doctor    diagnosis.AlarmSource // if nil, the fleet's own failures are not reported
 	Heartbeat config.SecretRef      // the URL that is called each minute; may be zero
 }
 
-// Module opens the publishers, and makes the role and its routes.
+// Module opens the publishers, and creates the role and its routes.
 func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, error) {
 	all := Destinations{Publishers: map[string]model.Publisher{}, Notifiers: map[string]model.Notifier{}}
 	maps.Copy(all.Publishers, cfg.Own.Publishers)
@@ -77,7 +77,8 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 	}, parts.Automation, err
 }
 
-// fleetReports returns the work that reports the fleet's own state. A fleet without a receiver or a heartbeat has none.
+// fleetReports returns the loops and services that report the fleet's own state. A fleet without a receiver or a
+// heartbeat has none.
 func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, network http.RoundTripper) (loops []actors.Loop, services []actors.Service, _ error) {
 	fleet := notify.Fleet{Host: host, Doctor: cfg.Doctor, PublicURL: n.PublicURL}
 	for _, r := range n.Receivers {
@@ -85,7 +86,7 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 			services = append(services, fleet.OutageService(r))
 		}
 	}
-	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) { // every receiver is told of another one that is dead
+	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) { // A failing receiver is reported to all the others.
 		loops = []actors.Loop{fleet.Loop()}
 	}
 	if cfg.Heartbeat.IsZero() {
@@ -123,7 +124,7 @@ func (all Destinations) add(p config.Publisher, transport http.RoundTripper, war
 		all.Publishers[p.Name], err = S3(p.URL, keys, transport)
 	case config.WebhookPublisher:
 		all.Notifiers[p.Name], err = Webhook(p.URL, p.StatusURL, secret, transport)
-		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Webhook has returned its error
+		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Webhook has already reported any error.
 			warn("webhook " + p.Name + ": " + warning)
 		}
 	}

@@ -65,8 +65,8 @@ func TestProcessesReleaseARunThroughPauses(t *testing.T) {
 
 	for i, step := range []struct {
 		method, suffix string
-		applied        bool // before the coordinator is stopped
-		status         int  // of the bucket's answer to it
+		applied        bool // whether the request is applied before the coordinator is stopped
+		status         int  // the status of the bucket's response to the request
 	}{
 		{http.MethodPut, "/app", false, http.StatusPreconditionFailed},
 		{http.MethodGet, "stable.json", true, http.StatusOK},

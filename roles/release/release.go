@@ -30,16 +30,16 @@ type Destinations struct {
 	Notifiers  map[string]model.Notifier
 }
 
-// Config is what the release subsystem of one daemon uses.
+// Config holds the dependencies and settings of one daemon's release subsystem.
 type Config struct {
 	Destinations
 	Store    *store.Store
 	Cluster  cluster.Backend
-	Blobs    artifact.Store // nil: releases cannot be created
+	Blobs    artifact.Store // if nil, releases cannot be created
 	Bus      *events.Bus
-	Runnable bool // this daemon's configuration has the role
-	// Admit is asked before a promotion is stored, but not for a repeated request. Its error goes to the caller.
-	// The revision is stored in promotions.admitted_by; "" is stored as NULL. nil admits everything.
+	Runnable bool // whether this daemon is configured to run the role
+	// Admit is called before a promotion is stored, but not for a repeated request. Its error goes to the caller. The
+	// revision is stored in promotions.admitted_by; "" is stored as NULL. A nil Admit admits everything.
 	Admit  func(context.Context, model.Intent) (revision string, err error)
 	Logger *slog.Logger
 	Now    func() time.Time
@@ -47,7 +47,7 @@ type Config struct {
 	Retention time.Duration
 }
 
-// Parts are what a daemon registers.
+// Parts are the components of the subsystem that a daemon registers.
 type Parts struct {
 	Role       actors.RoleSpec
 	Routes     []access.Route
@@ -58,7 +58,7 @@ type Parts struct {
 // Automation creates releases and promotions for another subsystem of the daemon.
 type Automation = api.Automation
 
-// New makes the role and its routes. It starts nothing.
+// New creates the role and its routes. It starts nothing.
 func New(cfg Config) (Parts, error) {
 	var files artifact.Kept
 	if cfg.Blobs != nil {
@@ -77,7 +77,7 @@ func New(cfg Config) (Parts, error) {
 	c := coordinator.New(coordinator.Config{
 		Store: cfg.Store, Cluster: cfg.Cluster, Files: files, Publishers: cfg.Publishers, Notifiers: cfg.Notifiers,
 		Changed: func() { cfg.Bus.Notify(events.Happens) }, Logger: cfg.Logger, Now: cfg.Now,
-		Published: func() { cfg.Bus.Notify(events.Rollouts) }, // for the environments that follow the channel
+		Published: func() { cfg.Bus.Notify(events.Rollouts) }, // Wake the environments that follow the channel.
 	})
 	cfg.Bus.Subscribe(events.Promotions, c.Wake)
 	served := api.Config{

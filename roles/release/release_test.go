@@ -1,4 +1,4 @@
-// What a user of forgeyard release sees: promotions, approvals, failures and their repair, and refusals of bad input.
+// Tests of forgeyard release: promotions, approvals, failures and their repair, and invalid input.
 
 package release_test
 
@@ -163,7 +163,7 @@ func TestPartialFailureIsRolledBackOrRetried(t *testing.T) {
 	s.awaitHooks("1 2 2 3")
 }
 
-func TestStuckChannelHoldsUpNoOtherAndCanBeGivenUp(t *testing.T) {
+func TestStuckChannelDoesNotBlockOthersAndCanBeAbandoned(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stuck --publish bucket --global")
@@ -183,7 +183,7 @@ func TestStuckChannelHoldsUpNoOtherAndCanBeGivenUp(t *testing.T) {
 	s.eventually(func() bool { return s.promotion("show "+next.ID).State == model.Published })
 }
 
-func TestLostReplyOfTheBucketIsInspected(t *testing.T) {
+func TestPointerIsInspectedAfterALostBucketReply(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish bucket")
@@ -205,7 +205,7 @@ func TestLostReplyOfTheBucketIsInspected(t *testing.T) {
 	require.EqualValues(t, 2, files.Load(), "one HEAD and one PUT: what was published is not redone")
 }
 
-func TestDeadWebhookHoldsNoChannel(t *testing.T) {
+func TestDeadWebhookDoesNotBlockItsChannel(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4")
 	s.ok("channel set app/stable --publish notify --global")

@@ -39,15 +39,15 @@ type standalone struct {
 	endpoint, socket string
 	s3               *s3test.Server
 
-	hookStatus atomic.Int32 // the receiver's answer
+	hookStatus atomic.Int32 // the status with which the receiver responds
 	mu         sync.Mutex
 	hooks      []string        // versions that the receiver accepted
-	bodies     map[string]bool // of all requests
+	bodies     map[string]bool // the bodies of all requests
 }
 
 func newStandalone(t *testing.T, moreConfig string) *standalone {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "release") // short enough for a socket
+	dir, err := os.MkdirTemp("", "release") // The path must be short enough for a Unix socket.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	s := &standalone{t: t, db: pgtest.New(t), dir: dir, s3: s3test.New(t), bodies: map[string]bool{}}
@@ -79,7 +79,7 @@ func newStandalone(t *testing.T, moreConfig string) *standalone {
 func (s *standalone) receive(w http.ResponseWriter, r *http.Request) {
 	var body struct{ Data model.Pointer }
 	status := int(s.hookStatus.Load())
-	text, _ := io.ReadAll(r.Body) // a part of it is no JSON
+	text, _ := io.ReadAll(r.Body) // A truncated body is not valid JSON.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies[string(text)] = true
@@ -143,7 +143,7 @@ func (s *standalone) ok(line string) string {
 	return o.out
 }
 
-// refused requires a failure whose message has every text.
+// refused requires the command to fail with a message that contains each of the texts.
 func (s *standalone) refused(line string, texts ...string) {
 	s.t.Helper()
 	o := s.run(line)
@@ -153,7 +153,7 @@ func (s *standalone) refused(line string, texts ...string) {
 	}
 }
 
-// promotion runs a command that prints one, whatever its exit code.
+// promotion runs a command and returns the promotion that it prints, whatever its exit code.
 func (s *standalone) promotion(line string) (p model.Promotion) {
 	s.t.Helper()
 	o := s.run(line + " -o json")

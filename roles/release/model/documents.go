@@ -1,7 +1,5 @@
-// Package model holds what the release API, the coordinator and publishers share: documents, names, errors
-// and the interfaces that a publisher implements.
-//
-// This file: the documents of the HTTP API.
+// Package model defines the types that the release API, the coordinator and the publishers share: API documents, naming
+// rules, errors and the interfaces that a publisher implements.
 package model
 
 import (
@@ -11,7 +9,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Meta starts every document that the API returns.
+// Meta holds the fields that are common to all documents of the API.
 type Meta struct {
 	APIVersion string `json:"apiVersion,omitempty"`
 	Kind       string `json:"kind,omitempty"`
@@ -45,12 +43,12 @@ type Release struct {
 	Run       string    `json:"run,omitempty"`
 	CreatedBy string    `json:"created_by"`
 	CreatedAt time.Time `json:"created_at"`
-	Channels  []string  `json:"channels"`         // whose current release it is
-	Commit    *Commit   `json:"commit,omitempty"` // of a shipped release
-	Image     *Image    `json:"image,omitempty"`  // of a shipped release; left out in lists
+	Channels  []string  `json:"channels"`         // the channels whose current release this is
+	Commit    *Commit   `json:"commit,omitempty"` // set for a shipped release
+	Image     *Image    `json:"image,omitempty"`  // set for a shipped release; left out in lists
 
-	Promotions []Promotion       `json:"promotions,omitempty"` // the latest to each channel; left out in lists
-	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // in each environment of the project; left out in lists
+	Promotions []Promotion       `json:"promotions,omitempty"` // the latest promotion to each channel; left out in lists
+	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // the outcome in each environment of the project; left out in lists
 }
 
 // ReleaseList is a page of releases, newest first.
@@ -74,7 +72,7 @@ type Channel struct {
 	InFlight   string   `json:"in_flight,omitempty"` // id of the promotion that has not finished
 }
 
-// ChannelList is all channels, and the publishers that the answering daemon has.
+// ChannelList lists all channels, and the publishers that are configured on the responding daemon.
 type ChannelList struct {
 	Meta
 	Channels   []Channel `json:"channels"`
@@ -117,24 +115,24 @@ type Promotion struct {
 	Project         string        `json:"project"`
 	Channel         string        `json:"channel"`
 	Version         string        `json:"version"`
-	Previous        string        `json:"previous,omitempty"` // the channel's release when it was requested
+	Previous        string        `json:"previous,omitempty"` // the channel's release when the promotion was requested
 	Action          Action        `json:"action"`
 	State           State         `json:"state"`
 	Reason          string        `json:"reason,omitempty"`  // why it failed, or was rejected
-	Waiting         string        `json:"waiting,omitempty"` // what an unfinished one waits for
+	Waiting         string        `json:"waiting,omitempty"` // what an unfinished promotion is waiting for
 	Seq             int64         `json:"seq,omitempty"`     // its place in the channel's history, once Published
-	Epoch           uint64        `json:"epoch,omitempty"`   // of the coordinator that last changed its state
+	Epoch           uint64        `json:"epoch,omitempty"`   // the epoch of the coordinator that last changed its state
 	RequestedBy     string        `json:"requested_by"`
 	RequestedAt     time.Time     `json:"requested_at"`
 	AdmittedBy      string        `json:"admitted_by,omitempty"` // revision of the admission modules
 	ApprovedBy      []string      `json:"approved_by"`
-	ApprovalsNeeded int           `json:"approvals_needed,omitempty"` // while it is Pending
+	ApprovalsNeeded int           `json:"approvals_needed,omitempty"` // set while the promotion is Pending
 	CancelledBy     string        `json:"cancelled_by,omitempty"`
 	FinishedAt      *time.Time    `json:"finished_at,omitempty"`
 	Publications    []Publication `json:"publications"`
-	// Outcomes say how its version has fared in each environment of the project. Lists leave them out.
+	// Outcomes holds the version's outcome in each environment of the project. Lists leave it out.
 	Outcomes []service.Outcome `json:"outcomes,omitempty"`
-	// Gate is why the gate of its channel is not open yet.
+	// Gate explains why the channel's gate is not open yet.
 	Gate string `json:"gate,omitempty"`
 }
 
@@ -143,21 +141,21 @@ type Delivery string
 
 // The guarantees.
 const (
-	ByPointer   Delivery = "pointer"       // files, then a fenced pointer
+	ByPointer   Delivery = "pointer"       // the files are stored, and then a fenced pointer is moved
 	Inspected   Delivery = "inspected"     // a webhook whose receiver is asked before a retry
 	AtLeastOnce Delivery = "at-least-once" // a webhook that may arrive twice
 )
 
-// Publication is what one publisher has of one promotion.
+// Publication is the progress of one promotion at one publisher.
 type Publication struct {
 	Publisher string   `json:"publisher"`
 	Delivery  Delivery `json:"delivery"`
 	State     State    `json:"state"`
-	Open      bool     `json:"open"` // the coordinator still works on it
+	Open      bool     `json:"open"` // whether the coordinator is still working on it
 	Attempts  int      `json:"attempts"`
 	Detail    string   `json:"detail,omitempty"` // the publisher's last answer
 
-	RetryAt *time.Time `json:"retry_at,omitempty"` // of a webhook that waits for its next attempt
+	RetryAt *time.Time `json:"retry_at,omitempty"` // the time of a waiting webhook's next attempt
 }
 
 // History is a channel and a page of its promotions, newest first.
@@ -182,14 +180,14 @@ type CreateRequest struct {
 	Version   string      `json:"version"`
 	Files     []File      `json:"files,omitempty"`
 	Run       string      `json:"run,omitempty"`
-	Artifacts []Selection `json:"artifacts,omitempty"` // of the run; none means all
+	Artifacts []Selection `json:"artifacts,omitempty"` // the run's outputs to include; empty means all
 	Commit    *Commit     `json:"commit,omitempty"`    // needs feature version 7
 	Image     string      `json:"image,omitempty"`     // the folder of an OCI layout to verify and describe; needs feature version 7
 }
 
 // Selection picks outputs of a run.
 type Selection struct {
-	Job  string `json:"job,omitempty"` // empty: of any job
+	Job  string `json:"job,omitempty"` // if empty, any job matches
 	Name string `json:"name"`
 	Dir  string `json:"dir,omitempty"` // folder of the release that receives its files
 }
@@ -199,12 +197,13 @@ type DeleteRequest struct {
 	GiveUpRollback bool `json:"give_up_rollback,omitempty"` // delete it although a rollback would return to it
 }
 
-// PruneRequest is the body of POST /v1/releases/prune. It needs Keep or OlderThan; a release must pass all that are given.
+// PruneRequest is the body of POST /v1/releases/prune. It needs Keep or OlderThan; a release must match all given
+// conditions to be deleted.
 type PruneRequest struct {
 	Project   string   `json:"project"`
-	Keep      *int     `json:"keep,omitempty"`       // so many of the newest releases stay
+	Keep      *int     `json:"keep,omitempty"`       // the number of newest releases to keep
 	OlderThan string   `json:"older_than,omitempty"` // such as "720h"
-	Versions  []string `json:"versions,omitempty"`   // only these, as a dry run listed them
+	Versions  []string `json:"versions,omitempty"`   // restricts the prune to these versions, as listed by a dry run
 	DryRun    bool     `json:"dry_run,omitempty"`
 }
 
@@ -215,7 +214,7 @@ type Deletion struct {
 	DryRun  bool     `json:"dry_run"`
 	Deleted []string `json:"deleted"`        // versions, oldest first
 	Needed  []Need   `json:"needed"`         // what was not deleted because a channel needs it
-	Next    string   `json:"next,omitempty"` // continues a prune in batches; absent after the last one
+	Next    string   `json:"next,omitempty"` // the cursor for the next batch; absent after the last one
 }
 
 // Need says why a release cannot be deleted.
@@ -246,7 +245,7 @@ type RejectRequest struct {
 	Reason string `json:"reason,omitempty"` // at most 500 bytes
 }
 
-// Intent is what admission learns of a promotion before it is stored.
+// Intent describes a promotion to the admission check, before the promotion is stored.
 type Intent struct {
 	Project     string `json:"project"`
 	Channel     string `json:"channel"`

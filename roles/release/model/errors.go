@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The refusals of the API. `forgeyard explain CODE` describes each.
+// The errors of the API. `forgeyard explain CODE` describes each.
 var (
 	ErrName      = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-REL-001", Message: "a name is not valid"}
 	ErrFiles     = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-REL-002", Message: "the files cannot form a release"}

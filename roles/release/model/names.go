@@ -26,7 +26,7 @@ var (
 	versionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,127}$`)
 )
 
-// CheckName checks the name of a project, channel or publisher; what says which it is.
+// CheckName checks the name of a project, channel or publisher. The argument what names the kind in the error.
 func CheckName(what, name string) error {
 	if !namePattern.MatchString(name) {
 		return ErrName.Because("%.80q is not a valid %s name", name, what).
@@ -103,8 +103,8 @@ func CheckFiles(files []File) error {
 	return nil
 }
 
-// IsRepositoryData reports whether a relative path is, or lies in, the data of a version control system.
-// That holds the whole history and often credentials, so a directory's release leaves it out.
+// IsRepositoryData reports whether a relative path is, or lies in, the data of a version control system. Such data
+// holds the whole history and often credentials, so a directory's release leaves it out.
 func IsRepositoryData(name string) bool {
 	return slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool { return part == ".git" || part == ".hg" || part == ".svn" })
 }

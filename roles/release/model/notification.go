@@ -9,7 +9,7 @@ type News string
 
 // The kinds of notification.
 const (
-	BranchBroken        News = "branch.broken" // the default branch, or one of its schedules
+	BranchBroken        News = "branch.broken" // a failure on the default branch or in one of its schedules
 	BranchMended        News = "branch.mended"
 	RolloutReverted     News = "rollout.reverted"
 	RolloutRolledBack   News = "rollout.rolled_back"
@@ -18,12 +18,12 @@ const (
 	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
-	GateHeld            News = "gate.held"   // by an absent host that has not reported the end of its watch
-	TaskFailed          News = "task.failed" // also lost and missed
+	GateHeld            News = "gate.held"   // a gate waits for an absent host to report the end of its watch
+	TaskFailed          News = "task.failed" // includes lost and missed tasks
 	TaskMended          News = "task.mended"
 	CertificateFailed   News = "certificate.failed"
 	CertificateMended   News = "certificate.mended"
-	CertificateExpiring News = "certificate.expiring" // one of tls: own
+	CertificateExpiring News = "certificate.expiring" // applies to certificates supplied with tls: own
 	CertificateReplaced News = "certificate.replaced"
 	ServiceFailing      News = "service.failing" // after its watch it keeps crashing, is unhealthy, serves another version, or fails most requests
 	ServiceMended       News = "service.mended"
@@ -34,11 +34,11 @@ const (
 	FleetFailing        News = "fleet.failing" // doctor has found a failure of the fleet itself
 	FleetWarning        News = "fleet.warning" // doctor warns of a coming failure
 	FleetMended         News = "fleet.mended"
-	FleetRestored       News = "fleet.restored" // from its backup, or by a recovery of its database or its quorum
+	FleetRestored       News = "fleet.restored" // the fleet was restored from a backup, or its database or quorum was recovered
 	TestNews            News = "test"
 )
 
-// Notification is a change that people should hear of. Its texts are untrusted.
+// Notification is a change that is reported to users. Its text fields are untrusted.
 type Notification struct {
 	ID      string    `json:"id"` // the same in every attempt
 	At      time.Time `json:"at"`
@@ -47,10 +47,11 @@ type Notification struct {
 	Project string    `json:"project,omitempty"`
 	Version string    `json:"version,omitempty"`
 	Cause   string    `json:"cause,omitempty"`
-	Link    string    `json:"link,omitempty"` // to the console
+	Link    string    `json:"link,omitempty"` // a link to the console
 
-	// These are present if the notification is about a finding of doctor. Only one about the fleet itself has a summary.
-	Code    string `json:"code,omitempty"` // of doctor's finding
+	// These are present if the notification is about a finding of doctor. Only a notification about the fleet itself
+	// has a summary.
+	Code    string `json:"code,omitempty"` // the code of doctor's finding
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`
 	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment
@@ -65,7 +66,7 @@ type Notification struct {
 	Deliveries []NotificationDelivery `json:"deliveries,omitempty"` // only in the API's answers
 }
 
-// NotificationDelivery is what one receiver has of one notification.
+// NotificationDelivery is the state of one notification's delivery to one receiver.
 type NotificationDelivery struct {
 	Receiver string     `json:"receiver"`
 	State    State      `json:"state"` // Pending, Published or Failed
@@ -74,7 +75,7 @@ type NotificationDelivery struct {
 	RetryAt  *time.Time `json:"retry_at,omitempty"`
 }
 
-// NotificationList is the newest notifications, and the receivers that the answering daemon has.
+// NotificationList lists the newest notifications, and the receivers that are configured on the responding daemon.
 type NotificationList struct {
 	Meta
 	Notifications []Notification `json:"notifications"`
@@ -83,5 +84,5 @@ type NotificationList struct {
 
 // NotificationTest is the body of POST /v1/notifications/test.
 type NotificationTest struct {
-	Receiver string `json:"receiver,omitempty"` // absent: all
+	Receiver string `json:"receiver,omitempty"` // if absent, all receivers are tested
 }

@@ -1,4 +1,4 @@
-// The interfaces that a publisher implements, and what it is given.
+// The interfaces that a publisher implements, and their argument types.
 
 package model
 
@@ -26,7 +26,7 @@ type Publisher interface {
 	SwapPointer(ctx context.Context, p Pointer, old Revision) error
 }
 
-// Remover is a Publisher that can take back the files of a deleted release. Any other publisher keeps them.
+// Remover is a Publisher that can remove the files of a deleted release. Any other publisher keeps them.
 type Remover interface {
 	// RemoveFile removes what PutFile stored. A missing file is a success, and so is one with other content, which stays.
 	RemoveFile(ctx context.Context, project, version string, f File) error
@@ -38,14 +38,14 @@ type Opener func(context.Context) (io.ReadCloser, error)
 // Revision identifies one write of a pointer, as an ETag does.
 type Revision string
 
-// Notifier is told of each published promotion, in the order of the channel's history.
-// Its errors mean what those of a Publisher mean.
+// Notifier receives each published promotion, in the order of the channel's history. Its errors have the same meaning
+// as those of a Publisher.
 type Notifier interface {
 	// Notify delivers the channel's new pointer. key is the same for every repetition.
 	Notify(ctx context.Context, key string, p Pointer) error
 }
 
-// Inspector is a Notifier that can ask its receiver. It is asked before a notification is repeated.
+// Inspector is a Notifier that can query its receiver. The coordinator does so before it repeats a notification.
 type Inspector interface {
 	Notifier
 	// Received reports whether the notification with this key has arrived.
@@ -62,7 +62,8 @@ type Pointer struct {
 	Seq       int64  `json:"seq"`
 	Files     []File `json:"files,omitempty"`
 
-	// The coordinator that wrote it. One with a lower (generation, epoch) in that cluster must not replace it.
+	// These fields identify the coordinator that wrote the pointer. A coordinator of the same cluster with a lower
+	// (generation, epoch) must not replace it.
 	Cluster    string         `json:"cluster"`
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
@@ -73,7 +74,7 @@ type Pointer struct {
 // The errors that a publisher returns.
 var (
 	ErrRefused        = errors.New("refused")                          // nothing was changed, and a retry cannot succeed
-	ErrPointerChanged = errors.New("the pointer changed concurrently") // read it again
+	ErrPointerChanged = errors.New("the pointer changed concurrently") // the caller must read the pointer again
 )
 
 // Refusef returns an error that wraps ErrRefused.

@@ -17,7 +17,7 @@ type Commit struct {
 	ID     string `json:"id"` // 40 or 64 hexadecimal digits in lower case
 	Title  string `json:"title,omitempty"`
 	Author string `json:"author,omitempty"`
-	// Pipeline is the number of the CI pipeline. Among those of one Repository, a later pipeline has a higher number.
+	// Pipeline is the number of the CI pipeline. Within one Repository, a later pipeline has a higher number.
 	Pipeline   int64  `json:"pipeline,omitempty"`
 	Repository string `json:"repository,omitempty"`
 }
@@ -59,15 +59,16 @@ type ShipmentPlan struct {
 	Meta
 	Permissions []string `json:"permissions"`           // those of release.create, env.deploy and release.promote that the caller has for this shipment
 	Maintenance string   `json:"maintenance,omitempty"` // the state of maintenance, if it forbids the shipment
-	Detailed    bool     `json:"detailed"`              // every daemon accepts a new release's commit and image
+	Detailed    bool     `json:"detailed"`              // whether every daemon accepts a new release's commit and image
 
-	Files  []artifact.Digest `json:"files,omitempty"`  // of the project's 20 newest releases; they need no upload
-	Layers []Layer           `json:"layers,omitempty"` // of the same releases, newest first
+	Files  []artifact.Digest `json:"files,omitempty"`  // the files of the project's 20 newest releases, which need no upload
+	Layers []Layer           `json:"layers,omitempty"` // the layers of the same releases, newest first
 
 	RolledBack *RolledBackVersion `json:"rolled_back,omitempty"` // set if the environment has rolled the given commit back
-	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or on their way, if they have a commit
+	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or pending, if they have a commit
 
-	// Images are those of the environment's stored rollouts. The one that first went live most recently comes first.
+	// Images lists the images of the environment's stored rollouts. The one that first went live most recently comes
+	// first.
 	Images []DeployedImage `json:"images,omitempty"`
 
 	// ImageHealth says that every daemon accepts health.command and health.front_page.

@@ -1,6 +1,5 @@
-// Package api serves the release routes. Any daemon answers them: they write requests and approvals, and never publish.
-//
-// This file: the routes.
+// Package api serves the release routes. Any daemon can serve them, because they only store requests and approvals, and
+// never publish.
 package api
 
 import (
@@ -32,16 +31,16 @@ type Database interface {
 	Confirmation() func(context.Context) error
 }
 
-// Config is what the routes use.
+// Config holds the dependencies of the routes.
 type Config struct {
 	DB         Database
-	Blobs      artifact.Store // of runs; nil without an artifact store
-	Files      artifact.Kept  // nil when Blobs is
+	Blobs      artifact.Store // the artifacts of runs; nil without an artifact store
+	Files      artifact.Kept  // nil if Blobs is nil
 	Publishers []string       // names, sorted
 	View       func() cluster.View
-	Runnable   bool // this daemon's configuration has the role
+	Runnable   bool // whether this daemon is configured to run the role
 	Admit      func(context.Context, model.Intent) (revision string, err error)
-	Changed    func() // called after a commit that wrote events or made work
+	Changed    func() // called after a commit that wrote events or created work
 	Logger     *slog.Logger
 
 	// CheckPublisher returns why a publisher can never serve a channel, or nil. It may be nil.
@@ -184,10 +183,10 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return access.CallerOf(r.Context()).String() }
 
-// page is the limit and after of a list. Lists are ordered by ordinal, newest first.
+// page holds the parameters "limit" and "after" of a list request. Lists are ordered by ordinal, newest first.
 type page struct {
 	limit int
-	after int64 // 0: from the newest
+	after int64 // 0 starts at the newest row
 }
 
 func pageOf(r *http.Request) (p page, err error) {
@@ -209,7 +208,7 @@ type numbered[T any] struct {
 	item    T
 }
 
-// cut returns the page of rows that were read with limit+1, and the after of the next page.
+// cut returns the page of rows that were read with limit+1, and the cursor of the next page.
 func cut[T any](rows []numbered[T], limit int) (items []T, next string) {
 	if len(rows) > limit {
 		rows, next = rows[:limit], strconv.FormatInt(rows[limit-1].ordinal, 10)

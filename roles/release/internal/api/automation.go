@@ -1,4 +1,4 @@
-// Releases and promotions that another subsystem makes, in the name of the context's caller.
+// Releases and promotions that another subsystem creates on behalf of the context's caller.
 
 package api
 
@@ -18,7 +18,7 @@ import (
 // Automation does what the routes do, for a caller inside the daemon.
 type Automation struct{ api api }
 
-// NewAutomation makes an Automation.
+// NewAutomation returns an Automation that uses cfg.
 func NewAutomation(cfg Config) Automation { return Automation{api{cfg}} }
 
 // Create makes a release of a run's outputs, each named JOB/NAME. It does nothing if that run has made it already.
@@ -37,8 +37,8 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 }
 
 // Prepare admits a promotion and returns its id, and the statements that store it, for the caller's own transaction.
-// They store nothing if the channel has advanced meanwhile. They first cancel the channel's promotion if that is among
-// replaces and is Pending, or waits at a gate. queue is nil while any other one is in flight.
+// They store nothing if the channel has advanced meanwhile. They first cancel the channel's promotion if it is listed
+// in replaces and is Pending, or waits at a gate. queue is nil while any other promotion is in flight.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {

@@ -1,4 +1,4 @@
-// Storing the files of an archive, which can only be read one after the other, without waiting for each.
+// Storing the files of an archive concurrently, although they can only be read in sequence.
 
 package api
 

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// delete succeeds for a release that is deleted already, if its row has stayed.
+// delete deletes a release. Deleting it again succeeds as long as its row exists.
 func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	var in model.DeleteRequest
 	project, version := r.PathValue("project"), r.PathValue("version")
@@ -159,7 +159,8 @@ func noRelease(project, version string) *access.Fault {
 	return access.ErrNotFound.Because("no release %s %s", project, version).Hinted("list them with: forgeyard release list %s", project)
 }
 
-// whoDeleted says who deleted a release and which publishers still have its files; "" if no deleted release has the version.
+// whoDeleted describes who deleted a release and which publishers still have its files. It returns "" if no deleted
+// release has the version.
 func (a api) whoDeleted(ctx context.Context, project, version string) (string, error) {
 	var found []string
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {

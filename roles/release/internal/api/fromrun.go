@@ -25,7 +25,7 @@ import (
 type output struct {
 	Job, Name, Path string
 	Digest          []byte
-	Image           bool // Digest is that of its index
+	Image           bool // if true, Digest identifies the image's index
 
 	dir string // folder of the release that receives its files
 }
@@ -55,8 +55,8 @@ func (a api) copyRun(ctx context.Context, run string, picks []model.Selection) (
 	return files, err
 }
 
-// outputsOf lists the artifacts of a run that has succeeded. A skipped job decides nothing: if a failure
-// caused it, the failed job does.
+// outputsOf lists the artifacts of a run that has succeeded. Skipped jobs are ignored, because a failure that caused a
+// skip already shows in the failed job.
 func (a api) outputsOf(ctx context.Context, run string) (outputs []output, err error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return nil, access.ErrNoRun.Because("no run %.64q", run)

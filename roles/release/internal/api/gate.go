@@ -50,8 +50,9 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	return after, nil
 }
 
-// yields reports whether the channel's promotion in flight gives way to a request for a version. A Pending one does
-// if the caller may replace it, or if it is subject to a gate and is neither a rollback nor of the same version.
+// yields reports whether the channel's promotion in flight may be replaced by a request for a version. That is true of
+// a Pending promotion if replaceable is set, or if it is subject to a gate and is neither a rollback nor of the same
+// version.
 func (a api) yields(ctx context.Context, c model.Channel, version string, replaceable bool) (bool, error) {
 	if c.After == "" && !replaceable {
 		return false, nil
@@ -60,10 +61,10 @@ func (a api) yields(ctx context.Context, c model.Channel, version string, replac
 	return p.State == model.Pending && (replaceable || p.Action != model.Rollback && p.Version != version), err
 }
 
-// cancelPendingSQL cancels a promotion that yields, unless it has been approved meanwhile.
+// cancelPendingSQL cancels a promotion that is being replaced, unless it has been approved meanwhile.
 const cancelPendingSQL = `UPDATE forge.promotions SET state = 'Cancelled', cancelled_by = $2 WHERE id = $1 AND state = 'Pending'`
 
-// outcomes says how a version has fared in each environment of its project.
+// outcomes returns a version's outcome in each environment of its project.
 func (a api) outcomes(ctx context.Context, project, version string) (all []service.Outcome, err error) {
 	const factsSQL = `SELECT forge.version_facts(name, $2) FROM forge.environments WHERE name >= $1 || '/' AND name < $1 || '0' AND NOT deleted ORDER BY name`
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {

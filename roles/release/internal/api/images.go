@@ -102,7 +102,7 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 			files = slices.Replace(files, i, i+1, layout...)
 		case !errors.Is(err, imagefile.ErrNoImage):
 			return nil, err
-		case f.Name == service.DefaultServiceFile: // another file may mean a picture or a disk
+		case f.Name == service.DefaultServiceFile: // In other files, "image" may mean a picture or a disk image.
 			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
 		}
 	}
@@ -123,7 +123,8 @@ func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
 	return path.Clean(fields.Image), nil
 }
 
-// describesService tells the file of a service with an image from other programs' documents, which may have a field image too.
+// describesService distinguishes the file of a service with an image from other programs' documents, which may have a
+// field image too.
 func describesService(text []byte) bool {
 	if !bytes.Contains(text, []byte("image")) { // a site may have many large documents, which are not worth parsing
 		return false

@@ -23,7 +23,7 @@ import (
 type intent struct {
 	action    model.Action
 	channel   channelName
-	request   string // what the caller asked for, to recognise a repetition
+	request   string // the caller's request, used to recognise a retry
 	overwrite string
 	// choose returns the version to promote, given the channel as it is now.
 	choose func(model.Channel) (string, error)
@@ -143,7 +143,7 @@ func (a api) request(r *http.Request, in intent) (int, any, error) {
 	return status, p, err
 }
 
-// repeated returns the promotion that the caller's key has made; "" if there is none.
+// repeated returns the promotion that was created with the caller's idempotency key, or "" if there is none.
 func (a api) repeated(ctx context.Context, o origin) (string, error) {
 	if o.key == "" {
 		return "", nil
@@ -215,7 +215,8 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	return id, err
 }
 
-// admit asks admission about a promotion of the channel as it was read. It returns the promotion's id and its INSERT.
+// admit runs the admission check on a promotion of the channel as it was read. It returns the promotion's id and its
+// INSERT.
 func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *int64), err error) {
 	release, err := a.release(ctx, c.Project, version)
 	if err != nil {

@@ -40,7 +40,7 @@ func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion],
 	return n, err
 }
 
-// waiting says what an unfinished promotion waits for; "" if it is just being worked on.
+// waiting describes what an unfinished promotion is waiting for. It returns "" if the promotion is simply in progress.
 func (a api) waiting(p model.Promotion, global bool) string {
 	maintenance := a.View().Maintenance
 	switch {
@@ -125,7 +125,8 @@ func wrongState(p model.Promotion, verb string) *access.Fault {
 	return model.ErrState.Because("promotion %s is %s and cannot be %s", p.ID, p.State, verb).Hinted("see: forgeyard release show %s", p.ID)
 }
 
-// personSQL is who a caller is. Providers let people change the case of their own name, so that makes no second person.
+// personSQL returns an SQL expression for a caller's identity. It ignores case, because providers let users change the
+// case of their name.
 func personSQL(caller string) string { return "lower(forge.principal(" + caller + "))" }
 
 // approve is idempotent for one approver.
@@ -142,7 +143,7 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	p, err = a.changeFound(r, p, func(b *pgx.Batch, id, caller string) {
-		b.Queue(`SELECT FROM forge.promotions WHERE id = $1 FOR NO KEY UPDATE`, id) // two last approvals must see each other
+		b.Queue(`SELECT FROM forge.promotions WHERE id = $1 FOR NO KEY UPDATE`, id) // The lock makes concurrent approvals see each other.
 		const pending = ` FROM forge.promotions WHERE id = $1 AND state = 'Pending' AND `
 		query.Rows(b, &own, pgx.RowTo[bool], `SELECT true`+pending+personSQL("requested_by")+` = `+me, id, caller)
 		b.Queue(`INSERT INTO forge.approvals (promotion_id, approver)

@@ -1,4 +1,4 @@
-// What a new release takes over from the project's newest releases, so that its cost follows what has changed.
+// Reusing the files of a project's newest releases, so that the cost of a new release depends only on what has changed.
 
 package api
 
@@ -64,8 +64,9 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 // layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
 const layersAtOnce = 8
 
-// protect returns the blob of each file. It keeps an old upload from being collected before a release names it, by writing the
-// file again, unless a recent release has it. The caller must then hold that release while it inserts the new one.
+// protect returns the blob of each file. It keeps an old upload from being collected before a release names it, by
+// writing the file again, unless a recent release has it. The caller must then lock that release while it inserts the
+// new one.
 func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil
@@ -115,7 +116,7 @@ func refuseFile(f model.File, err error) error {
 }
 
 // describeImage verifies the layout in a folder of a new release. Later releases use its layers in place of their own,
-// so a client's word is not enough.
+// so the client's description cannot be trusted.
 func (a api) describeImage(ctx context.Context, files []model.File, folder string, recent recentFiles) (*model.Image, error) {
 	var layout []model.File
 	for _, f := range files {
@@ -146,7 +147,7 @@ func (a api) describeImage(ctx context.Context, files []model.File, folder strin
 	})
 }
 
-// refuseImage blames the request for an error, unless the artifact store has failed.
+// refuseImage reports an error as an invalid request, unless the artifact store has failed.
 func refuseImage(err error) error {
 	if failure := (*cluster.Error)(nil); errors.As(err, &failure) && !errors.Is(err, artifact.ErrCorrupt) {
 		return err

@@ -1,4 +1,4 @@
-// Rejecting a promotion: an approver's "no".
+// Rejection of a promotion by an approver.
 
 package api
 
@@ -16,7 +16,7 @@ import (
 
 const (
 	rejected     = "rejected"
-	maxRejection = 500 // bytes of the reason
+	maxRejection = 500 // the maximum length of the reason, in bytes
 )
 
 // reject cancels a promotion that waits for approval. One rejection is enough, and repeating it changes nothing.

@@ -150,7 +150,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentF
 	return files, err
 }
 
-// renewable is the kept area with the clock of its store.
+// renewable combines the kept area with the clock of its store.
 type renewable struct {
 	artifact.Kept
 	store artifact.Store

@@ -10,13 +10,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// scopeOf is nil for a route that needs the plain permission.
+// scopeOf returns the scope of a route, or nil if the route needs the unrestricted permission.
 func (a api) scopeOf(method, pattern string) *access.Scope {
 	switch route := method + " " + pattern; {
 	case strings.HasPrefix(pattern, "/v1/promotions/{id}"):
 		return &access.Scope{Of: "channel", Name: func(_ http.ResponseWriter, r *http.Request) (string, error) {
 			p, err := a.promotion(r.Context(), r.PathValue("id"))
-			r.SetPathValue("id", p.ID) // the beginning of an id might mean another promotion a moment later
+			r.SetPathValue("id", p.ID) // Pin the full id, because its prefix might match another promotion a moment later.
 			return channelName{p.Project, p.Channel}.String(), err
 		}}
 	case strings.HasPrefix(pattern, "/v1/channels/{project}/{channel}"):

@@ -1,4 +1,4 @@
-// The routes of a CI job that ships: the program itself, and the facts that the job needs before its upload.
+// The routes that forgeyard ship uses in a CI job: downloading the binary, and planning the upload.
 
 package api
 

@@ -1,4 +1,5 @@
-// Uploads of release files. What the daemon learns from their bytes saves it from downloading them again for the release.
+// Uploads of release files. The daemon caches facts about their content, so that creating the release need not download
+// them again.
 
 package api
 
@@ -16,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// The limits of what is remembered, in bytes.
+// The limits of the upload cache, in bytes.
 const (
 	maxDocument   = 64 << 10
 	maxRemembered = 8 << 20
@@ -29,8 +30,8 @@ type uploaded struct {
 	diffID  artifact.Digest // diffID is set for a layer that is compressed with gzip.
 }
 
-// recentUploads remembers uploads by digest, so its facts never become wrong. They do not say that the store still has a file.
-// A nil *recentUploads knows nothing.
+// recentUploads caches uploads by digest, so its entries never become stale. An entry does not prove that the store
+// still has the file. A nil *recentUploads is an empty cache.
 type recentUploads struct {
 	mu    sync.Mutex
 	files map[artifact.Digest]uploaded

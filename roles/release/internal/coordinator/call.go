@@ -1,4 +1,4 @@
-// Calls of publishers, which must not be able to hold up or end the role.
+// Calls to publishers, isolated so that they cannot block or crash the role.
 
 package coordinator
 
@@ -13,9 +13,9 @@ import (
 // firstBackoff is the pause after the first failed attempt.
 const firstBackoff = 250 * time.Millisecond
 
-// call runs a publisher's method, and returns at the timeout or the end of ctx even if the method does not. A system
-// call on a dead file server cannot be interrupted, and must not keep the role from ending. What such a call does
-// later is harmless: files are never replaced and the pointer is compared before it is swapped.
+// call runs a publisher's method, and returns when the timeout expires or ctx is cancelled, even if the method does
+// not. A system call on a dead file server cannot be interrupted, and must not keep the role from stopping. What such a
+// call does later is harmless: files are never replaced and the pointer is compared before it is swapped.
 func call[T any](ctx context.Context, timeout time.Duration, method func(context.Context) (T, error)) (T, error) {
 	var zero, value T
 	if err := ctx.Err(); err != nil {
@@ -29,7 +29,7 @@ func call[T any](ctx context.Context, timeout time.Duration, method func(context
 	})
 	select {
 	case err := <-done:
-		if p, panicked := err.(*tasks.Panic); panicked { // it counts as a failed attempt of the publisher
+		if p, panicked := err.(*tasks.Panic); panicked { // A panic counts as a failed attempt.
 			return zero, fmt.Errorf("the publisher panicked: %v", p.Value)
 		}
 		return value, err

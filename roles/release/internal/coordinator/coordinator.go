@@ -1,7 +1,7 @@
-// Package coordinator is the ReleaseCoordinator role: it claims approved promotions, publishes them and
-// delivers their webhooks. roles/release/DESIGN.md describes the flow and the fences.
+// Package coordinator is the ReleaseCoordinator role: it claims approved promotions, publishes them and delivers their
+// webhooks. roles/release/DESIGN.md describes the flow and the fences.
 //
-// This file: the role, its reconciliation and the loop that hands work to workers.
+// This file has the role, its reconciliation and the loop that hands work to workers.
 package coordinator
 
 import (
@@ -34,7 +34,7 @@ type Store interface {
 	Writable() (ok bool, since time.Duration)
 }
 
-// Config is what the coordinator uses.
+// Config holds the coordinator's dependencies.
 type Config struct {
 	Store      Store
 	Cluster    exclusive.Backend
@@ -47,7 +47,7 @@ type Config struct {
 	Now        func() time.Time
 }
 
-// Coordinator keeps no state that PostgreSQL and the publishers do not hold.
+// Coordinator implements the ReleaseCoordinator role. All of its durable state is in PostgreSQL and at the publishers.
 type Coordinator struct {
 	cfg     Config
 	wake    *loop.Wake
@@ -55,7 +55,7 @@ type Coordinator struct {
 	metrics metrics
 }
 
-// New makes a coordinator. It works only under a guard.
+// New returns a coordinator, which does no work until it runs under a role guard.
 func New(cfg Config) *Coordinator {
 	return &Coordinator{cfg: cfg, wake: loop.NewWake(), scopes: exclusive.New(cfg.Cluster, cfg.Now), metrics: newMetrics()}
 }
@@ -90,7 +90,7 @@ func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (strin
 	return fmt.Sprintf("promotions: %d approved, %d promoting; publications to inspect: %d; global scope: %s", approved, promoting, unknown, scope), nil
 }
 
-// run is the role's one loop. It returns only when all its workers have.
+// run is the role's main loop. It returns only after all its workers have returned.
 func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
 	defer c.metrics.open.Reset()
 	config := loop.Config{Name: "promote", Wake: c.wake, Retry: poll, Writable: c.cfg.Store.Writable, Logger: c.cfg.Logger}
@@ -106,17 +106,19 @@ func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
 // maxWorkerBackoff is short, because a channel's next promotion may be the rollback that someone waits for.
 const maxWorkerBackoff = 4 * time.Second
 
-// globalKey is shared by all global channels, as the scope is. Every other channel has a worker of its own.
+// globalKey is the worker key of all global channels, which also share one exclusive scope. Every other channel has its
+// own worker.
 const globalKey = "global"
 
-// workers belongs to one run of the loop.
+// workers tracks the workers of one run of the loop.
 type workers struct {
 	*Coordinator
 	pool       *loop.Pool[string]
-	promotions map[string]string // that the busy workers have, by key
+	promotions map[string]string // the promotion of each busy worker, by key
 }
 
-// start runs work unless the key is busy or pauses. It interrupts the worker of a promotion that has been abandoned.
+// start runs work unless the key is busy or in backoff. It interrupts the worker of a promotion that has been
+// abandoned.
 func (w *workers) start(ctx context.Context, key string, t task, work loop.Work) {
 	if w.promotions[key] == t.ID && t.AbandonedBy != "" {
 		w.pool.Interrupt(key)
@@ -160,7 +162,8 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// The key is free only if no global promotion is Promoting, so the scope's holder left nothing unknown.
+		// The key is free only if no global promotion is Promoting, so the scope's holder left no write with an unknown
+		// outcome.
 		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
@@ -170,11 +173,11 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 type task struct {
 	ID               string
 	Project, Channel string
-	State            model.State // of the promotion
+	State            model.State // the promotion's state
 	Global           bool
-	AbandonedBy      string // who asked to give it up
+	AbandonedBy      string // who asked to abandon the promotion
 	Webhook          string
-	Gated            bool // its channel has a gate
+	Gated            bool // whether the channel has a gate
 }
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
@@ -209,7 +212,7 @@ func (c *Coordinator) scan(ctx context.Context, g cluster.RoleGuard) (found []ta
 	held, err := c.applyGates(ctx, g, gated)
 	for i, t := range found {
 		if held[t.ID] && t.State == model.Approved {
-			found[i].State = model.Pending // no worker takes it
+			found[i].State = model.Pending // This keeps workers from claiming it.
 		}
 	}
 	return found, removals, err

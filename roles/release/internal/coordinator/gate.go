@@ -13,21 +13,23 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// gatedPromotion is a promotion to a channel with a gate that has not begun to be published.
+// gatedPromotion is a promotion to a gated channel whose publication has not begun.
 type gatedPromotion struct {
 	ID        string
 	State     model.State
-	Approvals bool // it has all that its channel asks for
+	Approvals bool // whether it has all the approvals that its channel requires
 	Gate      *outcome.Gate
 }
 
-// An approved promotion is judged too: it can wait through maintenance, while its version is rolled back.
+// gatedSQL includes approved promotions, because a version can be rolled back while its promotion waits for maintenance
+// to finish.
 const gatedSQL = `
 SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) >= c.approvals, ` + outcome.GateSQL + `
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
  WHERE p.state IN ('Pending', 'Approved') AND c.after IS NOT NULL AND $1 IN ('', p.id)`
 
-// applyGates moves the promotions whose gates have opened or shut. held has the approved ones that must not be claimed.
+// applyGates updates the promotions whose gates have opened or closed. held contains the approved ones that must not be
+// claimed.
 func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated []gatedPromotion) (held map[string]bool, err error) {
 	held, opened, shut := map[string]bool{}, []string(nil), map[string]string{}
 	for _, p := range gated {
@@ -36,7 +38,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		case v.State == outcome.Waiting: // also if it is approved: an older daemon approves without waiting for absent hosts
+		case v.State == outcome.Waiting: // This includes approved promotions, because older daemons approve without waiting for absent hosts.
 			held[p.ID] = true
 		}
 	}
@@ -56,7 +58,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 	return held, err
 }
 
-// passesGate judges one approved promotion again, because its gate may have shut since the loop looked.
+// passesGate checks an approved promotion's gate again, because it may have closed since the loop's scan.
 func (c *Coordinator) passesGate(ctx context.Context, g cluster.RoleGuard, t task) (bool, error) {
 	if !t.Gated || t.State != model.Approved {
 		return true, nil

@@ -1,4 +1,5 @@
-// Webhooks: they follow a published promotion, in order, and hold neither the channel nor the scope.
+// Webhooks are delivered in order after a promotion is published. They block neither the channel nor the exclusive
+// scope.
 
 package coordinator
 
@@ -17,12 +18,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// schedule is what decides whether and when a notification is sent.
+// schedule holds the facts that decide whether and when a notification is sent.
 type schedule struct {
 	Published time.Time
-	Now       time.Time // by the database's clock, as the others are
+	Now       time.Time // from the database's clock, like the other times
 	RetryAt   *time.Time
-	Disabled  bool // the receiver's last answer, to any channel, was 410 Gone, and this is no retry
+	Disabled  bool // the receiver's last response on any channel was 410 Gone, and this is not a retry
 }
 
 const scheduleSQL = `
@@ -36,7 +37,7 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 	var p *promotion
 	var s schedule
 	err := c.write(ctx, g, func(b *pgx.Batch) {
-		p = c.load(b, g, t) // first: the state before this attempt says whether there was an earlier one
+		p = c.load(b, g, t) // Load first, because the previous state shows whether there was an earlier attempt.
 		b.Queue(scheduleSQL, t.ID, t.Webhook, publish.ErrGone.Error()).QueryRow(func(row pgx.Row) error {
 			return row.Scan(&s.Published, &s.Now, &s.RetryAt, &s.Disabled)
 		})
@@ -88,7 +89,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {
 		received, err := call(ctx, publish.CallTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
 		if errors.Is(err, model.ErrRefused) {
-			err = errors.New(err.Error()) // a refused question leaves the delivery unknown
+			err = errors.New(err.Error()) // Drop ErrRefused, because a refused inspection leaves the delivery unknown.
 		}
 		if err != nil {
 			return fmt.Errorf("ask whether it has arrived: %w", err)

@@ -1,4 +1,4 @@
-// One promotion from its claim to its decision: resolve doubts, store the files, move the pointers.
+// One promotion from its claim to its decision: resolving in-doubt writes, storing the files and moving the pointers.
 
 package coordinator
 
@@ -25,7 +25,7 @@ const maxBackoff = 30 * time.Second
 // promote works on a promotion until it is decided. scope is nil unless the channel is global.
 func (c *Coordinator) promote(ctx, calls context.Context, g cluster.RoleGuard, t task, scope *exclusive.Operation) (err error) {
 	if t.State == model.Approved && access.Promotion.BlockedBy(c.cfg.Cluster.View().Maintenance) {
-		return nil // it began while this worker waited for the scope
+		return nil // Maintenance began while this worker waited for the scope.
 	}
 	ctx, end := loop.Span(ctx, "release.promote", g, t.ID)
 	defer func() { end(err) }()
@@ -76,11 +76,11 @@ func (p *promotion) summary() (text string) {
 	return text
 }
 
-// attempt is what the steps of one promotion share.
+// attempt holds the state that the steps of one promotion share.
 type attempt struct {
 	*Coordinator
-	ctx   context.Context // of transactions
-	calls context.Context // of publisher calls
+	ctx   context.Context // the context for transactions
+	calls context.Context // the context for publisher calls
 	guard cluster.RoleGuard
 	scope *exclusive.Operation
 	p     *promotion
@@ -99,7 +99,7 @@ func (a attempt) run() error {
 				continue
 			}
 			ok, err := a.take(s, x)
-			if err != nil || !ok && i > 0 { // every doubt is resolved, whatever happens to another one
+			if err != nil || !ok && i > 0 { // The first step resolves every in-doubt write, even if one publisher fails.
 				return err
 			}
 			complete = complete && ok
@@ -154,7 +154,7 @@ func (c *Coordinator) promoteGlobally(ctx, calls context.Context, g cluster.Role
 	return scope.Complete(ctx)
 }
 
-// freeScope ends an operation whose promotion is decided or was never claimed.
+// freeScope completes an exclusive operation whose promotion is decided or was never claimed.
 func (c *Coordinator) freeScope(ctx context.Context, g cluster.RoleGuard) error {
 	_ = backoff.Sleep(ctx, poll) // this node's view may not show yet that the last worker completed it
 	if state, _ := exclusive.StateOf(c.cfg.Cluster.View().View, fsm.ReleaseChannelPromotion); state == exclusive.Free {

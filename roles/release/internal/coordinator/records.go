@@ -14,12 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// maxDetail bounds a stored answer of a publisher, in bytes.
+// maxDetail is the maximum size in bytes of a publisher's stored response.
 const maxDetail = 1000
 
-// promotion is a claimed promotion as its worker knows it.
+// promotion is a worker's copy of the promotion that it has claimed.
 type promotion struct {
-	pointer      model.Pointer // what the publishers must end with
+	pointer      model.Pointer // the pointer that every publisher must have at the end
 	state        model.State
 	overwrite    string
 	publications []*publication
@@ -33,7 +33,7 @@ type publication struct {
 	Detail   string
 
 	inDoubt bool          // a write of the pointer may have happened, or may still happen
-	pause   time.Duration // before a webhook's next attempt; record stores it
+	pause   time.Duration // the delay before a webhook's next attempt, which record stores
 }
 
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
@@ -121,7 +121,7 @@ func (c *Coordinator) record(ctx context.Context, g cluster.RoleGuard, p *promot
 	return nil
 }
 
-// decideSQL ends a promotion, advances the channel if it was published, and writes the audit row.
+// decideSQL finishes a promotion, advances the channel if it was published, and writes the audit row.
 const decideSQL = `
 WITH decided AS (
   UPDATE forge.promotions SET state = $2, reason = $3 WHERE id = $1 AND state = 'Promoting' RETURNING *),
@@ -135,14 +135,14 @@ audited AS (
     FROM decided d)
 SELECT coalesce((SELECT extract(epoch FROM finished_at - requested_at)::float8 FROM decided), 0)`
 
-// closeSQL closes what a failed promotion leaves. $2 names the publishers whose pointer may have moved.
+// closeSQL closes the open publications of a failed promotion. $2 names the publishers whose pointer may have moved.
 const closeSQL = `
 UPDATE forge.publications SET open = false,
        state = CASE WHEN publisher = ANY ($2) THEN 'Unknown' ELSE 'Pending' END,
        detail = CASE WHEN publisher = ANY ($2) THEN detail ELSE 'skipped because the promotion failed' END
  WHERE promotion_id = $1 AND open`
 
-// decide ends the promotion as Published, or as Failed if there is a reason.
+// decide finishes the promotion as Published, or as Failed if there is a reason.
 func (c *Coordinator) decide(ctx context.Context, g cluster.RoleGuard, p *promotion, reason string) error {
 	state := model.Published
 	if reason != "" {

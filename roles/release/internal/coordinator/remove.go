@@ -72,7 +72,7 @@ func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r re
 	if !ok {
 		return model.Refusef("the coordinator's daemon has no such publisher, or it cannot remove files")
 	}
-	// The database may not know all: a channel may have dropped this publisher, or this may be a restored copy.
+	// The database may be incomplete: a channel may have dropped this publisher, or this may be a restored copy.
 	for _, channel := range channels {
 		a := attempt{Coordinator: c, ctx: ctx, calls: ctx, guard: g, p: &promotion{pointer: c.pointerOf(g, r.Project, channel)}}
 		found, _, err := a.readPointer(publisher)

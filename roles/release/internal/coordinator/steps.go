@@ -20,7 +20,7 @@ import (
 // Timeouts of publisher calls.
 const (
 	callTimeout = 30 * time.Second
-	slowestRate = 256 << 10 // bytes a second; a publisher that buffers a file may take this much longer after its last read
+	slowestRate = 256 << 10 // in bytes per second; sets the extra timeout for a publisher that buffers a file
 )
 
 // Files below smallFile bytes are published filesAtOnce at a time, to hide the round trips to the store and the publisher.
@@ -29,8 +29,8 @@ const (
 	filesAtOnce = 16
 )
 
-// resolve finds out what became of an earlier write. It first rewrites the pointer under this epoch with its
-// content unchanged. After that, no write that was prepared earlier can succeed, so what it has read stays true.
+// resolve determines the outcome of an earlier write. It first rewrites the pointer under this epoch with its content
+// unchanged. After that, no write that was prepared earlier can succeed, so what it has read stays true.
 func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool, err error) {
 	if !x.inDoubt {
 		return false, nil

@@ -13,11 +13,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// upload is do for a method that reads a file. It may take any time, as long as no read is further apart than patience.
-func upload(ctx context.Context, patience time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
+// upload is like do, for a method that reads a file. It times out only if no read happens for idleTimeout.
+func upload(ctx context.Context, idleTimeout time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stalled := time.AfterFunc(patience, func() { cancel(fmt.Errorf("no answer within %s", patience)) })
+	stalled := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("no answer within %s", idleTimeout)) })
 	defer stalled.Stop()
 	worker := actors.EntryOf(ctx)
 	return do(ctx, math.MaxInt64, func(ctx context.Context) error {
@@ -27,7 +27,7 @@ func upload(ctx context.Context, patience time.Duration, open model.Opener, meth
 				return nil, err
 			}
 			return watchedFile{body, func() {
-				stalled.Reset(patience)
+				stalled.Reset(idleTimeout)
 				worker.Progressed()
 			}}, nil
 		})

@@ -1,4 +1,4 @@
-// An upload ends only when its publisher stops reading.
+// An upload times out only when its publisher stops reading.
 
 package coordinator
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-func TestUploadLastsWhileBytesMove(t *testing.T) {
+func TestUploadDoesNotTimeOutWhileItMakesProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := func(context.Context) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader("ten bytes.")), nil

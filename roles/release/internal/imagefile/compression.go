@@ -20,7 +20,7 @@ import (
 
 // compressionOf returns the suffix of a media type, such as "+gzip", or "" for uncompressed bytes.
 func compressionOf(r *bufio.Reader) string {
-	head, _ := r.Peek(10) // a read that fails is repeated by the caller
+	head, _ := r.Peek(10) // The caller repeats a failed read.
 	for suffix, magic := range map[string]string{"+gzip": "\x1f\x8b", "+zstd": "\x28\xb5\x2f\xfd", "+xz": "\xfd7zXZ\x00", "+zip": "PK\x03\x04"} {
 		if strings.HasPrefix(string(head), magic) {
 			return suffix

@@ -23,7 +23,7 @@ import (
 // Put stores bytes, and returns their digest and size.
 type Put func(io.Reader) (model.File, error)
 
-// ErrNoImage begins the errors that lie with the archive.
+// ErrNoImage is wrapped by the errors that an invalid archive causes.
 var ErrNoImage = errors.New("it is not what podman save or docker save writes")
 
 const (
@@ -31,7 +31,7 @@ const (
 	maxRemembered = 32 << 20 // bytes of all documents that stay in memory
 )
 
-// entry is a file of the archive, stored.
+// entry is a file of the archive that has been stored.
 type entry struct {
 	model.File
 	compression string // "+gzip", "+zstd" or ""

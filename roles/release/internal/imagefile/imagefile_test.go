@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// archive takes names and contents in turn. A content that begins with -> is a link.
+// archive builds an archive from pairs of name and content. A content that begins with -> is a link.
 func archive(pairs ...string) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)

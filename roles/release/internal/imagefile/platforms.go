@@ -112,7 +112,7 @@ func (r *layoutReader) visit(name string) error {
 		return err
 	}
 	for _, d := range doc.Manifests {
-		if d.Platform != nil && d.Platform.Architecture == "unknown" { // an attestation
+		if d.Platform != nil && d.Platform.Architecture == "unknown" { // This entry is an attestation.
 			continue
 		}
 		err := r.visit(container.BlobPath(d.Digest))
@@ -167,7 +167,7 @@ func (all Platforms) ID() artifact.Digest {
 	var configs [][]byte
 	for _, p := range all {
 		p.config.Config.ArgsEscaped = false //lint:ignore SA1019 only Windows reads the field, and older converters drop it
-		text, _ := json.Marshal(p.config)   // it has been JSON
+		text, _ := json.Marshal(p.config)   // The value was decoded from JSON, so encoding cannot fail.
 		configs = append(configs, text)
 	}
 	slices.SortFunc(configs, bytes.Compare)
@@ -208,7 +208,7 @@ func (all Platforms) Layout(put Put) (files []model.File, err error) {
 	}
 	version := specs.Versioned{SchemaVersion: 2}
 	index := func(manifests ...v1.Descriptor) []byte {
-		text, _ := json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests}) // only strings and numbers
+		text, _ := json.Marshal(v1.Index{Versioned: version, MediaType: v1.MediaTypeImageIndex, Manifests: manifests}) // This cannot fail.
 		return text
 	}
 	var manifests []v1.Descriptor
@@ -217,7 +217,7 @@ func (all Platforms) Layout(put Put) (files []model.File, err error) {
 		for _, layer := range p.Layers {
 			image.Layers = append(image.Layers, blob(model.File{Digest: layer.Digest, Size: layer.Size}, layer.MediaType))
 		}
-		text, _ := json.Marshal(image) // only strings and numbers
+		text, _ := json.Marshal(image) // Encoding strings and numbers cannot fail.
 		d := blob(store("", text), v1.MediaTypeImageManifest)
 		if len(all) > 1 {
 			d.Platform = &p.config.Platform

@@ -1,4 +1,5 @@
-// When a finding about the fleet is news: after it has lasted a minute, when it gets worse, as a reminder, and when it has ended.
+// Deciding when to report a finding about the fleet: after it has lasted a minute, when it gets worse, as a reminder,
+// and when it is resolved.
 
 package notify
 
@@ -18,16 +19,18 @@ import (
 )
 
 const (
-	// newsAfter is how long a finding, or its end, must last. A restart or a failover is over sooner.
+	// newsAfter is how long a finding must be present, or absent, before that is reported. A restart or a failover
+	// takes less time.
 	newsAfter    = time.Minute
-	undecidedFor = 5 * time.Minute // how long a change stays pending through examinations that say nothing of it
+	undecidedFor = 5 * time.Minute // how long a change stays pending while examinations are inconclusive
 	day          = 24 * time.Hour
 	week         = 7 * day
-	// forgetAfter ends an alarm without a message if its subject has not been seen since, as with a machine that was removed.
+	// forgetAfter is how long an alarm's subject, such as a removed machine, may be missing before the alarm is
+	// silently dropped.
 	forgetAfter = 90 * day
 )
 
-// alarm is a finding that people have been told of.
+// alarm is a finding that has been reported to users.
 type alarm struct {
 	Finding health.Finding
 	ToldAt  time.Time
@@ -45,27 +48,28 @@ func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 	return now.Sub(toldAt).Abs() >= week
 }
 
-// change is a difference between what doctor finds and what people were told.
+// change is a difference between what doctor finds and what was last reported.
 type change struct {
 	alarmKey
-	told     health.Severity // "" for a new finding
-	affected int             // as people were told
+	told     health.Severity // the reported severity, or "" for a new finding
+	affected int             // the count that was last reported
 	ended    bool
 }
 
-// isWorse reports whether a finding is more severe than the one that people were told of, or has spread. An alarm that an
-// earlier release has stored has no count to compare.
+// isWorse reports whether a finding is more severe than when it was reported, or has spread. An alarm that an earlier
+// release has stored has no count to compare.
 func isWorse(f, told health.Finding) bool {
 	return f.Severity.Rank() > told.Severity.Rank() || told.Affected > 0 && f.Affected > told.Affected
 }
 
-// pending remembers when each change was first seen. A successor begins anew, which only delays a message.
+// pending remembers when each change was first seen. A new coordinator starts with an empty map, which only delays a
+// message.
 type pending map[change]time.Time
 
-// alarmNews is what one examination changes.
+// alarmNews lists the alarms that one examination changes.
 type alarmNews struct{ raised, ended, forgotten []health.Finding }
 
-// advance returns the news of an examination, and the changes that it has shown.
+// advance returns the alarms that an examination changes, and the next set of pending changes.
 func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (news alarmNews, next pending) {
 	next = pending{}
 	hasLasted := func(c change) bool {

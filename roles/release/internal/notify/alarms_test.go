@@ -18,8 +18,8 @@ import (
 
 var start = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// examination is what doctor finds: w is a warning, F a failure, . nothing, and ? a subject that cannot be examined.
-// A digit is a failure of so many repositories.
+// examination returns doctor's findings for a state: w is a warning, F a failure, . nothing, and ? a subject that
+// cannot be examined. A digit is the number of failing repositories.
 func examination(state rune, expires time.Time) diagnosis.Alarms {
 	found := diagnosis.Alarms{Ended: func(health.Finding) bool { return state == '.' }}
 	if severity, ok := map[rune]health.Severity{'w': health.SeverityWarning, 'F': health.SeverityFailure}[state]; ok {
@@ -30,12 +30,12 @@ func examination(state rune, expires time.Time) diagnosis.Alarms {
 	return found
 }
 
-func TestWhenAFindingIsNews(t *testing.T) {
+func TestWhenAFindingIsReported(t *testing.T) {
 	const half = newsAfter / 2
 	for name, c := range map[string]struct {
 		step         time.Duration
 		expires      time.Time
-		states, want string // want has ! for a message, and + for that of the end
+		states, want string // in want, ! is an alarm and + is its resolution
 	}{
 		"short faults":         {half, time.Time{}, "FF.FF.FF.", "---------"},
 		"a fault and its end":  {half, time.Time{}, "FFFF....", "--!---+-"},
@@ -69,7 +69,7 @@ func TestWhenAFindingIsNews(t *testing.T) {
 	}
 }
 
-func TestWhenAnOutageIsNews(t *testing.T) {
+func TestWhenAnOutageIsReported(t *testing.T) {
 	for states, want := range map[string]string{"FF.FF....": "---------", "FFFF.FFF???....": "--!----------+-"} {
 		var o outage
 		got := ""
@@ -118,7 +118,7 @@ func TestFilteredReceiverGetsTheFleetsMessagesOnlyIfItAsks(t *testing.T) {
 	}
 }
 
-func TestLastingNewCauseOfAnOutageIsNews(t *testing.T) {
+func TestPersistentNewCauseOfAnOutageIsReported(t *testing.T) {
 	var o outage
 	got := ""
 	for i, code := range strings.Split("PPPPQPQQQQ", "") {

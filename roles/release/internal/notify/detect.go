@@ -1,4 +1,5 @@
-// The news that no transaction announces, because it comes with the passing of time or with a host's report.
+// Detecting the events for which no transaction stores a notification, because they result from elapsed time or from a
+// host's report.
 
 package notify
 
@@ -19,13 +20,14 @@ SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
 
-// recoveredSQL skips a condition that a rollout holds, or the two could deadlock.
+// recoveredSQL skips a condition row that a rollout has locked, to avoid a deadlock.
 const recoveredSQL = `
 SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
 
-// A promotion has one notification of each kind: that of its approval under its own id, and that of its gate with this suffix.
+// gateSuffix is added to a promotion's id to form the id of its gate notification. Its approval notification uses the
+// plain id.
 const gateSuffix = "-gate"
 
 const waitingSQL = `
@@ -65,7 +67,7 @@ type waitingPromotion struct {
 	ID, Project, Channel, Version string
 	Action, RequestedBy           string
 	Gate                          *outcome.Gate
-	WantsApproval                 bool // and that has not been announced
+	WantsApproval                 bool // it needs approval, and that has not been announced yet
 	GateAnnounced                 bool
 }
 
@@ -73,7 +75,7 @@ func (p waitingPromotion) message(kind model.News, cause string) message {
 	return message{Kind: kind, Project: p.Project, Subject: p.Project + "/" + p.Channel, Version: p.Version, Cause: cause, Link: "/console/promotions/" + p.ID}
 }
 
-// candidates is what may have become news.
+// candidates holds the rows that may need a notification.
 type candidates struct {
 	troubled []troubledEnvironment
 	waiting  []waitingPromotion
@@ -87,7 +89,7 @@ func (c *candidates) queueRead(b *pgx.Batch) {
 // news returns the statements that store the notifications which are due.
 func (c *candidates) news() (queue []func(*pgx.Batch)) {
 	add := func(sql string, m message, ids ...any) {
-		text, _ := json.Marshal(m) // it has only strings
+		text, _ := json.Marshal(m) // Encoding strings cannot fail.
 		queue = append(queue, func(b *pgx.Batch) { b.Queue(sql, append(ids, string(text))...) })
 	}
 	for _, e := range c.troubled {

@@ -1,4 +1,5 @@
-// Untrusted texts in a chat: nothing in them takes effect, and their commands can still be pasted.
+// Escaping untrusted text for chats, so that mentions, links and markup have no effect but commands can still be
+// pasted.
 
 package notify
 

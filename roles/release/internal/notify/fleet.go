@@ -48,7 +48,7 @@ func (f Fleet) Loop() actors.Loop {
 type examinations struct {
 	Fleet
 	pending    pending
-	generation fsm.Generation // that announceRestore has stored
+	generation fsm.Generation // the last generation that announceRestore has stored
 }
 
 func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {

@@ -1,4 +1,5 @@
-// The heartbeat. A dead fleet sends nothing, so a living one calls a monitor, which raises the alarm when the calls stop.
+// The heartbeat. A dead fleet sends nothing, so a working fleet calls a monitor, which raises the alarm when the calls
+// stop.
 
 package notify
 
@@ -18,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 )
 
-// The pauses end half a tick early, so that a tick which comes a moment too soon is not skipped.
+// The intervals are half a tick short, so that a slightly early tick is not skipped.
 const (
 	beatPause      = time.Minute - watchEvery/2
 	beatRetryPause = 2*watchEvery - watchEvery/2
@@ -56,7 +57,8 @@ func (n Notifier) Heartbeat(host module.Host, url config.SecretRef, transport ht
 	return actors.Service{Name: "heartbeat", Run: func(ctx context.Context) error { return watch(ctx, beat) }}, err
 }
 
-// callMonitor also fails for the answers with which Healthchecks and Uptime Kuma say that they have no such check.
+// callMonitor sends one heartbeat. It also fails on the responses with which Healthchecks and Uptime Kuma report an
+// unknown check.
 func callMonitor(ctx context.Context, sender publish.Sender) error {
 	answer, err := sender.Get(ctx)
 	if err == nil && (strings.Contains(answer, "OK (not found)") || strings.Contains(answer, `"ok":false`)) {
@@ -71,8 +73,8 @@ func silencedTooLong(v fsm.View, now time.Time) bool {
 	return v.Maintenance == fsm.FullMaintenance && now.Sub(time.UnixMilli(int64(note.Since))).Abs() > time.Hour
 }
 
-// beats reports whether the fleet works and this daemon is the one to say so. The role's owner is preferred to the leader,
-// because a role moves away from a daemon that cannot write.
+// beats reports whether the fleet is working and this daemon should send the heartbeat. The role's owner is preferred
+// to the leader, because a role moves away from a daemon that cannot write.
 func beats(host module.Host) bool {
 	v := host.Coordination.View()
 	writable, _ := host.Store.Writable()

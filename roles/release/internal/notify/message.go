@@ -61,7 +61,7 @@ func headline(n model.Notification) string {
 		model.FleetRestored:       "🟡 The fleet " + subject + " was restored or recovered, and may lack its latest changes",
 		model.TestNews:            "Forgeyard can send notifications here",
 	}[n.Kind]
-	if known == "" { // a newer build has stored it
+	if known == "" { // A newer build has stored a kind that this one does not know.
 		return inert(string(n.Kind), maxName) + " " + subject
 	}
 	return known

@@ -1,4 +1,4 @@
-// Untrusted texts stay text in a chat.
+// Tests of the escaping of untrusted text in chat messages.
 
 package notify
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-func TestTitlesStayText(t *testing.T) {
+func TestMarkupInTitlesIsEscaped(t *testing.T) {
 	const title = "<!channel> <@U1> @everyone @here `*bold*`\n# head <https://evil.example|click> [x](http://evil.example) www.evil.example &lt;!here&gt; \u202e\\"
 	text := chatText(model.Notification{
 		Kind: model.BranchBroken, Repository: "acme/shop", Ref: "refs/heads/" + title, Commit: "0123456789", Title: title, Author: title,

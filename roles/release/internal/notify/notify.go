@@ -1,6 +1,5 @@
-// Package notify sends notifications: at least once, in order for each receiver, and under the ReleaseCoordinator's fence.
-//
-// This file: the loop.
+// Package notify sends notifications: at least once, in order for each receiver, and under the ReleaseCoordinator's
+// fence.
 package notify
 
 import (
@@ -28,9 +27,9 @@ const (
 	idlePoll = time.Minute
 )
 
-const maxDetail = 1000 // bytes of a receiver's answer
+const maxDetail = 1000 // the maximum stored size of a receiver's response, in bytes
 
-// Notifier is the loop and the routes of one daemon.
+// Notifier provides the delivery loop and the notification routes of one daemon.
 type Notifier struct {
 	Store     *store.Store
 	Receivers []Receiver
@@ -54,7 +53,7 @@ const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
 const freshSQL = `SELECT ordinal, ` + messageSQL + ` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
-// dueSQL selects the oldest open delivery of each receiver, if its time has come.
+// dueSQL selects the oldest open delivery of each receiver, if it is due.
 const dueSQL = `
 SELECT d.notification, ` + messageSQL + `, d.receiver, d.attempts, coordination.clock() - n.at
   FROM (SELECT DISTINCT ON (receiver) * FROM forge.notification_deliveries WHERE state = 'Pending' ORDER BY receiver, notification) d
@@ -117,7 +116,7 @@ func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []stored) {
 	}
 }
 
-// deliver makes one attempt and records it. A coordinator that dies in between leaves it to be repeated.
+// deliver makes one attempt and records it. If the coordinator dies in between, its successor repeats the attempt.
 func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) error {
 	if err := g.Check(); err != nil {
 		return err

@@ -25,8 +25,8 @@ import (
 // watchEvery is how often a daemon looks for an outage, and whether a heartbeat is due.
 const watchEvery = 10 * time.Second
 
-// outage is what one receiver has been told by this daemon. An outage whose cause changes remains the same outage,
-// and a cause that lasts is a new message.
+// outage tracks what this daemon has reported to one receiver. If the cause changes, the outage remains the same, and
+// the new cause is reported once it has persisted.
 type outage struct {
 	told            alarm // zero if no outage is open
 	began, overFrom time.Time
@@ -34,7 +34,7 @@ type outage struct {
 	causeFrom       time.Time
 }
 
-// due returns the finding of which the receiver must be told now, if any, and whether the news is its end.
+// due returns the finding that must be sent to the receiver now, if any, and whether the outage is over.
 func (o *outage) due(found diagnosis.Alarms, ours bool, now time.Time) (news []health.Finding, ended bool) {
 	if len(found.Active) > 0 {
 		o.began, o.overFrom = cmp.Or(o.began, now), time.Time{}
@@ -73,9 +73,9 @@ type outageSender struct {
 	Fleet
 	outage
 	receiver Receiver
-	file     string // holds told during an outage, because operators often restart a daemon then
+	file     string // persists told during an outage, when operators often restart daemons
 
-	id       string // of the message that is being retried
+	id       string // the id of the message that is being retried
 	failures int
 	retryAt  time.Time
 }
@@ -106,11 +106,11 @@ func (s *outageSender) step(ctx context.Context) {
 		return
 	}
 	s.told = alarm{news[0], now}
-	text, _ := json.Marshal(s.told) // only strings and times
+	text, _ := json.Marshal(s.told) // Encoding strings and times cannot fail.
 	actors.Report(ctx, atomicfile.Write(s.file, text, 0o600))
 }
 
-// watch calls step every watchEvery until ctx ends.
+// watch calls step every watchEvery until ctx is cancelled.
 func watch(ctx context.Context, step func(context.Context)) error {
 	tick := tasks.NewTicker(watchEvery)
 	defer tick.Stop()

@@ -1,4 +1,4 @@
-// One receiver of the configuration: what it wants, and one attempt to reach it.
+// A configured receiver: its filters, and a single delivery attempt.
 
 package notify
 
@@ -72,11 +72,11 @@ func isPlainDiscord(u *url.URL) bool {
 func (r Receiver) wants(n model.Notification) bool {
 	matches := func(patterns []string, name string) bool {
 		return name != "" && slices.ContainsFunc(patterns, func(pattern string) bool {
-			ok, _ := path.Match(pattern, name) // the configuration has checked it
+			ok, _ := path.Match(pattern, name) // The pattern was validated with the configuration.
 			return ok || pattern == "*"
 		})
 	}
-	if n.Code == CodeUndelivered { // the dead receiver may be the only one for the fleet
+	if n.Code == CodeUndelivered { // The failing receiver may be the only one that subscribes to fleet messages.
 		return true
 	}
 	if strings.HasPrefix(string(n.Kind), "fleet.") {

@@ -1,4 +1,5 @@
-// Retries that were put off while the database's clock was ahead. Each would hold up all later messages to its receiver.
+// Correcting retries that were scheduled while the database's clock was ahead. Each would block all later messages to
+// its receiver.
 
 package notify
 

@@ -1,4 +1,4 @@
-// The receivers that get no messages.
+// Detecting receivers whose deliveries keep failing.
 
 package notify
 
@@ -22,8 +22,9 @@ const testedSQL = `
 INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
 ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
 
-// undeliveredSQL selects the receivers whose last attempt has failed, at a message that is minutes old. A successful test
-// outweighs the messages that were given up before it, and a pending one until the longest pause between attempts has passed.
+// undeliveredSQL selects the receivers whose last attempt to deliver a message that is minutes old has failed. After a
+// successful test, it ignores messages that were abandoned earlier, and ignores a pending message until the maximum
+// backoff has passed.
 const undeliveredSQL = `
 SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
   SELECT d.state, d.detail, n.at FROM forge.notification_deliveries d JOIN forge.notifications n ON n.ordinal = d.notification
@@ -34,7 +35,8 @@ SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
       WHERE c.subject = 'receiver/' || r.name AND tested BETWEEN last.at AND coordination.clock() + interval '1 s'
         AND (last.state = 'Failed' OR tested > coordination.clock() - interval '80 min'))`
 
-// noteTested ends the finding about each receiver that has taken a test message. A test also works without PostgreSQL.
+// noteTested clears the finding about each receiver that has accepted a test message. A test also works without
+// PostgreSQL.
 func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDelivery) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -48,7 +50,8 @@ func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDe
 	}
 }
 
-// Findings names the receivers that get nothing. A database that is away has a finding of its own.
+// Findings reports the receivers whose deliveries keep failing. An unavailable database is reported by a separate
+// finding.
 func (n Notifier) Findings(ctx context.Context) (findings []health.Finding) {
 	var failing []struct{ Receiver, Detail string }
 	if writable, _ := n.Store.Writable(); !writable || len(n.Receivers) == 0 ||

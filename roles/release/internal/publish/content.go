@@ -15,7 +15,7 @@ import (
 const maxPointer = 8 << 20
 
 func encodePointer(p model.Pointer) []byte {
-	text, _ := json.MarshalIndent(p, "", "  ") // strings and numbers cannot fail
+	text, _ := json.MarshalIndent(p, "", "  ") // Encoding strings and numbers cannot fail.
 	return append(text, '\n')
 }
 

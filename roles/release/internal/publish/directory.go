@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// staleAfter is the age at which a staged file is taken for the leftover of a crash.
+// staleAfter is the age at which a staged file is assumed to be left over from a crash.
 const staleAfter = 24 * time.Hour
 
 // Directory publishes into a directory that every daemon reaches.
@@ -127,7 +127,7 @@ func (d *Directory) ReadPointer(_ context.Context, project, channel string) (mod
 		}
 	}
 	path := filepath.Join(dir, strconv.Itoa(highest)+".json")
-	if highest == 0 { // a copy of the directory may have the readers' pointer alone
+	if highest == 0 { // A copy of the directory may contain only NAME.json.
 		path = filepath.Join(d.root, project, channel+".json")
 	}
 	f, err := os.Open(path)
@@ -185,7 +185,7 @@ func postdate(staged, current string) {
 	}
 	next := time.Unix(before.ModTime().Unix()+1, 0)
 	if info, err := os.Stat(staged); err == nil && info.ModTime().Before(next) {
-		_ = os.Chtimes(staged, time.Time{}, next) // a share that does not let times be set must still publish
+		_ = os.Chtimes(staged, time.Time{}, next) // Publishing must also work on a share that forbids setting times.
 	}
 }
 
@@ -213,7 +213,7 @@ func (d *Directory) stage(dir, pattern string, body io.Reader, mode fs.FileMode)
 		return "", err
 	}
 	if info, err := f.Stat(); err == nil {
-		removeOlder(dir, info.ModTime().Add(-staleAfter)) // by the file server's clock
+		removeOlder(dir, info.ModTime().Add(-staleAfter)) // The age is measured by the file server's clock.
 	}
 	_, err = io.Copy(f, body)
 	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
@@ -222,7 +222,7 @@ func (d *Directory) stage(dir, pattern string, body io.Reader, mode fs.FileMode)
 	return f.Name(), nil
 }
 
-// removeOlder frees the space of leftovers. A failure only leaves them for the next time.
+// removeOlder deletes the staged files that are older than cutoff. A failure only leaves them for the next time.
 func removeOlder(dir string, cutoff time.Time) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -250,10 +250,10 @@ func (d *Directory) makeDir(dir string) error {
 	case err != nil:
 		return err
 	}
-	return errors.Join(os.Chmod(dir, 0o755), atomicfile.SyncDir(filepath.Dir(dir))) // whatever the daemon's umask is
+	return errors.Join(os.Chmod(dir, 0o755), atomicfile.SyncDir(filepath.Dir(dir))) // Chmod overrides the daemon's umask.
 }
 
-// refuseIfPermanent marks the errors of a file system that waiting does not cure.
+// refuseIfPermanent turns file system errors that a retry cannot fix into refusals.
 func refuseIfPermanent(err error) error {
 	for _, permanent := range []error{fs.ErrPermission, syscall.EROFS, syscall.ENOTDIR, syscall.EISDIR, syscall.ENAMETOOLONG} {
 		if errors.Is(err, permanent) && !errors.Is(err, model.ErrRefused) {

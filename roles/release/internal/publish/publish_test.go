@@ -60,7 +60,7 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// keepsTheContract checks each of the publishers.
+// keepsTheContract checks that each publisher meets the contract of model.Publisher.
 func keepsTheContract(t *testing.T, publishers map[string]func(*testing.T) model.Publisher) {
 	for name, open := range publishers {
 		t.Run(name, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestReceiverAsksForAPause(t *testing.T) {
 	}
 }
 
-func TestWebServerTellsQuickPointersApart(t *testing.T) {
+func TestWebServerDistinguishesPointersWrittenInTheSameSecond(t *testing.T) {
 	dir := t.TempDir()
 	d, server, modified := NewDirectory(dir), http.FileServer(http.Dir(dir)), ""
 	for i := range 5 {

@@ -108,7 +108,7 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 			return unquoted, err
 		}
 	}
-	// In an encrypted bucket every write makes a new ETag, so another probe may have come between.
+	// In an encrypted bucket every write makes a new ETag, so another probe may have written in between.
 	after, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	switch {
 	case err != nil:

@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	maxAnswer     = 200 // bytes of a receiver's answer that are reported
-	shortestToken = 5   // a shorter part of a URL is not taken for a secret
+	maxAnswer     = 200 // the number of bytes of a receiver's response that are reported
+	shortestToken = 5   // shorter parts of a URL are not treated as secrets
 	overloadPause = 5 * time.Second
-	maxPause      = 24 * time.Hour // of a Retry-After
+	maxPause      = 24 * time.Hour // the longest Retry-After that is honoured
 )
 
 // The rules of retries. Standard Webhooks asks for exponential retries over several days.
 const (
 	CallTimeout  = 15 * time.Second
-	GiveUpAfter  = 75 * time.Hour // since the event
+	GiveUpAfter  = 75 * time.Hour // measured from the event
 	firstBackoff = 250 * time.Millisecond
 	maxBackoff   = time.Hour
 )
@@ -48,7 +48,7 @@ func PauseAfter(failures int, failure error) time.Duration {
 // Sender posts JSON to one URL.
 type Sender struct {
 	url    string
-	keys   *signature.Keys // nil: it does not sign
+	keys   *signature.Keys // if nil, requests are not signed
 	client *http.Client
 }
 
@@ -56,7 +56,7 @@ type Sender struct {
 func NewSender(target, secret string, transport http.RoundTripper) (Sender, error) {
 	s := Sender{url: target, client: &http.Client{
 		Transport:     transport,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // only the configuration names URLs
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // Only configured URLs may be called.
 	}}
 	if secret == "" {
 		return s, nil
@@ -86,7 +86,7 @@ type Throttled struct {
 // NewWebhook returns the notifier of a URL; signature.Parse describes the secret.
 // With a status URL the result is a model.Inspector; "{id}" in that URL stands for the webhook-id.
 func NewWebhook(target, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
-	if _, err := signature.Parse(secret); err != nil { // also an empty one
+	if _, err := signature.Parse(secret); err != nil { // Unlike NewSender, this rejects an empty secret.
 		return nil, err
 	}
 	sender, err := NewSender(target, secret, transport)
@@ -183,7 +183,7 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 		return answer{}, err
 	}
 	defer resp.Body.Close()
-	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // the status decides
+	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // Only the status determines the result.
 	text := strings.Join(strings.Fields(string(start)), " ")
 	// Error pages often quote the path, and redirects the whole URL.
 	for _, part := range strings.FieldsFunc(req.URL.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
@@ -194,7 +194,7 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 	return answer{resp.StatusCode, strings.TrimSuffix(resp.Status+": "+text, ": "), pauseOf(resp)}, nil
 }
 
-// pauseOf returns how long a receiver wants to be left alone.
+// pauseOf returns the delay that the response requests before the next attempt.
 func pauseOf(resp *http.Response) time.Duration {
 	if pause, found := retryafter.Pause(resp.Header, time.Now()); found {
 		return min(pause, maxPause)

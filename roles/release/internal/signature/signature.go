@@ -15,7 +15,8 @@ import (
 // The sizes that the standard allows for a symmetric key, in bytes.
 const minKey, maxKey = 24, 64
 
-// Keys sign a message once each. There are several while a secret is rotated.
+// Keys holds the signing keys, each of which adds one signature to a message. There are several while a secret is
+// rotated.
 type Keys struct {
 	symmetric [][]byte
 	private   []ed25519.PrivateKey
