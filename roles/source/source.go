@@ -36,33 +36,35 @@ type (
 // Steps lists the points at which Options.At is called, in the order of the flow.
 func Steps() []Step { return coordinator.Steps() }
 
-// Options are for harnesses; the zero value is for production.
+// Options are for tests; the zero value is for production.
 type Options struct {
 	Transport http.RoundTripper // reaches the forges' APIs
-	At        func(Step)        // may block, as a stopped process does
-	Limits    artifact.Limits   // of a commit's tree
+	At        func(Step)        // called at each step; it may block to simulate a paused process
+	Limits    artifact.Limits   // the limits of a commit's tree
 }
 
-// Config is what the subsystem uses besides its host.
+// Config holds the subsystem's settings and the dependencies that its host does not provide.
 type Config struct {
 	Options
 	Forges    []config.Forge
 	PublicURL string
-	Retention time.Duration // of finished builds
-	Runnable  bool          // this daemon's configuration has the role
+	Retention time.Duration // how long finished builds are kept
+	Runnable  bool          // whether this daemon is configured to run the role
 	PollOnly  bool          // local folders are not watched, because virtual time would stand still during that wait
 	Runs      *runner.API
 	Releases  Releases
 	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
-	// WhyWaiting says why a run's jobs wait; "" if none does. noAgent: no agent can take one of them now.
+	// WhyWaiting returns why a run's jobs wait, or "" if none does. noAgent reports that no agent can take one of them
+	// now.
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
 }
 
 // Module makes the role, its routes and its findings. It starts nothing.
 func Module(host module.Host, cfg Config) (module.Module, error) {
 	own := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second}
-	// All requests to a forge share one connection. Without pings, one that a firewall has dropped would swallow them for minutes.
+	// All requests to a forge share one connection. Without pings, they would hang for minutes after a firewall drops
+	// it.
 	own.HTTP2 = &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second}
 	if cfg.Transport == nil {
 		cfg.Transport = own

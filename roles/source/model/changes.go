@@ -6,10 +6,10 @@ package model
 type Changes struct {
 	Meta
 	Repository string          `json:"repository"`
-	From       string          `json:"from"`           // the commit of the build that is compared with
+	From       string          `json:"from"`           // the commit of the other build
 	To         string          `json:"to"`             // the commit of this build
 	Commits    []ChangedCommit `json:"commits"`        // newest first
-	More       bool            `json:"more,omitempty"` // there are more than those listed
+	More       bool            `json:"more,omitempty"` // whether there are more commits than those listed
 }
 
 // ChangedCommit is a commit that only one of two builds has in its history. Its texts are untrusted.
@@ -17,5 +17,5 @@ type ChangedCommit struct {
 	Commit  string `json:"commit"`
 	Title   string `json:"title"`
 	Author  string `json:"author"`
-	Removed bool   `json:"removed,omitempty"` // only the build that is compared with has it
+	Removed bool   `json:"removed,omitempty"` // only the other build has the commit
 }

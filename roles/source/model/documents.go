@@ -1,6 +1,4 @@
-// Package model has the documents of repositories and builds, and the rules of the build file. It does no I/O.
-//
-// This file: what the API takes and answers.
+// Package model has the API documents of repositories and builds, and the rules of the build file. It does no I/O.
 package model
 
 import (
@@ -9,7 +7,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Meta begins every top-level document.
+// Meta holds the fields that are common to all top-level documents.
 type Meta struct {
 	APIVersion string `json:"apiVersion,omitempty"`
 	Kind       string `json:"kind,omitempty"`
@@ -25,12 +23,12 @@ type Repository struct {
 	DefaultBranch string     `json:"default_branch,omitempty"`
 	AddedBy       string     `json:"added_by"`
 	AddedAt       time.Time  `json:"added_at"`
-	NoWebhook     string     `json:"no_webhook,omitempty"` // why none is installed
+	NoWebhook     string     `json:"no_webhook,omitempty"` // why no webhook is installed
 	HookedAt      *time.Time `json:"hooked_at,omitempty"`  // when the last webhook came
 	PolledAt      *time.Time `json:"polled_at,omitempty"`  // when its refs were last read
-	Error         string     `json:"error,omitempty"`      // why they cannot be read now
+	Error         string     `json:"error,omitempty"`      // why its refs cannot be read now
 	FailingSince  *time.Time `json:"failing_since,omitempty"`
-	LastBuild     int64      `json:"last_build"` // its number; 0: none
+	LastBuild     int64      `json:"last_build"` // the number of the latest build, or 0 if there is none
 	Schedules     []Schedule `json:"schedules,omitempty"`
 }
 
@@ -38,7 +36,7 @@ type Repository struct {
 type RepositoryList struct {
 	Meta
 	Repositories []Repository `json:"repositories"`
-	Forges       []string     `json:"forges"` // of the answering daemon's configuration
+	Forges       []string     `json:"forges"` // the forges that are configured on the responding daemon
 }
 
 // AddRequest is the body of POST /v1/repositories.
@@ -53,21 +51,21 @@ type RemoveRequest struct {
 	Name string `json:"name"`
 }
 
-// State is where a build stands.
+// State is the state of a build.
 type State string
 
 // The states of a build. The first four are open, the others final.
 const (
-	Waiting    State = "waiting" // for the approval of a fork's commit
+	Waiting    State = "waiting" // a fork's commit awaits approval
 	Pending    State = "pending" // its run is being prepared
 	Running    State = "running"
 	Releasing  State = "releasing"
 	Succeeded  State = "succeeded"
 	Failed     State = "failed"
-	Invalid    State = "invalid"  // the build file is
+	Invalid    State = "invalid"  // the build file is invalid
 	NoFile     State = "no_file"  // the commit has no build file
 	Filtered   State = "filtered" // the file has no job for it
-	Declined   State = "declined" // by a person, by admission, or for lack of a pool
+	Declined   State = "declined" // declined by a person or by admission, or for lack of a pool
 	Cancelled  State = "cancelled"
 	Superseded State = "superseded" // its ref moved on, or is gone
 	Missed     State = "missed"     // a schedule's due time passed while no coordinator worked
@@ -81,12 +79,12 @@ func States() []State {
 // Final reports whether a build stays in this state.
 func (s State) Final() bool { return s != Waiting && s != Pending && s != Running && s != Releasing }
 
-// Event is what a build reacts to.
+// Event is what triggers a build.
 type Event string
 
 // The events.
 const (
-	PushEvent     Event = "push" // to a branch
+	PushEvent     Event = "push" // a push to a branch
 	TagEvent      Event = "tag"
 	PullEvent     Event = "pull_request"
 	ScheduleEvent Event = "schedule"
@@ -103,7 +101,7 @@ type PullRequest struct {
 	Author string `json:"author"`
 	Branch string `json:"branch"`
 	Target string `json:"target"` // the branch that it is to be merged into
-	Fork   bool   `json:"fork"`   // its author needed no right to push
+	Fork   bool   `json:"fork"`   // whether it could be opened without the right to push
 }
 
 // Build is one commit of one ref, from its build file to its release.
@@ -125,27 +123,27 @@ type Build struct {
 	ApprovedBy  string       `json:"approved_by,omitempty"`
 	CancelledBy string       `json:"cancelled_by,omitempty"`
 	State       State        `json:"state"`
-	Reason      string       `json:"reason,omitempty"` // why it ended so, or what an open build waits for
+	Reason      string       `json:"reason,omitempty"` // the reason for its final state, or what an open build waits for
 	Warnings    []string     `json:"warnings,omitempty"`
 	Run         string       `json:"run,omitempty"`
 	Releases    []Release    `json:"releases,omitempty"`
 	CreatedAt   time.Time    `json:"created_at"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
-	Statuses    []Status     `json:"statuses,omitempty"` // only for one build
-	Rollouts    []Rollout    `json:"rollouts,omitempty"` // only for one build
+	Statuses    []Status     `json:"statuses,omitempty"` // left out in lists
+	Rollouts    []Rollout    `json:"rollouts,omitempty"` // left out in lists
 	// The pages at the forge; absent for plain Git.
 	CommitURL      string `json:"commit_url,omitempty"`
 	PullRequestURL string `json:"pull_request_url,omitempty"`
 }
 
-// Rollout is how a build's release has fared in an environment that it goes to.
+// Rollout is the outcome of a build's release in one of its target environments.
 type Rollout struct {
 	service.Outcome
 	Version  string `json:"version"`
-	Expected bool   `json:"expected,omitempty"` // none has been requested yet, but one will be
+	Expected bool   `json:"expected,omitempty"` // no rollout has been requested yet, but one will be
 }
 
-// Release is what a build has made of one entry of its file's `release`.
+// Release is the result of one `release` entry of a build's file.
 type Release struct {
 	Project   string `json:"project"`
 	Version   string `json:"version"`
@@ -171,7 +169,7 @@ type Status struct {
 	State       StatusState `json:"state"`
 	Description string      `json:"description"`
 	Delivered   bool        `json:"delivered"`
-	Error       string      `json:"error,omitempty"` // of the last attempt
+	Error       string      `json:"error,omitempty"` // the error of the last attempt to send it
 }
 
 // BuildList is the answer of GET /v1/builds, newest first.
@@ -184,13 +182,13 @@ type BuildList struct {
 // StartRequest is the body of POST /v1/builds.
 type StartRequest struct {
 	Repository string `json:"repository"`
-	Ref        string `json:"ref,omitempty"` // a branch, a tag or a full ref; "": the default branch
+	Ref        string `json:"ref,omitempty"` // a branch, a tag or a full ref; "" means the default branch
 }
 
 // Cause names why a push has no result yet, or the result that it has.
 type Cause string
 
-// The causes. A build that has ended has its state as the cause.
+// The causes. For a finished build, the cause is its state.
 const (
 	CauseNoRef       Cause = "no_ref"      // the forge does not have the ref
 	CauseNotPushed   Cause = "not_pushed"  // the forge has it at another commit

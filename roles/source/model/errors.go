@@ -1,4 +1,4 @@
-// The refusals of the routes of repositories and builds.
+// The errors of the routes of repositories and builds.
 
 package model
 

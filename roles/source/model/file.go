@@ -17,19 +17,20 @@ func FileNames() []string { return []string{".forgeyard.yaml", ".forgeyard.yml"}
 type File struct {
 	Run     runs.RunSpec      `json:"-"`
 	Only    map[string]Filter `json:"-"`  // by job
-	On      *Triggers         `json:"on"` // nil: every branch, tag and pull request
+	On      *Triggers         `json:"on"` // nil selects every branch, tag and pull request
 	Release []ReleaseSpec     `json:"release"`
 	Git     bool              `json:"git"` // jobs get a .git with history and tags
 }
 
-// Triggers say which events are built. `build start` always is.
+// Triggers selects the events that are built. `build start` always builds.
 type Triggers struct {
 	Push        *PushTrigger `json:"push"`
 	PullRequest *PullTrigger `json:"pull_request"`
 	Schedule    []Schedule   `json:"schedule"`
 }
 
-// PushTrigger selects pushes. Without branches and tags it selects all; with one of the two, none of the other kind.
+// PushTrigger selects pushes. Without branches and tags it selects all pushes. With only one of the two, it selects
+// none of the other kind.
 type PushTrigger struct {
 	Branches Patterns `json:"branches"`
 	Tags     Patterns `json:"tags"`
@@ -38,14 +39,14 @@ type PushTrigger struct {
 
 // PullTrigger selects pull requests.
 type PullTrigger struct {
-	Branches Patterns `json:"branches"` // their targets
+	Branches Patterns `json:"branches"` // the target branches
 	Paths    Patterns `json:"paths"`
 }
 
-// Filter limits a job or a release. Each field that is given must match; of branches and tags, either.
+// Filter limits a job or a release. Each field that is given must match, except that either Branches or Tags is enough.
 type Filter struct {
 	Events   []Event  `json:"events"`
-	Branches Patterns `json:"branches"` // never a pull request's, whose author chooses it
+	Branches Patterns `json:"branches"` // never matches a pull request's branch, whose name its author chooses
 	Tags     Patterns `json:"tags"`
 	Paths    Patterns `json:"paths"`
 }
@@ -62,8 +63,8 @@ type ReleaseSpec struct {
 type Change struct {
 	Event  Event
 	Ref    Ref
-	Target string    // of a pull request
-	Paths  *[]string // that have changed; nil: unknown, so every filter of paths matches
+	Target string    // the target branch of a pull request
+	Paths  *[]string // the changed paths; nil if unknown, in which case every path filter matches
 }
 
 func (f Filter) allows(c Change) bool {
@@ -98,7 +99,7 @@ func (t *Triggers) refusal(c Change) string {
 	return ""
 }
 
-// Selection is what a change gets of a build file.
+// Selection is the part of a build file that applies to a change.
 type Selection struct {
 	Jobs     []runs.JobSpec
 	Left     []string // names of the jobs that are filtered out
@@ -106,8 +107,8 @@ type Selection struct {
 	Filtered string // why there is no job; "" if there is one
 }
 
-// leftOut names the jobs that `only` filters out, and those that are meant for a failure of nothing but such jobs.
-// Without its needs, the rollback of a deployment would run after any failure, and what follows it would run always.
+// leftOut returns the jobs that `only` filters out, and the jobs that handle only failures of such jobs. Otherwise a
+// deployment's rollback job would lose its needs and run after any failure, and the jobs after it would always run.
 func (f File) leftOut(c Change) map[string]bool {
 	jobs, left := map[string]runs.JobSpec{}, map[string]bool{}
 	for _, j := range f.Run.Jobs {
@@ -192,7 +193,7 @@ const (
 	MaxSchedules = 16
 )
 
-// Validate says what is wrong with the fields that a run file lacks. The error begins with the field's path.
+// Validate checks the fields that a build file adds to a run file. The error begins with the field's path.
 func (f File) Validate() error {
 	for i, j := range f.Run.Jobs {
 		if err := f.Only[j.Name].validate(); err != nil {

@@ -1,4 +1,4 @@
-// The patterns of a build file. One that is written as for another system means the same here, or is refused.
+// The patterns of a build file. A pattern in the style of another CI system either means the same here, or is refused.
 
 package model
 
@@ -28,7 +28,7 @@ func (p Patterns) Match(name string) bool {
 	return selected
 }
 
-// crossingFolders spells out a ** that has other characters beside it, as in **.py. The library takes that for a *.
+// crossingFolders expands a ** that has other characters beside it, as in **.py. The library treats that as a single *.
 func crossingFolders(pattern string) string {
 	if !strings.Contains(pattern, "**") {
 		return pattern
@@ -93,8 +93,8 @@ func patternAdvice(field, pattern string) string {
 	return ""
 }
 
-// doubts returns the advice on the patterns of refs, and whether the filter can select a ref all the same.
-// Such a filter has worked in earlier releases, so it only gets warnings.
+// doubts returns the advice on the patterns of refs, and whether the filter can still select some ref. Such a filter
+// has worked in earlier releases, so it only gets warnings.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {
@@ -132,7 +132,7 @@ func (f File) Warnings() (warnings []string) {
 	for i, r := range f.Release {
 		add(fmt.Sprintf("release[%d].only", i), r.Only)
 	}
-	const most = 10 // a matrix repeats its job's
+	const most = 10 // A matrix repeats its job's warnings.
 	return warnings[:min(len(warnings), most)]
 }
 

@@ -33,7 +33,7 @@ func TestPatternsOfOtherSystems(t *testing.T) {
 	}
 }
 
-func TestFilterThatSelectsSomethingIsOnlyWarnedOf(t *testing.T) {
+func TestPartlyIneffectiveFilterOnlyCausesAWarning(t *testing.T) {
 	for ref, on := range map[Ref]PushTrigger{
 		BranchRef("main"):      {Branches: Patterns{"main"}, Tags: Patterns{"v[0-9]+.[0-9]+"}},
 		BranchRef("next"):      {Branches: Patterns{"{next, main}"}},
@@ -47,7 +47,7 @@ func TestFilterThatSelectsSomethingIsOnlyWarnedOf(t *testing.T) {
 	}
 }
 
-func TestEitherDayOfACronLineCounts(t *testing.T) {
+func TestCronMatchesEitherDayOfMonthOrDayOfWeek(t *testing.T) {
 	thursday := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	for line, day := range map[string]int{"0 4 3 * 1": 3, "0 4 20 * 1": 5, "0 4 * * 1": 5, "0 4 20 * *": 20, "0 4 */2 * 2": 13, "@weekly": 4} {
 		next, err := Schedule{Cron: line}.Next(thursday)

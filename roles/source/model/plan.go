@@ -15,18 +15,18 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Plan is a build's run and releases, as its file and its repository's rights make them.
+// Plan is a build's run and releases, as determined by its file and its repository's rights.
 type Plan struct {
 	Run         runs.RunSpec     `json:"run"` // without its source
 	Confinement runs.Confinement `json:"confinement"`
 	Git         bool             `json:"git,omitempty"`
 	Submodules  []string         `json:"submodules,omitempty"`
 	Releases    []ReleaseSpec    `json:"releases,omitempty"`
-	Version     string           `json:"version,omitempty"` // of the releases; "": that of the build's ref
+	Version     string           `json:"version,omitempty"` // the version of the releases; if "", it is derived from the build's ref
 }
 
-// NewPlan applies a repository's rights to what a build gets of its file. The warnings say what the file asked for in
-// vain. describe is what `git describe` says of the commit.
+// NewPlan applies a repository's rights to the selected part of a build file. The warnings list what the file requested
+// but was denied. describe is the output of `git describe` for the commit.
 func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defaultBranch string) (p Plan, warnings []string) {
 	someSecrets, maySecret := rights.SecretsOf(b.Ref, defaultBranch)
 	p = Plan{
@@ -39,11 +39,13 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	c.CacheScope, c.GroupScope = scope(b.Ref), scope("")
 	if main := BranchRef(defaultBranch); b.PullRequest != nil && b.PullRequest.Fork {
 		c.Pool, c.GroupScope = rights.ForkPool, scope(b.Ref)
-		c.CacheFallback = scope("") // it has no caches; an agent lets only a scope without a fallback evict the default branch's
+		// This fallback holds no caches. It is set because an agent lets a scope without a fallback evict the default
+		// branch's caches.
+		c.CacheFallback = scope("")
 	} else if b.Ref != main {
 		c.CacheFallback = scope(main)
 	}
-	// Or any branch could cancel or hold up a deployment by naming its group.
+	// Refs without rights get separate groups, or any branch could cancel or block a deployment by naming its group.
 	mayRelease := slices.ContainsFunc(rights.Releases, func(r ReleaseRight) bool { return r.Refs.Matches(b.Ref, defaultBranch) })
 	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
 		c.GroupScope = scope("without rights")
@@ -109,7 +111,7 @@ func checkGroup(c *runs.Concurrency) (err error) {
 	return err
 }
 
-// NoRight says that builds of the ref may not make the release.
+// NoRight returns the message that builds of the ref may not make the release.
 func (r ReleaseSpec) NoRight(ref Ref) string {
 	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release",
 		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))

@@ -28,13 +28,13 @@ func TagRef(name string) Ref { return Ref(tagPrefix + name) }
 // PullRef returns the ref of a pull request's head.
 func PullRef(number int64) Ref { return Ref(fmt.Sprintf("%s%d/head", pullPrefix, number)) }
 
-// Branch returns the branch's name; "" if the ref is no branch.
+// Branch returns the branch's name, or "" if the ref is not a branch.
 func (r Ref) Branch() string { return r.below(branchPrefix) }
 
-// Tag returns the tag's name; "" if the ref is no tag.
+// Tag returns the tag's name, or "" if the ref is not a tag.
 func (r Ref) Tag() string { return r.below(tagPrefix) }
 
-// Pull returns the pull request's number; 0 if the ref is no pull request.
+// Pull returns the pull request's number, or 0 if the ref is not a pull request.
 func (r Ref) Pull() int64 {
 	n, _ := strconv.ParseInt(strings.TrimSuffix(r.below(pullPrefix), "/head"), 10, 64)
 	return n
@@ -110,8 +110,8 @@ func (r Ref) Version(n int64, commit string) string {
 	return fmt.Sprintf("%s.%d-%s", cmp.Or(slug, "build"), n, ShortCommit(commit))
 }
 
-// TagRank returns a text whose byte order is the order of versions: 1.9 is below 1.10, and 1.0-rc.1 below 1.0.
-// It is "" for a ref that is no tag, and for a tag without a number.
+// TagRank returns a text whose byte order is the order of versions: 1.9 is below 1.10, and 1.0-rc.1 below 1.0. It is ""
+// for a ref that is not a tag, and for a tag without a number.
 func (r Ref) TagRank() string {
 	start := digits.FindStringIndex(r.Tag())
 	if start == nil {

@@ -15,14 +15,14 @@ import (
 // Rights are the rights of a repository's builds.
 type Rights struct {
 	Labels     []string       `json:"labels"`              // added to every job
-	Queue      string         `json:"queue,omitempty"`     // "": the default queue
-	Pool       string         `json:"pool,omitempty"`      // of agents; "": those without a pool
-	ForkPool   string         `json:"fork_pool,omitempty"` // for the pull requests of forks; "": they are not built
+	Queue      string         `json:"queue,omitempty"`     // "" means the default queue
+	Pool       string         `json:"pool,omitempty"`      // the pool of agents; "" means those without a pool
+	ForkPool   string         `json:"fork_pool,omitempty"` // the pool for pull requests from forks; if "", they are not built
 	Secrets    []SecretRight  `json:"secrets"`
 	Submodules []string       `json:"submodules"` // repositories of the same forge
 	Releases   []ReleaseRight `json:"releases"`
-	// PreferTrusted keeps the jobs that make a release to a trusted agent, if one could run them.
-	// Repositories that were added before feature version 5 do not have it.
+	// PreferTrusted restricts the jobs that make a release to a trusted agent, if one could run them. Repositories that
+	// were added before feature version 5 do not have it.
 	PreferTrusted bool `json:"prefer_trusted,omitempty"`
 	// RequireTrusted makes those jobs wait for a trusted agent even if none could run them.
 	RequireTrusted bool `json:"require_trusted,omitempty"`
@@ -31,14 +31,14 @@ type Rights struct {
 // SecretRight lets the builds of some refs name secrets.
 type SecretRight struct {
 	Refs  RefPattern `json:"refs"`
-	Names []string   `json:"names,omitempty"` // none: every secret
+	Names []string   `json:"names,omitempty"` // empty means every secret
 }
 
 // ReleaseRight lets the builds of some refs create releases of a project, and promote them to a channel.
 type ReleaseRight struct {
 	Refs    RefPattern `json:"refs"`
 	Project string     `json:"project"`
-	Channel string     `json:"channel,omitempty"` // "": they may not promote
+	Channel string     `json:"channel,omitempty"` // if "", the builds may not promote
 }
 
 // DefaultRights are those of a new repository: no ref releases, and only the default branch gets secrets.
@@ -109,7 +109,8 @@ func (p RefPattern) check() error {
 	return ErrInvalid.Because("%.80q is no pattern of refs", string(p)).Hinted("write branch:main, branch:release/*, tag:v* or %s", DefaultBranch)
 }
 
-// SecretsOf returns whether builds of the ref have a right to secrets, and a test of which they may name.
+// SecretsOf returns whether builds of the ref have a right to secrets, and a function that reports whether they may use
+// a given secret.
 func (r Rights) SecretsOf(ref Ref, defaultBranch string) (some bool, may func(name string) bool) {
 	held := slices.DeleteFunc(slices.Clone(r.Secrets), func(s SecretRight) bool { return !s.Refs.Matches(ref, defaultBranch) })
 	return len(held) > 0, func(name string) bool {
@@ -126,7 +127,7 @@ func (r Rights) MayRelease(ref Ref, defaultBranch, project, channel string) bool
 
 var (
 	repositoryName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_.][A-Za-z0-9._-]*)*$`)
-	channelName    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`) // and a project's
+	channelName    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`) // also used for project names
 )
 
 // CheckRepositoryName checks a name that becomes part of a URL or a path at the forge.
@@ -142,7 +143,7 @@ func CheckRepositoryName(name string) error {
 // maxRights bounds each list of rights.
 const maxRights = 64
 
-// Check says what is wrong with the request; nil if nothing is.
+// Check returns an error if the request is invalid.
 func (r RightsRequest) Check() error {
 	if r.Labels != nil {
 		if err := runs.ValidateLabels(*r.Labels); err != nil {

@@ -14,12 +14,12 @@ import (
 type Schedule struct {
 	Name   string     `json:"name"`
 	Cron   string     `json:"cron"`
-	Zone   string     `json:"zone,omitempty"`            // "": UTC
-	NextAt *time.Time `json:"next_at,omitempty" ron:"-"` // in answers
+	Zone   string     `json:"zone,omitempty"`            // defaults to UTC
+	NextAt *time.Time `json:"next_at,omitempty" ron:"-"` // set only in responses
 }
 
-// Next returns the first due time after t. A time that a change to daylight saving skips is due right after the
-// change. One that the change back repeats is due once, unless the schedule has every hour.
+// Next returns the first due time after t. A time that is skipped when daylight saving starts is due right after the
+// change. A time that is repeated when it ends is due once, unless the schedule runs every hour.
 func (s Schedule) Next(t time.Time) (time.Time, error) {
 	return crontab.Schedule{Cron: s.Cron, Zone: s.Zone}.Next(t)
 }

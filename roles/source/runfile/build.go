@@ -26,7 +26,8 @@ type buildFields struct {
 	only map[int]ron.Value // by the job's index
 }
 
-// takeBuildFields works on a document that loosen has made jobs a list in.
+// takeBuildFields removes and returns the build fields. loosen must already have turned the document's jobs into a
+// list.
 func takeBuildFields(run *ron.Value) buildFields {
 	b := buildFields{top: *run, only: map[int]ron.Value{}}
 	b.top.Fields = take(run, "on", "release", "git")

@@ -13,7 +13,8 @@ var (
 	woodpeckerKey = regexp.MustCompile(`(?m)^[ -]+(commands|settings|image):`)
 )
 
-// foreignSystem names the CI system whose file this is; "" if none is recognised. It is asked only about a refused file.
+// foreignSystem names the CI system whose file this is; "" if none is recognised. It is called only for a file that was
+// rejected.
 func foreignSystem(text []byte) string {
 	switch {
 	case hasJobs.Match(text):

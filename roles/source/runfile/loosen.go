@@ -12,7 +12,8 @@ import (
 
 // loosen rewrites, in place, the spellings that have only one possible meaning, and expands matrices.
 func loosen(run *ron.Value) (made matrices, err error) {
-	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
+	// Fields that start with x- only hold YAML anchors.
+	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") })
 	for i, f := range run.Fields {
 		switch v := &run.Fields[i].Value; yamlfile.Key(f) {
 		case "concurrency":
@@ -39,7 +40,7 @@ func loosenConcurrency(v *ron.Value) {
 		v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("group", *v)}
 	}
 	for i, f := range v.Fields {
-		if yamlfile.Key(f) == "cancel" || yamlfile.Key(f) == "cancel-in-progress" { // as GitHub Actions has it
+		if yamlfile.Key(f) == "cancel" || yamlfile.Key(f) == "cancel-in-progress" { // GitHub Actions' spelling
 			v.Fields[i].Key = yamlfile.Like(f.Key, ron.String, "cancel")
 			yamlfile.AsBool(&v.Fields[i].Value)
 		}
@@ -104,7 +105,7 @@ func loosenJobField(name string, v *ron.Value) error {
 		if v.Kind == ron.Map || v.Kind == ron.List {
 			return v.Errorf("when: write success, failure or always; to limit a job to branches or events, write only")
 		}
-		v.Text = strings.TrimPrefix(v.Text, "on_") // as GitLab has it
+		v.Text = strings.TrimPrefix(v.Text, "on_") // GitLab's spelling
 	case "argv":
 		if v.Kind == ron.String {
 			return v.Errorf("argv is a list of a program and its arguments; for a command line write run instead")

@@ -18,7 +18,7 @@ const maxCombinations = 256
 
 type setting struct{ key, value string }
 
-// combination holds the values of one job. The first named of them are in the job's name.
+// combination holds the values of one job. The field named counts the leading values that appear in the job's name.
 type combination struct {
 	settings []setting
 	named    int
@@ -42,7 +42,7 @@ func (c combination) jobName(base string) string {
 // matrices has the names of the jobs that each matrix has made.
 type matrices map[string][]string
 
-// expander expands the matrices of one file, and bounds what they make of it.
+// expander expands the matrices of one file, and limits the size of the result.
 type expander struct {
 	made matrices
 	size int // bytes

@@ -20,7 +20,7 @@ import (
 // MaxSize bounds a run file, in bytes.
 const MaxSize = ron.MaxSize
 
-// File is a valid run, and what its author should be told about it.
+// File is a valid run, and notes for its author.
 type File struct {
 	Spec  runner.RunSpec
 	Build model.File // the run with the fields that only builds use
@@ -110,7 +110,7 @@ func decode(path string, v ron.Value) (f File, err error) {
 	return f, build.decode(path, &f, made)
 }
 
-// ZeroTimeout tells somebody who set a timeout of 0 what that means.
+// ZeroTimeout returns a note that explains what a timeout of 0 means.
 func ZeroTimeout(where string) string {
 	return fmt.Sprintf("%s: a timeout of 0 means the default of %dh, not unlimited; the longest is %dh",
 		where, runner.DefaultTimeout/time.Hour, runner.MaxTimeout/time.Hour)

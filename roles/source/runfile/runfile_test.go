@@ -1,4 +1,4 @@
-// Run files in every format and spelling, and what is said of the wrong ones.
+// Run files in every format and spelling, and the errors for invalid ones.
 
 package runfile
 

@@ -38,7 +38,8 @@ func shareEnv(run *ron.Value) error {
 	return nil
 }
 
-// checkTopLevel names all the fields of a file. The decoder knows only those of a run.
+// checkTopLevel rejects an unknown top-level field. Its message lists all valid fields, whereas the decoder knows only
+// those of a run.
 func checkTopLevel(run ron.Value) error {
 	known := []string{"name", "on", "env", "jobs", "release", "git", "concurrency", "queue", "source"}
 	for _, f := range run.Fields {

@@ -1,7 +1,5 @@
-// Package api serves the routes of repositories and builds. Any daemon answers them: they write requests and hints,
-// and the coordinator acts on those.
-//
-// This file: the routes.
+// Package api serves the routes of repositories and builds. Any daemon can serve them, because they only store requests
+// and change notifications, on which the coordinator acts.
 package api
 
 import (
@@ -21,10 +19,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// forgeTimeout bounds a question to a forge, so that the answer comes within a client's usual 10 seconds.
+// forgeTimeout is the timeout of a request to a forge, so that the answer comes within a client's usual 10 seconds.
 const forgeTimeout = 4 * time.Second
 
-// Config is what the routes use.
+// Config holds the dependencies of the routes.
 type Config struct {
 	Store         *store.Store
 	View          func() cluster.View
@@ -33,9 +31,10 @@ type Config struct {
 	Git           *git.Git
 	PublicURL     string
 	HasBlobs      bool
-	Runnable      bool // this daemon's configuration has the role
+	Runnable      bool // whether this daemon is configured to run the role
 	EnsureChannel func(ctx context.Context, project, channel string) error
-	// WhyWaiting says why a run's jobs wait; "" if none does. noAgent: no agent can take one of them now.
+	// WhyWaiting returns why a run's jobs wait, or "" if none does. noAgent reports that no agent can take one of them
+	// now.
 	WhyWaiting func(ctx context.Context, run string) (reason string, noAgent bool, err error)
 	Logger     *slog.Logger
 }

@@ -31,7 +31,7 @@ const (
 type problem struct {
 	Code, Repository, Detail string
 	Count                    int
-	Repositories             []string // all that are affected
+	Repositories             []string // all affected repositories
 }
 
 // One failed poll or request is routine, so each kind counts only once it has lasted.
@@ -58,7 +58,7 @@ func (p problem) evidence() string {
 }
 
 func (a API) problems(ctx context.Context) (problems []problem, repositories int, err error) {
-	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 { // the first has a finding of its own
+	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 { // An unwritable database has its own finding.
 		return nil, 0, nil
 	}
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {

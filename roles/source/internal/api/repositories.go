@@ -77,8 +77,9 @@ func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.
 	return http.StatusOK, repo, err
 }
 
-// A repository that is added again goes on counting its builds, so it releases no version twice.
-// A limited caller ($6) may set neither pools nor secrets, so what they add has no secrets, and the pools of its name's last row.
+// addSQL adds a repository. One that is added again continues its build numbers, so it never releases a version twice.
+// A scoped caller ($6) may set neither pools nor secrets, so its repository gets no secrets, and inherits the pools of
+// the last row with that name.
 const addSQL = `
 INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
 VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"secrets": []}' || coalesce((
@@ -194,7 +195,7 @@ func (a API) installHook(ctx context.Context, f *forge.Forge, name string) strin
 
 // describe puts a request into the audit record. It holds names, and no secret's value.
 func describe[T any](ctx context.Context, repository string, request T) {
-	detail, _ := json.Marshal(request) // it was decoded from JSON
+	detail, _ := json.Marshal(request) // It was decoded from JSON, so encoding cannot fail.
 	access.Describe(ctx, "repository/"+repository, string(detail))
 }
 

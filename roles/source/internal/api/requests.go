@@ -40,8 +40,8 @@ SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commi
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 )
 
-// insert stores a requested build, or returns the one that the caller's key has made. It returns none if the
-// statement finds nothing to build. same tells whether an earlier build answers the same request.
+// insert stores a requested build, or returns the one that the caller's key has made. It returns the error none if the
+// statement finds nothing to build. The function same reports whether an earlier build answers the same request.
 func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
@@ -53,7 +53,7 @@ func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sq
 	}
 	var found []string
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		// The lookup comes first as well, or a repetition would use up a build number.
+		// Look the key up before inserting too, or a retry would use up a build number.
 		query.Column(b, &found, `SELECT id FROM forge.builds WHERE requested_by = $1 AND idempotency_key = $2`, caller(r), key)
 	})
 	if err == nil && len(found) == 0 {
@@ -127,7 +127,7 @@ func (a API) rerun(w http.ResponseWriter, r *http.Request) (int, model.Build, er
 	return a.insert(r, none, func(b model.Build) bool { return b.RerunOf == old.ID }, rerunSQL, old.ID, in)
 }
 
-// checkRerun refuses at once a choice of jobs that the build's run would be refused for.
+// checkRerun rejects a selection of jobs early if the build's run would be rejected because of it.
 func (a API) checkRerun(ctx context.Context, old model.Build, in runs.RerunRequest) error {
 	if !in.Partial() {
 		return nil
@@ -157,7 +157,7 @@ func wrongState(b model.Build, rule string) *access.Fault {
 	return model.ErrState.Because("build %s#%d is %s; %s", b.Repository, b.Number, b.State, rule).Hinted("see: forgeyard build list %s", b.Repository)
 }
 
-// mark runs an UPDATE of the build $1 in the name of the caller $2, and returns the build as it is afterwards.
+// mark runs an UPDATE of the build $1 on behalf of the caller $2, and returns the build as it is afterwards.
 func (a API) mark(r *http.Request, sql string) (model.Build, error) {
 	ctx := r.Context()
 	b, err := a.build(ctx, r.PathValue("id"))

@@ -16,7 +16,7 @@ type delivery struct {
 	// The rest is about the release's promotion to the channel that the environment follows. State is "" without one.
 	State, Reason, CancelledBy string
 	Gate                       *outcome.Gate
-	Followed                   bool // the environment has dealt with what its channel has published last
+	Followed                   bool // whether the environment has processed its channel's latest promotion
 }
 
 const deliveriesSQL = `

@@ -1,4 +1,4 @@
-// Limited permissions: which repository a request is about, and what such a caller may not grant.
+// Scoped permissions: which repository a request concerns, and what a scoped caller may not grant.
 
 package api
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// scopeOf is nil for a route that needs the plain permission.
+// scopeOf returns the scope of a route, or nil if the route needs the unrestricted permission.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "repository"
 	if strings.HasPrefix(pattern, "/v1/builds/{id}") {
@@ -55,7 +55,7 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 		return model.ErrRight.Because("pools and secrets belong to the whole fleet, so changing them needs %s without a limit",
 			access.RepoManage).Hinted("ask an admin")
 	}
-	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // the builds read their files
+	for _, name := range *cmp.Or(in.Submodules, &[]string{}) { // Builds can read the files of these repositories.
 		if err := who.Demand(access.RepoManage, name); err != nil {
 			return err
 		}

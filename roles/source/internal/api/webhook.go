@@ -1,5 +1,5 @@
-// Webhooks. One is only a hint that a repository has changed, and its URL names the repository. So the body is never
-// parsed or kept: it only passes through the check of its signature.
+// A webhook is only a hint that a repository has changed, and its URL names the repository. So the body is never parsed
+// or kept: it only passes through the check of its signature.
 
 package api
 
@@ -21,7 +21,7 @@ const (
 
 type webhook struct{ API }
 
-// Authenticate implements access.Authenticator. An unknown repository is answered as a wrong signature is.
+// Authenticate implements access.Authenticator. An unknown repository gets the same response as a wrong signature.
 func (h webhook) Authenticate(r *http.Request) (_ access.Caller, presented bool, err error) {
 	proof := hooksig.Of(r.Header)
 	if proof == (hooksig.Proof{}) {

@@ -1,4 +1,5 @@
-// "I pushed and nothing happened": the first link between the forge and a running job that does not hold.
+// Explaining "I pushed and nothing happened", by finding the first step between the forge and a running job that has
+// not completed.
 
 package api
 
@@ -25,7 +26,7 @@ func (e explanation) say(cause model.Cause, message, hint string) model.Explanat
 	return e.Explanation
 }
 
-// stalled says why the coordinator does nothing; false if it works.
+// stalled explains why the coordinator is not working. It returns false if the coordinator is working.
 func (a API) stalled(e explanation) (model.Explanation, bool) {
 	switch view := a.View(); {
 	case access.Write.BlockedBy(view.Maintenance):

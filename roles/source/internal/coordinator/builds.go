@@ -55,7 +55,7 @@ func (b build) repository() repository {
 // key is the idempotency key of the build's run.
 func (b build) key() string { return "build:" + b.ID }
 
-// stop returns how the build must end early; nil if nobody has asked for that.
+// stop returns the result with which the build must stop early, or nil if that was not requested.
 func (b build) stop() *ending {
 	switch {
 	case b.CancelledBy != "" && b.State == model.Waiting:
@@ -70,7 +70,7 @@ func (b build) stop() *ending {
 	return nil
 }
 
-// ending is the error of a step after which the build cannot go on.
+// ending is an error that finishes a build. It carries the final state and the reason.
 type ending struct {
 	state  model.State
 	reason string
@@ -78,10 +78,13 @@ type ending struct {
 
 func (e *ending) Error() string { return e.reason }
 
-// movableSQL leaves out the builds that wait for a person or for a job. Of a repository's pending builds it takes a
-// few, so that a push of many tags does not fill git's slots; those that have failed before come last.
-// Builds enter a concurrency group in their order, or an older one could cancel a newer one. So a build that has a group
-// waits for the repository's earlier pending builds, but not for ever: one of them may keep failing.
+// movableSQL selects the builds that can advance, which excludes those that wait for a person or for a job. It takes
+// only a few of each repository's pending builds, so that a push of many tags does not fill git's slots; those that
+// have failed before come last.
+//
+// Builds enter a concurrency group in their order, or an older one could cancel a newer one. So a build that has a
+// group waits for the repository's earlier pending builds, but not for ever: one of them may keep failing.
+//
 // With the snapshot of the previous scan ($1), it counts only the jobs of runs with newer events, and of the builds
 // that the previous scan returned ($2), whose workers may have been busy.
 const movableSQL = `
@@ -101,14 +104,15 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
        WHEN 'waiting' THEN b.approved_by IS NOT NULL OR b.reason = '' OR coalesce(r.rights->>'fork_pool', '') = ''
        WHEN 'pending' THEN b.oldest OR b.nth <= 4 AND (NOT b.grouped OR b.created_at < coordination.clock() - interval '5 min')
        WHEN 'running' THEN b.checked_rights <> ` + rightsDigestSQL + `
-                        OR CASE WHEN $1::text IS NULL OR b.id = ANY ($2) OR b.run_id IN (` + stirredSQL + `)
+                        OR CASE WHEN $1::text IS NULL OR b.id = ANY ($2) OR b.run_id IN (` + changedRunsSQL + `)
                            THEN (SELECT count(j.finished_at) <> b.jobs_reported OR count(j.finished_at) = count(*) FROM forge.jobs j
                              WHERE j.run_id = b.run_id) END
        ELSE true END
  ORDER BY b.ordinal`
 
-// stirredSQL lists the runs of the events that the snapshot $1 did not see. Beyond the limits, the next full scan finds them.
-const stirredSQL = `
+// changedRunsSQL lists the runs with events that the snapshot $1 did not see. The next full scan finds those beyond its
+// limits.
+const changedRunsSQL = `
 (SELECT run_id FROM forge.outbox WHERE xid >= pg_snapshot_xmax($1::text::pg_snapshot) ORDER BY xid, seq LIMIT 5000)
 UNION ALL
 SELECT o.run_id FROM pg_snapshot_xip($1::text::pg_snapshot) AS open(xid) CROSS JOIN LATERAL (
@@ -122,7 +126,7 @@ type buildKey struct {
 
 func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	pool.Patience = workerPatience
-	var snapshot *string // of the previous scan; nil makes the next one count the jobs of all running builds
+	var snapshot *string // the previous scan's snapshot; if nil, the next scan counts the jobs of all running builds
 	var recheck []string
 	var fullAt time.Time
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
@@ -170,7 +174,8 @@ func (c *Coordinator) held(b build) bool {
 	return b.State == model.Pending && c.readOnly() || b.State == model.Releasing && access.Promotion.BlockedBy(c.View().Maintenance)
 }
 
-// advance takes the build's next step. An error that is no ending is stored as the reason, and the step is retried.
+// advance takes the build's next step. An error that is not an *ending is stored as the reason, and the step is
+// retried.
 func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
 	var err error
 	switch stop := b.stop(); {
@@ -202,7 +207,7 @@ func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b
 	return err
 }
 
-// noForkPool ends the build of a fork that no agent may run.
+// noForkPool is the result for the build of a fork that no agent may run.
 var noForkPool = &ending{model.Declined, "forks are not built: the repository has no pool for them (forgeyard repo set --fork-pool)"}
 
 func (c *Coordinator) awaitApproval(ctx context.Context, g cluster.RoleGuard, b build) error {

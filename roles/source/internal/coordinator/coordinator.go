@@ -1,7 +1,5 @@
 // Package coordinator is the SourceCoordinator role: it keeps builds in step with refs, and commit statuses in step
 // with builds. roles/source/DESIGN.md describes the flow.
-//
-// This file: the role and its loops.
 package coordinator
 
 import (
@@ -41,7 +39,7 @@ const callTimeout = 30 * time.Second
 // workerPatience is longer than the fetch of a large repository may take.
 const workerPatience = 35 * time.Minute
 
-// Step names a point of the flow, for harnesses.
+// Step names a point of the flow, at which tests can intervene.
 type Step string
 
 // The steps. Each is reached when the work that it names is done and not yet recorded.
@@ -52,9 +50,9 @@ const (
 	Submitted Step = "submitted"
 	RunEnded  Step = "run ended"
 	Released  Step = "released"
-	Admitted  Step = "admitted" // its promotion
+	Admitted  Step = "admitted" // the promotion has passed admission
 	Due       Step = "due"
-	Sending   Step = "sending" // a status, which has not been sent yet
+	Sending   Step = "sending" // a status is about to be sent
 	Sent      Step = "sent"
 )
 
@@ -63,7 +61,7 @@ func Steps() []Step {
 	return []Step{Fetched, Due, Resolved, Packed, Submitted, RunEnded, Released, Admitted, Sending, Sent}
 }
 
-// Config is what the coordinator uses.
+// Config holds the coordinator's dependencies.
 type Config struct {
 	Store     *store.Store
 	View      func() cluster.View
@@ -80,7 +78,7 @@ type Config struct {
 	Now       func() time.Time
 }
 
-// Coordinator keeps no state that PostgreSQL and the forges do not hold.
+// Coordinator implements the SourceCoordinator role. All of its durable state is in PostgreSQL and at the forges.
 type Coordinator struct {
 	Config
 	observe, build, report *loop.Wake
@@ -92,7 +90,7 @@ type Coordinator struct {
 	metrics                metrics
 }
 
-// New makes a coordinator. It works only under a guard.
+// New returns a coordinator, which does no work until it runs under a role guard.
 func New(cfg Config) *Coordinator {
 	c := &Coordinator{
 		Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(),
@@ -199,5 +197,5 @@ func (r repository) as(ctx context.Context) context.Context {
 
 const callerMeans = "repository"
 
-// maxReason is the length of the reasons and errors that are stored, in bytes.
+// maxReason is the maximum length of the reasons and errors that are stored, in bytes.
 const maxReason = 2000

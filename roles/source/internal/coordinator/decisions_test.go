@@ -103,11 +103,11 @@ func TestWhenABuildGivesUpOnItsCommit(t *testing.T) {
 		want bool
 	}{
 		"the forge is down for a day":    {errors.New("connection refused"), 24 * time.Hour, false},
-		"the commit has not arrived yet": {git.ErrNoCommit, commitPatience, false},
-		"the commit never arrives":       {git.ErrNoCommit, 2 * commitPatience, true},
-		"a submodule is briefly down":    {errSubmodule, 2 * commitPatience, false},
-		"a submodule stays down":         {errSubmodule, 2 * submodulePatience, true},
-		"a submodule lacks the commit":   {fmt.Errorf("%w: %w", errSubmodule, git.ErrNoCommit), 2 * commitPatience, true},
+		"the commit has not arrived yet": {git.ErrNoCommit, commitGrace, false},
+		"the commit never arrives":       {git.ErrNoCommit, 2 * commitGrace, true},
+		"a submodule is briefly down":    {errSubmodule, 2 * commitGrace, false},
+		"a submodule stays down":         {errSubmodule, 2 * submoduleGrace, true},
+		"a submodule lacks the commit":   {fmt.Errorf("%w: %w", errSubmodule, git.ErrNoCommit), 2 * commitGrace, true},
 	} {
 		assert.Equal(t, c.want, givesUp(c.err, c.age), name)
 	}

@@ -1,4 +1,4 @@
-// Following a build's run: the statuses of its jobs, and its end.
+// Following a build's run: the statuses of its jobs, and its result.
 
 package coordinator
 
@@ -78,7 +78,7 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 	})
 }
 
-// resultOf sums up the jobs of a run that have ended.
+// resultOf derives a build's result from the finished jobs of its run.
 func resultOf(jobs []job) ending {
 	var failed []string
 	result := ending{state: model.Succeeded}
@@ -99,7 +99,7 @@ func resultOf(jobs []job) ending {
 	return result
 }
 
-// maxCancelReason is below what a run's cancellation takes, in bytes.
+// maxCancelReason is a length in bytes that stays below the limit for a run's cancellation reason.
 const maxCancelReason = 200
 
 func (c *Coordinator) cancelRun(ctx context.Context, g cluster.RoleGuard, r repository, run, reason string) error {

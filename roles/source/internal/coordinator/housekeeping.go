@@ -74,7 +74,8 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 		// The statuses of a removed repository get an hour to reach its forge.
 		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
 		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
-		// The last row of a name stays if it has a pool, which a limited caller who adds the name again must not shed.
+		// The last row of a name is kept if it has a pool, so that a scoped caller cannot escape the pool by adding the
+		// name again.
 		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)
 			AND (coalesce(rights->>'pool', '') = '' OR EXISTS (SELECT FROM forge.repositories n WHERE lower(n.name) = lower(r.name) AND n.id > r.id))`)
 	})

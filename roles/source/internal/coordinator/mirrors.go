@@ -14,14 +14,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// TidyMirrors runs until ctx ends.
+// TidyMirrors periodically cleans up this daemon's mirrors until ctx is cancelled.
 func (c *Coordinator) TidyMirrors(ctx context.Context) error {
 	for backoff.Sleep(ctx, pruneEvery) == nil {
 		held := c.Git.Repositories()
 		if len(held) == 0 {
 			continue
 		}
-		var gone []int64 // none while PostgreSQL is away
+		var gone []int64 // empty while PostgreSQL is unavailable
 		unread := c.Store.Batch(ctx, func(b *pgx.Batch) {
 			query.Column(b, &gone, `SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM forge.repositories WHERE removed_at IS NULL`, held)
 		})

@@ -104,8 +104,8 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 	return f.Remote(ctx, name)
 }
 
-// apply stores what has changed. Pushes come before pull requests, so a forge whose API is away still builds them.
-// stored are the branches and tags of forge.refs; with nil it reads them.
+// apply stores what has changed. Pushes come before pull requests, so a forge whose API is down still builds them.
+// stored are the branches and tags of forge.refs; if it is nil, apply reads them.
 func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map[model.Ref]string) error {
 	var rows []head
 	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
@@ -199,8 +199,8 @@ func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(
 	})
 }
 
-// moveSQL inserts a build only if the stored ref has changed, so a repeated observation costs nothing.
-// A ref that the first scan has stored without a build is no new branch: it has nothing to compare paths with.
+// moveSQL inserts a build only if the stored ref has changed, so a repeated observation costs nothing. A ref that the
+// first scan has stored without a build does not count as a new branch, and has nothing to compare paths with.
 const moveSQL = `
 WITH moved AS (
   INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
@@ -234,7 +234,7 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 	if s.forge.API == nil {
 		return open, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*callTimeout) // all pages
+	ctx, cancel := context.WithTimeout(ctx, 10*callTimeout) // This covers all pages.
 	defer cancel()
 	list, err := s.forge.API.Pulls(ctx, s.Name)
 	if err != nil {
@@ -248,7 +248,8 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 			open[ref] = head{Ref: ref, Commit: p.Commit, Pull: &p.PullRequest}
 		}
 	}
-	// A list that shifts between two pages skips an entry. Taken for closed, it would be built again at the next poll.
+	// A list that shifts between two pages skips an entry. If that pull request were treated as closed, it would be
+	// built again at the next poll.
 	for ref, h := range s.stored {
 		if _, listed := open[ref]; listed || h.Pull == nil || ref.Pull() == 0 {
 			continue

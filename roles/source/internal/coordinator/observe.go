@@ -1,4 +1,4 @@
-// Observing: which repositories are due for a look at their refs, and what is stored when a look fails.
+// The observe loop, which decides when to poll each repository and records failed polls.
 
 package coordinator
 
@@ -39,11 +39,11 @@ type observed struct {
 
 // pollState is what one run of the loop remembers of a repository. Its worker owns it while the worker runs.
 type pollState struct {
-	hints       int64 // served by the last poll
+	hints       int64 // the count of webhook hints that the last poll covered
 	due         time.Time
 	fullAt      time.Time
-	fingerprint git.Fingerprint // of the refs whose moves are all stored
-	again       bool            // a pull request's ref can move before the forge's list shows it
+	fingerprint git.Fingerprint // the fingerprint of the refs when all their moves were last stored
+	again       bool            // poll again, because a pull request's ref can move before the forge lists it
 	unstamped   bool
 
 	commits map[model.Ref]string // the stored branches and tags, if they are many and the last poll has stored all
@@ -133,7 +133,7 @@ func (o *observer) unstamped() (ids []int64) {
 	return ids
 }
 
-// WatchFolders wakes the observer after each push to a repository in a local folder, until ctx ends.
+// WatchFolders wakes the observer after each push to a repository in a local folder, until ctx is done.
 func (c *Coordinator) WatchFolders(ctx context.Context) error {
 	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // such as at the user's limit of inotify instances
 		c.Logger.Warn("local repositories cannot be watched, and are only polled", "err", err)
@@ -164,13 +164,13 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 		err := o.poll(ctx, calls, g, r, p, hinted)
 		p.unstamped = err == nil
 		if calls.Err() == nil {
-			return o.noteOutcome(ctx, g, r, err) // a failed poll is the repository's state, and the interval is the pause after it
+			return o.noteOutcome(ctx, g, r, err) // A failed poll is stored as the repository's state, and retried after the usual interval.
 		}
 		return nil
 	})
 	if started {
 		wait := every
-		if p.due.IsZero() { // after a takeover all repositories are polled at once, and should not stay in step
+		if p.due.IsZero() { // After a takeover all repositories are polled at once, so spread out their next polls.
 			wait = every/2 + rand.N(every/2)
 		}
 		p.hints, p.due = r.Hints, now.Add(wait)

@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// environmentContext begins the contexts of environments. They outlive their build, so its end leaves them alone.
+// environmentContext is the prefix of the status contexts of environments. These statuses are not finalised with their
+// build.
 const environmentContext = "forgeyard/env/"
 
 // unreported is a version whose outcome in an environment may have changed.
@@ -51,8 +52,8 @@ ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
  WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
 
-// reportOutcomes stores the statuses. It comes back for a version whose hosts still switch or watch it, because no
-// rollout changes when they end that.
+// reportOutcomes stores the statuses. It revisits a version that hosts are still switching to or watching, because no
+// rollout changes when they finish.
 func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []unreported
 	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {
@@ -67,7 +68,7 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// A released coordinator would end a pending status together with its build.
+		// The coordinator of an earlier release would finalise a pending status together with its build.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

@@ -39,7 +39,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	case b.Event != model.PushEvent:
 		return nil, nil
 	case base == "" && b.isTopic():
-		// A branch that only follows the default one has no change of its own, and has never built what it got.
+		// A branch that only follows the default branch has no changes of its own, but has never built the commits that
+		// it received.
 		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
 			return nil, err
 		}
@@ -62,7 +63,7 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	return &all, nil
 }
 
-// isTopic reports whether the default branch's builds can stand for those that this branch has not had.
+// isTopic reports whether the default branch's builds can substitute for builds that this branch has not had.
 func (b build) isTopic() bool {
 	coversRef := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
 	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, coversRef)

@@ -1,4 +1,4 @@
-// Keeping the jobs that make a release away from other branches, and the warning of a build where that is not done.
+// Isolating the jobs that make a release from the jobs of other branches, and warning when they are not isolated.
 
 package coordinator
 

@@ -19,13 +19,13 @@ import (
 
 var errChannelBusy = errors.New("another promotion of the channel is in flight")
 
-// release goes on with the first entry of the plan that the build's row does not have yet.
+// release processes the first entry of the plan that the build's row does not have yet.
 func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
 	plan, made, err := c.storedPlan(ctx, g, b)
 	if err != nil {
 		return err
 	}
-	if err := model.CheckReleases(plan.Releases); err != nil { // an earlier release of Forgeyard has planned it
+	if err := model.CheckReleases(plan.Releases); err != nil { // An earlier Forgeyard release may have stored such a plan.
 		return &ending{model.Failed, "release: " + err.Error()}
 	}
 	version := cmp.Or(plan.Version, b.Ref.Version(b.Number, b.Commit))
@@ -34,13 +34,14 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 		if errors.Is(err, errChannelBusy) {
 			return c.awaitChannel(ctx, g, b, plan.Releases[i])
 		} else if err != nil {
-			return unlessLasting(err, model.Failed, "the release of "+plan.Releases[i].Project+" failed")
+			return endIfPermanent(err, model.Failed, "the release of "+plan.Releases[i].Project+" failed")
 		}
 	}
 	return c.finish(ctx, g, b, ending{state: model.Succeeded}, nil)
 }
 
-// awaitChannel returns no error, so there is no backoff, and the build goes on as soon as the channel is free.
+// awaitChannel records that the channel is busy. That is not an error, so there is no backoff, and the build continues
+// as soon as the channel is free.
 func (c *Coordinator) awaitChannel(ctx context.Context, g cluster.RoleGuard, b build, spec model.ReleaseSpec) error {
 	reason := fmt.Sprintf("another promotion of the channel %s/%s is in flight", spec.Project, spec.Promote)
 	if b.Reason == reason {
@@ -54,7 +55,7 @@ const replaceableSQL = `
 SELECT promotion_id FROM forge.promoted_refs
  WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
 
-// unrankSQL takes the tags out of the order that were deleted, or whose promotions were rejected or cancelled.
+// unrankSQL removes the rank of tags that were deleted, or whose promotions were rejected or cancelled.
 const unrankSQL = `
 UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, repository) = ($1, $2, $3) AND tag_rank IS NOT NULL
    AND (NOT EXISTS (SELECT FROM forge.refs f WHERE (f.repository_id, f.ref) = ($4, m.ref))
@@ -119,7 +120,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		record(q)
 	})
 	switch query.State(err) {
-	case "FY501", "FY502", query.UniqueViolation: // another promotion came between; the next attempt sees it
+	case "FY501", "FY502", query.UniqueViolation: // Another promotion got in first. The next attempt sees it.
 		return errChannelBusy
 	}
 	if err == nil {
@@ -128,7 +129,8 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	return err
 }
 
-// versionIsTaken knows the release subsystem's refusals by their codes, since coordinators do not import each other.
+// versionIsTaken recognises the release subsystem's refusals by their codes, since coordinators do not import each
+// other.
 func versionIsTaken(err error) bool {
 	var fault *access.Fault
 	return errors.As(err, &fault) && (fault.Code == "FY-REL-003" || fault.Code == "FY-REL-015")
@@ -147,7 +149,8 @@ func notShipped(b build, made model.Release) string {
 	return text
 }
 
-// versionMovedTag gives a tag without a number, such as nightly, a version as a branch has it, once its name is taken.
+// versionMovedTag gives a tag without a number, such as nightly, a branch-style version if its name is already taken as
+// a version.
 func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, b build, plan *model.Plan) error {
 	if b.Ref.Tag() == "" || b.Ref.TagRank() != "" || len(plan.Releases) == 0 {
 		return nil

@@ -58,8 +58,8 @@ const nextCheckSQL = `CASE WHEN state <> 'pending' THEN coordination.clock() + (
 
 const thisVersionSQL = ` WHERE (repository_id, commit, context, version) = ($1, $2, $3, $4)`
 
-// reportAll works through a repository's due statuses, one request at a time, so that they arrive in order. It ends
-// at the first failure; each status has its own backoff, so one that the forge never takes holds up no other.
+// reportAll works through a repository's due statuses, one request at a time, so that they arrive in order. It stops at
+// the first failure; each status has its own backoff, so one that the forge never accepts does not block the others.
 func (c *Coordinator) reportAll(ctx context.Context, g cluster.RoleGuard, r repository) error {
 	record, failed := func(*pgx.Batch) {}, false
 	for {
@@ -124,7 +124,7 @@ func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
 		pause = nil
 	case errors.As(failure, &limited):
 		pause = &limited.For
-	case s.Failures > 60: // for an hour
+	case s.Failures > 60: // It has failed for an hour.
 		pause = new(15 * time.Minute)
 	}
 	b.Queue(`UPDATE forge.statuses SET failures = failures + 1, error = $5, due_at = coordination.clock() + $6::interval`+thisVersionSQL,

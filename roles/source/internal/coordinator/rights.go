@@ -17,10 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// rightsDigestSQL changes with all that decides what a ref of the repository r may do.
+// rightsDigestSQL is a hash of everything that determines what a ref of the repository r may do.
 const rightsDigestSQL = `md5(r.rights::text || r.default_branch)`
 
-// withdrawn returns the ending of a build whose plan uses a right that is gone; else nil. Releases are checked when they are made.
+// withdrawn returns an *ending if the plan uses a right that has been withdrawn, and nil otherwise. Releases are
+// checked when they are created.
 func (b build) withdrawn(plan model.Plan) error {
 	lost := func(format string, args ...any) error {
 		return &ending{model.Cancelled, fmt.Sprintf(format, args...) + " after the build was planned; run it again with the present rights"}
@@ -44,7 +45,7 @@ func (b build) withdrawn(plan model.Plan) error {
 	return nil
 }
 
-// recheckRights ends a running build that has lost a right, since its jobs may wait for days.
+// recheckRights stops a running build that has lost a right, since its jobs may wait for days.
 func (c *Coordinator) recheckRights(ctx context.Context, g cluster.RoleGuard, b build) error {
 	plan, _, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -60,7 +61,7 @@ func queueChecked(q *pgx.Batch, b build) {
 	q.Queue(`UPDATE forge.builds SET checked_rights = $2 WHERE id = $1`, b.ID, b.RightsDigest)
 }
 
-// checkRightsNow reads the rights into b anew, because fetching and packing can take minutes.
+// checkRightsNow reloads the rights into b and checks them, because fetching and packing can take minutes.
 func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b *build, plan model.Plan) error {
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		q.Queue(`SELECT rights, default_branch FROM forge.repositories WHERE id = $1`, b.RepositoryID).QueryRow(func(row pgx.Row) error {
@@ -93,8 +94,8 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	return id, err
 }
 
-// confirm runs once in a poll, before it stores a move. A forge whose API is away still gets its pushes built;
-// awaitIdentity holds back those that use a right.
+// confirm checks the repository's identity once per poll, before a move is stored. Pushes are still built while the
+// forge's API is down, but awaitIdentity holds back those that use a right.
 func (s *comparison) confirm(ctx, calls context.Context) error {
 	if s.confirmed {
 		return nil
@@ -110,7 +111,7 @@ func (s *comparison) confirm(ctx, calls context.Context) error {
 	return s.fenced(ctx, s.guard, func(b *pgx.Batch) { b.Queue(`UPDATE forge.repositories SET forge_id = $2 WHERE id = $1`, s.ID, id) })
 }
 
-// awaitIdentity returns an error while a build that could use a right may be of another repository.
+// awaitIdentity returns an error while a build that could use a right may belong to a different repository.
 func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGuard, f *forge.Forge, b build, plan model.Plan) error {
 	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
 		return nil

@@ -20,8 +20,9 @@ const (
 	maxCatchUp  = 24 * time.Hour   // after a longer outage, the due times before this are recorded as one
 )
 
-// A schedule whose times are unchanged keeps its next due time, so a push just after it loses no firing.
-// Only an earlier one replaces it, which a release that read both days of a cron line as one condition has missed.
+// setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time loses no firing.
+// The time is replaced only by an earlier one. Older releases could miss such a time, because they required both day
+// fields of a cron line to match.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
 ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at
@@ -112,7 +113,7 @@ const rewindStatusesSQL = `
 UPDATE forge.statuses SET due_at = coordination.clock()
  WHERE due_at > (SELECT coordination.clock()) AND sent <> version AND greatest(changed_at, due_at - interval '1 hour') > coordination.clock()`
 
-// rewind brings back the schedules and the unsent statuses that a wrong clock has put off.
+// rewind resets the schedules and the unsent statuses that a wrong clock has postponed.
 func (c *Coordinator) rewind(ctx context.Context, g cluster.RoleGuard) error {
 	var all []dueSchedule
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {

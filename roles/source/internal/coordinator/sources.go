@@ -22,7 +22,7 @@ import (
 
 const (
 	leastBase  = 256 << 10 // bytes of a tree, before compression, below which a base saves nothing
-	maxChanges = 1 << 30   // bytes as stored, as of any source
+	maxChanges = 1 << 30   // the stored size in bytes; the limit is the same as for any source
 )
 
 // storedBase is a row of forge.source_bases.
@@ -32,7 +32,7 @@ type storedBase struct {
 	Spent           int64
 }
 
-// baseSQL finds no base that has a submodule which the build may not see, since its agent gets the whole base.
+// baseSQL skips a base that has a submodule which the build may not see, since its agent gets the whole base.
 const baseSQL = `
 SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE repository_id = $1 ORDER BY id DESC LIMIT 1) newest
  WHERE NOT damaged AND submodules <@ $2`
@@ -55,15 +55,15 @@ func (c *Coordinator) pack(
 	if err != nil {
 		return source, nil, err
 	}
-	// A new base is taken when the changes stored against the old one have cost as much together. Whatever the
-	// commits change, that keeps the bytes within a small factor of the fewest possible.
+	// Create a new base once the changes stored against the old one add up to the size of a base. Whatever the commits
+	// change, that keeps the total within a small factor of the minimum.
 	whole, changed := tree.Cost(nil), tree.Cost(base)
 	worn := row.Spent+changed >= whole
 	switch {
 	case !useBases || whole < leastBase || b.Pull != nil && changed > whole/2:
 		source, err = c.putWhole(calls, func(w io.Writer) error { return tree.Pack(calls, nil, w) })
 		return source, tree.Warnings(), err
-	case b.Pull != nil: // nobody has accepted its files, so it neither makes a base nor wears one out
+	case b.Pull != nil: // A pull request's files are not accepted yet, so it neither creates a base nor counts towards replacing one.
 		changed = 0
 	case worn:
 		if row, base, err = c.putBase(calls, tree); err != nil {
@@ -81,7 +81,7 @@ func (c *Coordinator) pack(
 				source.Bytes(), b.RepositoryID, row.Digest, row.Listing, tree.Submodules)
 			return
 		}
-		// If retention has taken the base meanwhile, the insert fails, and the next attempt makes another.
+		// If retention has deleted the base meanwhile, the insert fails, and the next attempt makes another.
 		q.Queue(`WITH base AS (UPDATE forge.source_bases SET spent = spent + $3 WHERE id = $2 RETURNING id)`+changesSQL, source.Bytes(), row.ID, changed)
 	})
 }
@@ -172,7 +172,7 @@ func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string
 	}
 }
 
-// queueDamagedBase makes the next build take a new base, if a job of the run has met a damaged blob.
+// queueDamagedBase makes the next build create a new base, if a job of the run has encountered a damaged blob.
 func queueDamagedBase(q *pgx.Batch, run string) {
 	q.Queue(`UPDATE forge.source_bases SET damaged = true WHERE id = (
 		SELECT c.base_id FROM forge.runs r JOIN forge.source_changes c ON c.digest = r.source WHERE r.id = $1
@@ -188,7 +188,7 @@ WITH due AS MATERIALIZED (
   DELETE FROM forge.source_changes c USING due WHERE c.digest = due.digest AND NOT due.named)
 SELECT count(*) FROM due`
 
-// queuePruneSources deletes the bases that no kept run needs. The collector then takes their blobs.
+// queuePruneSources deletes the bases that no kept run needs. Garbage collection then removes their blobs.
 func queuePruneSources(q *pgx.Batch, seen *int64) {
 	query.Row(q, seen, pruneChangesSQL, pruneBatch)
 	q.Queue(`DELETE FROM forge.source_bases b WHERE NOT EXISTS (SELECT FROM forge.source_changes c WHERE c.base_id = b.id)`)

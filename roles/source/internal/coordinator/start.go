@@ -24,23 +24,24 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// commitPatience is how long a forge that answers may lack a build's commit. A pull request's ref lags its API.
-const commitPatience = time.Minute
+// commitGrace is how long a reachable forge may lack a build's commit. A pull request's ref can lag behind the forge's
+// API.
+const commitGrace = time.Minute
 
-// submodulePatience is how long a submodule may fail to be fetched for a reason that could pass.
-const submodulePatience = 10 * time.Minute
+// submoduleGrace is how long transient failures to fetch a submodule are retried.
+const submoduleGrace = 10 * time.Minute
 
 var errSubmodule = errors.New("it cannot be fetched; see that it exists and that the forge's credential may read it")
 
-// givesUp reports whether a build of that age fails because a commit cannot be had.
+// givesUp reports whether a build of that age fails because a commit cannot be fetched.
 func givesUp(err error, age time.Duration) bool {
 	if errors.Is(err, errSubmodule) && !git.Refused(err) && !errors.Is(err, git.ErrNoCommit) {
-		return age > submodulePatience
+		return age > submoduleGrace
 	}
-	return age > commitPatience && (errors.Is(err, git.ErrNoCommit) || errors.Is(err, errSubmodule))
+	return age > commitGrace && (errors.Is(err, git.ErrNoCommit) || errors.Is(err, errSubmodule))
 }
 
-// errInOrder ends the first step of a build that has a concurrency group. The build loop decides when it goes on.
+// errInOrder stops the first step of a build that has a concurrency group. The build loop decides when it continues.
 var errInOrder = errors.New("the build enters its concurrency group in order")
 
 func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b build) (err error) {
@@ -76,7 +77,7 @@ func (c *Coordinator) start(ctx, calls context.Context, g cluster.RoleGuard, b b
 	})
 }
 
-// storable makes texts that quote a repository fit for PostgreSQL.
+// storable sanitises text that quotes a repository's content, so that PostgreSQL accepts it.
 func storable(texts []string) []string {
 	out := make([]string, len(texts))
 	for i, t := range texts {
@@ -123,7 +124,7 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	}
 	source, warnings, err := c.pack(ctx, calls, g, b, f, commit, plan)
 	if err != nil {
-		return "", nil, unlessLasting(err, model.Failed, "the commit cannot be a job's source")
+		return "", nil, endIfPermanent(err, model.Failed, "the commit cannot be a job's source")
 	}
 	c.At(Packed)
 	if err := c.checkRightsNow(ctx, g, &b, plan); err != nil {
@@ -135,17 +136,18 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	plan.Run.Source = source.String()
 	run, err = c.Others.SubmitRun(b.repository().as(ctx), g, plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
-	case errors.Is(err, runner.ErrKeyReused): // a predecessor has submitted it, packed by another build of the daemon
+	case errors.Is(err, runner.ErrKeyReused): // A predecessor has submitted the run, with a source that another Forgeyard version packed.
 		run, err = c.findRun(ctx, b)
 	case errors.Is(err, runner.ErrSourceMissing):
 	default:
-		err = unlessLasting(err, model.Declined, "its run was refused")
+		err = endIfPermanent(err, model.Declined, "its run was refused")
 	}
 	return run, warnings, err
 }
 
-// unlessLasting turns a refusal that no retry can change into the build's ending. It returns other errors as they are.
-func unlessLasting(err error, state model.State, what string) error {
+// endIfPermanent converts a permanent refusal to an *ending, which finishes the build. It returns other errors
+// unchanged.
+func endIfPermanent(err error, state model.State, what string) error {
 	var fault *access.Fault
 	if !errors.As(err, &fault) || fault.Status >= http.StatusInternalServerError ||
 		fault.Status == http.StatusTooManyRequests || errors.Is(err, access.ErrMaintenance) {
@@ -253,5 +255,6 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	return plan, warnings, c.versionMovedTag(ctx, g, b, &plan)
 }
 
-// skipMarker skips a push to a branch. A pull request or a merge queue would pass its required check untested.
+// skipMarker skips a push to a branch. It does not apply to a pull request or a merge queue, which would pass its
+// required check untested.
 var skipMarker = regexp.MustCompile(`(?i)\[(skip[ _-]ci|ci[ _-]skip|no ci|skip actions|actions skip)\]`)

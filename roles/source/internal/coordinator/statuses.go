@@ -1,4 +1,4 @@
-// The commit statuses that a build wants. They are stored with the change of state that they speak of.
+// A build's commit statuses. Each is stored in the same transaction as the state change that it reports.
 
 package coordinator
 
@@ -22,10 +22,10 @@ type status struct {
 	State       model.StatusState `json:"state"`
 	Description string            `json:"description"`
 	Link        string            `json:"link"`
-	Verdict     bool              `json:"verdict"` // it judges the commit, or will
+	Verdict     bool              `json:"verdict"` // whether the status is, or will become, a result for the commit
 }
 
-// summaryContext is apart for each event, so that a push cannot satisfy the check that a pull request needs.
+// summaryContext differs for each event, so that a push cannot satisfy the check that a pull request needs.
 func (b build) summaryContext() string {
 	event := b.Event
 	if event == model.ManualEvent {
@@ -44,7 +44,8 @@ func (b build) jobStatus(name string, state model.StatusState, text string) stat
 	return s
 }
 
-// endedJobStatus turns no commit red for a job that does not fail the build. passing says that no job has done so yet.
+// endedJobStatus returns the status of a finished job, which is not a failure unless the job fails the build. passing
+// is true if no job has failed the build yet.
 func (b build) endedJobStatus(j job, passing bool) status {
 	switch {
 	case j.State == runner.JobSucceeded:
@@ -59,7 +60,7 @@ func (b build) endedJobStatus(j job, passing bool) status {
 	return b.jobStatus(j.Name, model.StatusError, cmp.Or(j.Reason, string(j.State)))
 }
 
-// maxDescription is GitHub's limit, in characters. GitHub also refuses those beyond the Basic Multilingual Plane.
+// maxDescription is GitHub's limit, in characters. GitHub also refuses characters beyond the Basic Multilingual Plane.
 const maxDescription = 140
 
 func (b build) describe(text string) string {
@@ -76,8 +77,9 @@ func (b build) describe(text string) string {
 	return string(chars)
 }
 
-// Several builds can have one commit. The newest verdict wins, and a build without one never replaces another's.
-// A job's first pending status waits for $6. With $7, only another state is news.
+// wantSQL stores the statuses to send. Several builds can share a commit. The newest result wins, and a build without a
+// result never replaces that of another. A job's first pending status is delayed by $6. If $7 is true, a status is sent
+// only if its state has changed.
 const wantSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict, due_at)
 SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict,
@@ -90,8 +92,9 @@ ON CONFLICT (repository_id, commit, context) DO UPDATE
 
 const resendSQL = `version = s.version + 1, changed_at = coordination.clock(), due_at = coordination.clock(), failures = 0, checks = s.checks * 0`
 
-// quietJob is how long a job goes without a pending status where requests are rationed. Most end sooner, and cost one.
-const quietJob = 5 * time.Minute
+// pendingStatusDelay is how long a job's pending status is delayed on a rate-limited forge. Most jobs finish sooner,
+// and so cost only one request.
+const pendingStatusDelay = 5 * time.Minute
 
 // queueStatuses stores statuses, unless the forge is plain Git and has none.
 func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
@@ -99,8 +102,8 @@ func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
 	var delay time.Duration
 	var onlyChanges bool
 	if f != nil && f.Rationed {
-		// Schedules build one commit again and again, and GitHub takes 1,000 statuses of a context for it.
-		delay, onlyChanges = quietJob, b.Event == model.ScheduleEvent
+		// Schedules build one commit again and again, and GitHub allows only 1,000 statuses per commit and context.
+		delay, onlyChanges = pendingStatusDelay, b.Event == model.ScheduleEvent
 	}
 	statuses = slices.DeleteFunc(slices.Clone(statuses), func(s status) bool { return onlyChanges && s.State == model.StatusPending })
 	if len(statuses) > 0 && (f == nil || f.API != nil) {
@@ -108,7 +111,8 @@ func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
 	}
 }
 
-// queueFinalStatuses stores the summary and the given jobs' statuses, and ends those of the build that are still pending.
+// queueFinalStatuses stores the summary and the given jobs' statuses, and finalises the build's statuses that are still
+// pending.
 func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs []status) {
 	summary := b.summary(model.StatusError, e.reason)
 	switch e.state {

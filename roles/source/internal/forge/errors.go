@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Refusal is a forge's answer that is no success.
+// Refusal is an error response from a forge.
 type Refusal struct {
 	Status int
 	Err    error
@@ -52,7 +52,7 @@ func OutcomeUnknown(err error) bool {
 	return statusOf(err) == 0 || statusOf(err) >= http.StatusInternalServerError
 }
 
-// RateLimited says that the forge takes no requests for a time.
+// RateLimited is the error for a forge that temporarily accepts no requests.
 type RateLimited struct{ For time.Duration }
 
 func (r *RateLimited) Error() string {

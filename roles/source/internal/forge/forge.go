@@ -1,7 +1,5 @@
-// Package forge talks to the servers that hold repositories: where a repository is, its pull requests, commit
-// statuses and webhooks.
-//
-// This file: what all kinds share.
+// Package forge talks to the servers that hold repositories: where a repository is, its pull requests, commit statuses
+// and webhooks.
 package forge
 
 import (
@@ -37,7 +35,7 @@ type Status struct {
 
 // API is what a forge offers besides Git.
 type API interface {
-	// RepositoryID returns what a repository keeps when it is renamed.
+	// RepositoryID returns the repository's id, which stays the same when it is renamed.
 	RepositoryID(ctx context.Context, repo string) (string, error)
 	// Pulls returns every open pull request, or an error.
 	Pulls(ctx context.Context, repo string) ([]Pull, error)
@@ -67,7 +65,7 @@ type Forge struct {
 const (
 	defaultPoll = time.Minute
 	pageSize    = 100
-	maxPages    = 200 // ends a server that pages for ever
+	maxPages    = 200 // guards against a server whose pages never end
 )
 
 // New makes a forge. It reads the secrets to check them, and again at each use, so a renewed file needs no restart.

@@ -31,7 +31,7 @@ func (g gitea) open(ctx context.Context, repo string) (r giteaRepository, err er
 		return r, err
 	}
 	r.owner, r.name = ownerAndName(repo)
-	// An empty version keeps the library from asking for the server's before each call.
+	// An empty version keeps the library from asking for the server's version before each call.
 	r.Client, err = sdk.NewClient(g.url, sdk.SetHTTPClient(&http.Client{Transport: g.transport}),
 		sdk.SetToken(token), sdk.SetContext(ctx), sdk.SetGiteaVersion(""))
 	return r, err
@@ -44,7 +44,8 @@ func giteaError(answer *sdk.Response, err error) error {
 	return refusal(answer.Response, err)
 }
 
-// giteaPages reads a list. The server may cut a page below the size that was asked for, so only its links tell the end.
+// giteaPages reads a list. The server may return shorter pages than requested, so only its links show where the list
+// ends.
 func giteaPages[T any](read func(sdk.ListOptions) ([]T, *sdk.Response, error)) ([]T, error) {
 	return allPages(func(page int) ([]T, int, error) {
 		items, answer, err := read(sdk.ListOptions{Page: page, PageSize: pageSize})

@@ -19,7 +19,7 @@ import (
 )
 
 type gitHub struct {
-	url       string // of the API, with a slash at its end
+	url       string // the API's URL, with a trailing slash
 	transport http.RoundTripper
 	now       func() time.Time
 	token     func(context.Context, string) (string, error)

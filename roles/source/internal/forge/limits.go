@@ -15,20 +15,20 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// The first pause after a refusal that names none, and the longest one that is believed.
+// The initial backoff after a refusal that specifies no delay, and the longest requested delay that is honoured.
 const (
 	defaultPause = time.Minute
 	maxPause     = time.Hour
 )
 
-// GitHub takes 80 requests a minute that create something. A burst and a minute at this pace make no more.
+// GitHub allows 80 content-creating requests a minute. One burst plus a minute at this rate stays within that.
 const (
 	postEvery = time.Second
 	postBurst = 20
-	maxTurn   = 10 * time.Second // a request whose turn comes later is not kept waiting
+	maxTurn   = 10 * time.Second // a request that would have to wait longer fails instead
 )
 
-// rateLimiter sends no request to a forge that has asked for a pause. Forges block callers who go on.
+// rateLimiter sends no request to a forge that has asked for a pause. Forges block clients that keep sending.
 type rateLimiter struct {
 	next  http.RoundTripper
 	now   func() time.Time
@@ -36,7 +36,7 @@ type rateLimiter struct {
 
 	mu       sync.Mutex
 	until    time.Time
-	refusals int       // in a row
+	refusals int       // consecutive refusals
 	postedTo time.Time // when the POSTs so far would have been sent at an even pace
 }
 
@@ -84,7 +84,7 @@ func (l *rateLimiter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if pause == 0 {
 		pause = backoff.Delay(l.refusals, defaultPause, maxPause)
 	}
-	if !l.until.After(l.now()) { // requests that were under way together are one refusal
+	if !l.until.After(l.now()) { // The refusals of concurrent requests count as one.
 		l.refusals++
 	}
 	l.until = l.now().Add(pause)
@@ -106,8 +106,8 @@ func (l *rateLimiter) pauseOf(answer *http.Response) (pause time.Duration, limit
 	if reset, err := strconv.ParseInt(answer.Header.Get("X-RateLimit-Reset"), 10, 64); err == nil && answer.Header.Get("X-RateLimit-Remaining") == "0" {
 		return bounded(time.Unix(reset, 0).Sub(l.now())), true
 	}
-	// Only its message tells a secondary limit from a missing permission.
-	message, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // the status stands without it
+	// Only its message distinguishes a secondary limit from a missing permission.
+	message, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // If this fails, the status alone decides.
 	answer.Body.Close()
 	answer.Body = io.NopCloser(bytes.NewReader(message))
 	return 0, answer.StatusCode == http.StatusTooManyRequests || secondaryLimit.Match(message)

@@ -10,11 +10,11 @@ import (
 )
 
 var (
-	// unusable is how a fetch speaks of a mirror that a killed process has left behind. A refused credential must not
-	// match: git then says "unable to read askpass response".
+	// unusable matches the errors of a fetch into a mirror that a killed process has left behind. A refused credential
+	// must not match: git then says "unable to read askpass response".
 	unusable = regexp.MustCompile(
 		`\.lock': File exists|cannot lock ref|not a git repository: '|bad object|bad config|did not send all necessary objects|unresolved delta`)
-	// damagedObject is how any command speaks of an object that a power cut or a bad disk has spoilt.
+	// damagedObject matches git's errors for an object that a power cut or a bad disk has corrupted.
 	damagedObject = regexp.MustCompile(`object file \S+ is empty|\) is corrupt|corrupt loose object|inflate: |unable to (read|unpack) (tree|[0-9a-f]{40})|` +
 		`not a tree object|bad tree object|Could not read [0-9a-f]{40}|` +
 		`(packfile|index file|packed-refs) \S+ (cannot be|does not match|is too small|claims)|too short to be a packfile`)
@@ -36,7 +36,8 @@ func (c Commit) noteDamage(err error) error {
 	return err
 }
 
-// condemn spares a later generation: a reader that lost its mirror halfway must not have the new one deleted.
+// condemn marks a generation of the mirror as damaged. Later generations are unaffected, so a reader whose mirror was
+// deleted under it cannot cause the new one to be deleted too.
 func (m *Mirror) condemn(generation int64) {
 	if generation == m.generation.Load() {
 		m.condemned.Store(generation + 1)

@@ -18,20 +18,21 @@ import (
 )
 
 const (
-	// ManyRefs is the number of refs above which a poll pays to remember them.
+	// ManyRefs is the number of refs above which caching them between polls is worthwhile.
 	ManyRefs = 200
 
-	maxNarrow = 64 // refs of one narrow fetch
-	// wholeEvery bounds how long the mirror keeps a ref that no listing has shown: one that came and went between two.
+	maxNarrow = 64 // the maximum number of refs in one selective fetch
+	// wholeEvery is the interval between full fetches, which remove the refs that appeared and disappeared between two
+	// listings.
 	wholeEvery = 24 * time.Hour
 )
 
-// followed is the listing that the mirror was last brought up to.
+// followed is the listing of refs with which the mirror was last synchronised.
 type followed struct {
 	commits    map[model.Ref]string
 	arrived    []string // the commits to which refs have just moved
 	generation int64
-	wholeAt    time.Time // of the last fetch of all refs
+	wholeAt    time.Time // the time of the last fetch of all refs
 }
 
 // hasJustFetched reports whether the last fetch was for the commit. Git has then checked that it has all its objects.
@@ -50,7 +51,7 @@ func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 				return nil
 			}
 		}
-		// This also fixes what a narrow fetch has failed at, or says why it cannot.
+		// A full fetch also recovers from a failed selective fetch, or reports the real error.
 		if err := m.fetchHeld(ctx, r, allBranches, allTags); err != nil || len(refs.Commits) <= ManyRefs {
 			return err
 		}
@@ -62,12 +63,13 @@ func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 	})
 }
 
-// plainRef matches the names that mean only themselves in a refspec.
+// plainRef matches the names that have no special meaning in a refspec.
 var plainRef = regexp.MustCompile(`^refs/(heads|tags)/[^\x00-\x20\x7f*:?\[\\^~]+$`)
 
 var errNotNarrow = errors.New("the change needs a fetch of all refs")
 
-// fetchMoved fetches into a repository that shares the mirror's objects and has only a few refs, and then moves the mirror's.
+// fetchMoved fetches into a repository that shares the mirror's objects and has only a few refs, and then updates the
+// mirror's refs.
 func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]string, now Refs) (arrived []string, err error) {
 	var moved []model.Ref
 	var updates strings.Builder

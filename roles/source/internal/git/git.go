@@ -1,7 +1,5 @@
 // Package git reads repositories with the git program: it lists refs, keeps bare mirrors, and packs a commit's tree.
-// Only commit ids, and URLs of the configuration, become arguments. A credential travels in the environment.
-//
-// This file: running git.
+// Only commit ids, and URLs of the configuration, become arguments. A credential is passed in the environment.
 package git
 
 import (
@@ -27,18 +25,18 @@ import (
 
 // Remote is a repository at its forge.
 type Remote struct {
-	Forge         string // its name; each has its own slots
+	Forge         string // the forge's name; each forge has its own concurrency limit
 	URL           string
 	Authorization string // the header's value; "" for none
 }
 
-// Limits of git's processes. The slots count for each forge, and once more for the work in mirrors.
+// Limits on git processes. Each forge has its own slots, and local work in mirrors has another set.
 const (
 	quickSlots = 4               // operations at a time
 	slowAfter  = 2 * time.Second // an operation that takes longer gives its quick slot to the next
 	allSlots   = 64              // operations at a time, the slow ones included
 	niceness   = 10              // the role usually shares its daemon with the Raft leader
-	killWait   = 3 * time.Second // a process in a read that the kernel does not interrupt is left behind
+	killWait   = 3 * time.Second // after this, a process in an uninterruptible read is abandoned
 	maxOutput  = 64 << 20
 	maxStderr  = 4 << 10
 )
@@ -78,7 +76,7 @@ func (g *Git) Usable(ctx context.Context) error {
 	}
 	version, err := command{args: []string{"version"}}.output(ctx)
 	switch {
-	case ctx.Err() != nil: // a slow machine is not an old git
+	case ctx.Err() != nil: // A timeout does not mean that git is too old.
 		return nil
 	case tooOld.Match(version):
 		err = fmt.Errorf("%.40s is older than %s", bytes.TrimSpace(version), LeastVersion)
@@ -90,7 +88,8 @@ func (g *Git) Usable(ctx context.Context) error {
 // gate holds the slots of one forge.
 type gate struct{ quick, all chan struct{} }
 
-// slot waits for the right to run one operation against a forge, or with "" in a mirror. So a forge that hangs holds up no other.
+// slot waits for a free slot for one operation on a forge, or in a local mirror if forge is "". Slots are per forge, so
+// a hung forge does not block the others.
 func (g *Git) slot(ctx context.Context, forge string) (release func(), err error) {
 	g.mu.Lock()
 	if _, known := g.gates[forge]; !known {
@@ -101,7 +100,8 @@ func (g *Git) slot(ctx context.Context, forge string) (release func(), err error
 	return slots.take(ctx)
 }
 
-// take lets slow operations step aside, so a few hanging repositories hold up no other.
+// take acquires a slot. A slow operation gives up its quick slot, so that a few hung repositories do not block the
+// others.
 func (g gate) take(ctx context.Context) (release func(), err error) {
 	select {
 	case g.all <- struct{}{}:
@@ -132,7 +132,7 @@ type command struct {
 	stdin  io.Reader
 }
 
-// exitError is the failure of a call, in git's words.
+// exitError is a failed git command, with its error output.
 type exitError struct {
 	verb, stderr string
 	cause        error
@@ -161,7 +161,7 @@ var refusal = regexp.MustCompile(
 // Refused reports whether a forge has answered that it has no such repository for this credential.
 func Refused(err error) bool { return says(err, refusal) }
 
-// says reports whether git has failed with words that match.
+// says reports whether err is a failure of git whose output matches words.
 func says(err error, words *regexp.Regexp) bool {
 	var exit *exitError
 	return errors.As(err, &exit) && words.MatchString(exit.stderr)
@@ -199,7 +199,7 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	stderr := &head{}
 	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr = "/", c.environment(), c.stdin, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with its helpers
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // Kill its helpers too.
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -207,7 +207,7 @@ func (c command) stream(ctx context.Context, read func(io.Reader) error) error {
 	if err != nil {
 		return &exitError{verb: c.args[0], cause: err}
 	}
-	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // it may have ended already
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness) // It may have exited already.
 	defer context.AfterFunc(ctx, func() { out.Close() })()
 	readErr := read(out)
 	if readErr != nil {

@@ -71,7 +71,7 @@ func (m *Mirror) Fetch(ctx context.Context, r Remote) error {
 	return m.fetch(ctx, r, allBranches, allTags)
 }
 
-// write runs change while no other does, within the time of a fetch.
+// write runs change under the mirror's write lock, with the timeout of a fetch.
 func (m *Mirror) write(ctx context.Context, change func(context.Context) error) error {
 	select {
 	case m.writing <- struct{}{}:
@@ -88,9 +88,9 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 	return m.write(ctx, func(ctx context.Context) error { return m.fetchHeld(ctx, r, refspecs...) })
 }
 
-// fetchHeld is for the caller who holds writing.
+// fetchHeld fetches the refspecs. The caller must hold m.writing.
 func (m *Mirror) fetchHeld(ctx context.Context, r Remote, refspecs ...string) error {
-	if len(refspecs) > 1 { // of all refs; a single one goes into no ref
+	if len(refspecs) > 1 { // This is a fetch of all refs. A single refspec updates no ref.
 		m.followed.Store(nil)
 	}
 	c := m.command(append([]string{
@@ -131,7 +131,7 @@ func (m *Mirror) create() error {
 	return createBare(m.dir)
 }
 
-// createBare writes HEAD, which makes the folder a repository, last.
+// createBare creates a bare repository. It writes HEAD last, because that file makes the folder a repository.
 func createBare(dir string) error {
 	return errors.Join(
 		os.MkdirAll(filepath.Join(dir, "objects"), 0o700), os.MkdirAll(filepath.Join(dir, "refs"), 0o700),
@@ -149,7 +149,7 @@ type Commit struct {
 	Message             string
 	Time                time.Time
 	mirror              *Mirror
-	generation          int64 // of the mirror
+	generation          int64 // the mirror's generation
 }
 
 // Commit returns a commit, and fetches it if the mirror lacks it. pull is its pull request's number, or 0.
@@ -164,10 +164,11 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 	if err := m.Fetch(ctx, r); err != nil {
 		return Commit{}, err
 	}
-	// A commit that no branch or tag has can still be had by its pull request's ref and, from most servers, by its id.
+	// A commit that no branch or tag has can still be fetched by its pull request's ref and, from most servers, by its
+	// id.
 	others := []string{id}
 	if pull != 0 {
-		others = []string{string(model.PullRef(pull)), id} // into no ref, which would keep its objects for ever
+		others = []string{string(model.PullRef(pull)), id} // Create no ref, which would keep the objects forever.
 	}
 	c, err := m.local(ctx, id)
 	for _, refspec := range others {
@@ -187,7 +188,8 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 }
 
 func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
-	// A fetch that was cut short can leave a commit without its files, so everything that no ref vouches for is checked.
+	// A fetch that was cut short can leave a commit without its files, so everything that is not reachable from a ref
+	// is checked.
 	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
 	complete, refs := m.hasJustFetched(id), "%D"
 	if complete { // naming the commit's refs would read all of them

@@ -89,8 +89,8 @@ type entry struct {
 	note           note
 }
 
-// entries lists the commit's tree, and lets admit end the listing: a few objects can make a tree of billions of files.
-// The sizes cost a look at every object.
+// entries lists the commit's tree, and stops if admit fails, because a few objects can make a tree of billions of
+// files. Getting the sizes requires a lookup of every object.
 func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error) (list []entry, err error) {
 	args, columns := []string{"ls-tree", "-r", "-z", "--full-tree"}, 3
 	if sizes {

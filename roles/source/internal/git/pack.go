@@ -25,7 +25,7 @@ const (
 type note uint8
 
 const (
-	notePointer note = 1 // of Git LFS
+	notePointer note = 1 // a Git LFS pointer
 	noteLeftOut note = 2 // a link that leads out of the tree
 )
 

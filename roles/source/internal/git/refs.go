@@ -30,8 +30,9 @@ type Refs struct {
 	Fingerprint   Fingerprint
 }
 
-// UsualBranch stands in for a HEAD that names a branch which was never pushed: main or master, if the repository has
-// only one of them; else "". Any other branch may be a topic that was pushed first, and must not get the secrets.
+// UsualBranch returns the default branch to use when HEAD names a branch that was never pushed. That is main or master,
+// if the repository has only one of them; else "". Any other branch may be a topic that was pushed first, and must not
+// get the secrets.
 func (r Refs) UsualBranch() string {
 	switch main, master := r.Commits[model.BranchRef("main")] != "", r.Commits[model.BranchRef("master")] != ""; {
 	case main && !master:
@@ -79,7 +80,7 @@ func (g *Git) List(ctx context.Context, r Remote, known Fingerprint) (Refs, erro
 	ctx, cancel := limited()
 	defer cancel()
 	listing, err := g.advertisement(ctx, r)
-	if err != nil { // git knows more ways to a server, and its error is the one that people can search for
+	if err != nil { // Fall back to git, which supports more ways to connect, and whose errors users can search for.
 		if listing, err = (command{args: []string{"ls-remote", "--symref", "--", r.URL}, remote: r}).output(ctx); err != nil {
 			return Refs{}, err
 		}
@@ -181,8 +182,8 @@ func readAdvertisement(body io.Reader) (listing []byte, err error) {
 	return listing, nil
 }
 
-// readFolder gives up when ctx ends. A read on a share that hangs cannot be interrupted, so it is left behind, and
-// no second one of that folder begins before it has returned.
+// readFolder gives up when ctx is cancelled. A read on a share that hangs cannot be interrupted, so it is abandoned,
+// and no other read of that folder begins before it has returned.
 func (g *Git) readFolder(ctx context.Context, dir string) (Fingerprint, error) {
 	g.mu.Lock()
 	if g.reading[dir] == nil {

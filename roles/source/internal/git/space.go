@@ -1,4 +1,5 @@
-// The mirrors' share of the disk, which also holds the Raft log: a reserve stays free, and what is not needed goes.
+// Limiting the disk space of mirrors, which share a disk with the Raft log. A reserve is kept free, and unneeded
+// mirrors are deleted.
 
 package git
 
@@ -19,10 +20,10 @@ import (
 )
 
 const (
-	maxReserve   = 2 << 30 // bytes; on a small disk it is a tenth
+	maxReserve   = 2 << 30 // in bytes; on a small disk the reserve is a tenth of its size
 	reserveEvery = 200 * time.Millisecond
-	idleAfter    = time.Hour           // such a mirror gives way to a fetch that lacks room
-	unusedAfter  = 14 * 24 * time.Hour // such a mirror is deleted
+	idleAfter    = time.Hour           // a mirror idle for this long may be deleted to make room for a fetch
+	unusedAfter  = 14 * 24 * time.Hour // a mirror unused for this long is always deleted
 )
 
 var errNoRoom = errors.New("the daemon's disk has no room for the repository's mirror")
@@ -51,13 +52,13 @@ func (g *Git) makeRoom() error {
 	slices.SortFunc(all, func(x, y *Mirror) int { return x.usedAt().Compare(y.usedAt()) })
 	for _, m := range all {
 		if time.Since(m.usedAt()) > idleAfter && g.checkReserve() != nil {
-			_ = m.unlessBusy(m.discard) // the check below tells
+			_ = m.unlessBusy(m.discard) // The check below reports a lack of space.
 		}
 	}
 	return g.checkReserve()
 }
 
-// withinReserve runs a command that writes to a mirror, and ends it before it takes the reserve.
+// withinReserve runs a command that writes to a mirror, and stops it before it uses up the reserve.
 func (g *Git) withinReserve(ctx context.Context, write func(context.Context) error) error {
 	if err := g.makeRoom(); err != nil {
 		return err
@@ -81,7 +82,7 @@ func (g *Git) withinReserve(ctx context.Context, write func(context.Context) err
 	return write(ctx)
 }
 
-// unlessBusy changes the mirror, unless a fetch does.
+// unlessBusy runs change, unless a fetch is writing to the mirror.
 func (m *Mirror) unlessBusy(change func() error) error {
 	select {
 	case m.writing <- struct{}{}:
@@ -92,7 +93,7 @@ func (m *Mirror) unlessBusy(change func() error) error {
 	}
 }
 
-// touch notes a use in the time of HEAD, where it outlasts the process.
+// touch records a use in the modification time of HEAD, which survives a restart.
 func (m *Mirror) touch() {
 	m.used.Store(true)
 	_ = os.Chtimes(filepath.Join(m.dir, "HEAD"), time.Time{}, time.Now()) // it only orders deletions
@@ -115,7 +116,7 @@ func (m *Mirror) removeLeftovers() {
 	}
 }
 
-// glob takes no character of dir for a pattern.
+// glob matches pattern below dir. Special characters in dir are taken literally.
 func glob(dir, pattern string) (paths []string) {
 	names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
 	for _, name := range names {
@@ -131,7 +132,7 @@ func (g *Git) onDisk(repository string) (all []*Mirror) {
 	return all
 }
 
-// Repositories lists those that have mirrors here.
+// Repositories returns the ids of the repositories that have a mirror on this daemon.
 func (g *Git) Repositories() (ids []int64) {
 	for _, dir := range glob(g.dir, "*") {
 		if id, err := strconv.ParseInt(filepath.Base(dir), 10, 64); err == nil {
@@ -148,13 +149,13 @@ func (g *Git) Tidy(ctx context.Context, gone func(repository int64) bool) (err e
 		for _, m := range g.onDisk(name) {
 			err = errors.Join(err, m.unlessBusy(func() error { return m.tidy(ctx, gone(id)) }))
 		}
-		for _, dir := range glob(g.dir, name+"/history-*") { // of a daemon that was killed while it packed
+		for _, dir := range glob(g.dir, name+"/history-*") { // These are left by a daemon that was killed while packing.
 			if info, missing := os.Stat(dir); missing == nil && time.Since(info.ModTime()) > idleAfter {
 				err = errors.Join(err, os.RemoveAll(dir))
 			}
 		}
 		if gone(id) {
-			_ = os.Remove(filepath.Join(g.dir, name)) // a mirror that was busy goes the next time
+			_ = os.Remove(filepath.Join(g.dir, name)) // A busy mirror is removed next time.
 		}
 	}
 	return errors.Join(err, g.makeRoom())

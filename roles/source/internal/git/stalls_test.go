@@ -26,7 +26,7 @@ func TestFolderWhoseReadBlocks(t *testing.T) {
 		cancel()
 		require.ErrorContains(t, err, "read the folder "+folder)
 	}
-	require.NoError(t, os.WriteFile(pipe, nil, 0o600)) // ends the one read that was left behind
+	require.NoError(t, os.WriteFile(pipe, nil, 0o600)) // Unblock the abandoned read.
 }
 
 func TestHungForgeHoldsOnlyItsOwnSlots(t *testing.T) {
@@ -72,7 +72,7 @@ func TestRefusedTokenKeepsTheMirrorAndNoBrokenPack(t *testing.T) {
 	require.NoFileExists(t, broken)
 }
 
-func TestMirrorsLeaveAReserve(t *testing.T) {
+func TestMirrorsLeaveFreeDiskSpace(t *testing.T) {
 	g := New(t.TempDir(), nil)
 	m, kept := mirrorWith(t, g, 1, "description")
 	idle, ofIdle := mirrorWith(t, g, 2, "description")
@@ -93,7 +93,7 @@ func TestMirrorsLeaveAReserve(t *testing.T) {
 	require.FileExists(t, kept)
 }
 
-func TestOldGitIsNamed(t *testing.T) {
+func TestTooOldGitIsReported(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	for version, usable := range map[string]bool{"1.8.3.1": false, "2.9.5": false, "2.30.2": false, "2.31.0": true, "2.100.1": true, "3.0.0": true} {

@@ -22,7 +22,7 @@ const maxSubmoduleDepth = 4
 
 // PackOptions say what belongs to a tree besides the commit's own files.
 type PackOptions struct {
-	Repository string // the commit's
+	Repository string // the commit's repository
 	Limits     artifact.Limits
 	History    bool // add a .git with the commit's history and tags
 	// Submodule returns the commit of a submodule that the repository parent names by url, and the submodule's own
@@ -45,9 +45,9 @@ func (b *Base) has(e entry) (entry, bool) {
 	return had, had.mode == e.mode && (had.id == e.id || e.mode == modeSubmodule)
 }
 
-// Tree lists what a job gets of a commit.
+// Tree lists the files of a commit that a job receives.
 type Tree struct {
-	Submodules []string // whose files it has
+	Submodules []string // the submodules whose files are included
 
 	options  PackOptions
 	parts    []part // the commit, and then its submodules
@@ -61,8 +61,8 @@ type part struct {
 	entries []entry
 }
 
-// Tree lists the commit and its submodules. base may be nil; it spares looking at the objects of unchanged files.
-// A tree beyond the limits is an artifact.ErrLimit.
+// Tree lists the commit and its submodules. base may be nil; it avoids reading the objects of unchanged files. A tree
+// beyond the limits is an artifact.ErrLimit.
 func (c Commit) Tree(ctx context.Context, o PackOptions, base *Base) (*Tree, error) {
 	o.Limits = o.Limits.WithDefaults()
 	t := &Tree{Submodules: []string{}, options: o}
@@ -180,7 +180,7 @@ func (t *Tree) entries(yield func(*entry) bool) {
 // headerBytes is what an entry costs in an archive besides its content.
 const headerBytes = 512
 
-// Cost is about the bytes, before compression, of the entries that base lacks. With nil that is all of them.
+// Cost estimates the uncompressed size in bytes of the entries that base lacks, or of all entries if base is nil.
 func (t *Tree) Cost(base *Base) (bytes int64) {
 	for e := range t.entries {
 		if _, same := base.has(*e); !same {
@@ -190,7 +190,7 @@ func (t *Tree) Cost(base *Base) (bytes int64) {
 	return bytes
 }
 
-// header says how base becomes the tree, together with the entries that it lacks.
+// header returns the header that, together with the entries that base lacks, turns base into this tree.
 func (t *Tree) header(base *Base, at time.Time) sourcebase.Header {
 	h, kept := sourcebase.Header{Base: base.Digest, Time: at}, make(map[string]bool, len(base.files))
 	for e := range t.entries {

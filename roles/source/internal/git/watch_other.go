@@ -6,7 +6,7 @@ package git
 
 import "context"
 
-// Watch waits until ctx ends.
+// Watch waits until ctx is done.
 func (g *Git) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil

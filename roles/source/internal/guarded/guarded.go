@@ -1,5 +1,6 @@
-// Package guarded is the SourceCoordinator's only way into other subsystems. Those also serve clients, who have no fence. Every
-// method here that writes takes the role's guard, so a write without the fence does not compile.
+// Package guarded is the SourceCoordinator's only interface to other subsystems, whose own APIs also serve clients and
+// so require no fence. Every method here that writes takes the role's guard, so a write without the fence does not
+// compile.
 package guarded
 
 import (
@@ -13,18 +14,20 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ReleaseAPI is the release subsystem as builds use it. Its methods act in the name of the context's caller.
+// ReleaseAPI is the release subsystem as builds use it. Its methods act on behalf of the context's caller.
 type ReleaseAPI interface {
 	// Create makes a release of a run's outputs (JOB/NAME). It does nothing if that run has made it already.
 	Create(ctx context.Context, project, version, run string, outputs []string) error
 	// Prepare admits a promotion and returns its id, and the statements that store it. They first cancel the channel's
-	// promotion if that is among replaces and waits for approval. queue is nil while any other one is in flight.
+	// promotion if it is listed in replaces and waits for approval. queue is nil while any other promotion is in
+	// flight.
 	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
 	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
 	EnsureChannel(ctx context.Context, project, channel string) error
 }
 
-// Subsystems are the runs and the releases. A write fails with cluster.ErrFenced if the guard's epoch is over.
+// Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is
+// over.
 type Subsystems struct {
 	db       *store.Store
 	runs     *runner.API
