@@ -9,24 +9,23 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
 )
 
-// Limits bound an archive. A zero field means its default.
+// Limits holds the size limits of an archive. A zero field takes its default.
 type Limits = tarball.Limits
 
 // Contents counts what an archive holds.
 type Contents = tarball.Contents
 
-// Packed tells what Pack wrote and what it left out.
+// Packed reports what Pack wrote and what it left out.
 type Packed = tarball.Packed
 
 // PackOptions select what PackTree packs. The zero value packs as Pack does.
 type PackOptions = tarball.PackOptions
 
-// Pack writes a tar of the paths below root; no paths mean all of root. Names
-// are sorted, times and owners are zero, modes are 0644 or, for directories and
-// what is executable, 0755. Left out are entries named .git and what Packed
-// lists. A tree that Pack accepts within the same limits, Unpack accepts too.
-// Errors: ErrLimit, ErrEscape for a path outside of root, and those of the file
-// system and of w.
+// Pack writes a tar of the given paths below root, or of all of root if there are none. Names are sorted, and times and
+// owners are zero. Modes are 0755 for directories and executables, and 0644 otherwise. It leaves out entries named
+// .git, and those that it lists in Packed.Skipped. Unpack accepts every tree that Pack accepts with the same limits.
+//
+// Pack returns ErrLimit, ErrEscape for a path outside root, or an error from the file system or from w.
 func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
 	return tarball.Pack(ctx, root, paths, limits, w)
 }
@@ -42,23 +41,22 @@ func PackTree(ctx context.Context, root string, o PackOptions, w io.Writer) (Pac
 	return tarball.PackTree(ctx, root, o, w)
 }
 
-// Unpack writes the archive into dest, which must be missing or empty. It reads
-// r to its end, so that a blob is verified before Unpack succeeds. Refused are
-// paths and links that leave the tree or pass through a link, everything but
-// files, directories and links, privileged mode bits, a path that appears as two
-// kinds, and what exceeds the limits; the error is one of the archive's refusals
-// and names the entry. After an error nothing of the archive is left in dest,
-// and dest is gone if it was missing.
+// Unpack extracts the archive into dest, which must be missing or empty. It reads r to its end, so that a blob is
+// verified before Unpack succeeds.
+//
+// It rejects paths and links that leave the tree or pass through a link, entries other than files, directories and
+// links, privileged mode bits, a path that appears with two types, and anything that exceeds the limits. The error is
+// one of the FY-TAR errors, and names the entry. After an error dest is empty or missing, as it was before.
 func Unpack(ctx context.Context, r io.Reader, dest string, limits Limits) (Contents, error) {
 	return tarball.Unpack(ctx, r, dest, limits)
 }
 
-// UnpackZstd is Unpack of what PackZstd wrote.
+// UnpackZstd is like Unpack, for an archive that PackZstd wrote.
 func UnpackZstd(ctx context.Context, r io.Reader, dest string, limits Limits) (Contents, error) {
 	return tarball.UnpackZstd(ctx, r, dest, limits)
 }
 
-// InspectZstd judges an archive as UnpackZstd would, and writes nothing.
+// InspectZstd validates an archive as UnpackZstd would, and writes nothing.
 func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, error) {
 	return tarball.InspectZstd(ctx, r, limits)
 }

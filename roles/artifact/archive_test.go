@@ -1,4 +1,4 @@
-// Archives that mean harm, and the property that none of them reaches beyond its directory.
+// Tests that malicious archives are rejected and cannot write outside their directory.
 
 package artifact
 
@@ -52,7 +52,7 @@ func moded(i item, mode int64) item {
 	return i
 }
 
-// archive writes what it is told to, also what a tar.Writer refuses.
+// archive builds a tar from the items, including those that a tar.Writer would reject.
 func archive(t require.TestingT, items ...item) []byte {
 	var b bytes.Buffer
 	for _, i := range items {
@@ -108,13 +108,13 @@ func sparse(t testing.TB) []byte {
 	_, err := w.Write(body)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
-	// The writer refuses the real names; each record tells its length, so these are as long.
+	// The writer rejects the real names. The placeholders have the same length, because each record stores its length.
 	return bytes.ReplaceAll(b.Bytes(), []byte("VEN.sparse"), []byte("GNU.sparse"))
 }
 
 var tight = Limits{Entries: 20, Bytes: 10_000, File: 5_000, Depth: 8, PathLen: 200}
 
-// hostile are archives and why each is refused.
+// hostile returns malicious archives, each with its expected error.
 func hostile(t testing.TB) map[string]struct {
 	archive []byte
 	err     error
@@ -318,8 +318,8 @@ func TestUnpackWritesWhatWasPacked(t *testing.T) {
 	require.Zero(t, info.Mode()&0o111)
 }
 
-// The last bytes of a blob decide whether it is whole: they are read although the archive has ended before.
-func TestDamageAtTheEndRefusesTheWhole(t *testing.T) {
+// A blob's digest is verified only at its last byte, so the bytes after the end of the archive must be read too.
+func TestDamageAfterTheEndOfAnArchiveFailsTheUnpack(t *testing.T) {
 	failure := errors.New("the blob is damaged")
 	dest := filepath.Join(t.TempDir(), "dest")
 	_, err := Unpack(t.Context(), broken(archive(t, reg("a", "x")), failure), dest, tight)

@@ -1,6 +1,7 @@
-// Package artifact keeps bytes: the content-addressed store, deterministic archives, logs and their garbage collection.
+// Package artifact implements the content-addressed store, deterministic archives, job logs and their garbage
+// collection.
 //
-// DESIGN.md tells why a stored blob that is about to be referenced cannot be collected.
+// DESIGN.md explains why a stored blob that is about to be referenced cannot be collected.
 package artifact
 
 import (
@@ -9,35 +10,33 @@ import (
 	"time"
 )
 
-// Blob is what a store knows of one stored sequence of bytes.
+// Blob describes one stored sequence of bytes.
 type Blob struct {
 	Digest   Digest
 	Size     int64     // bytes
-	Modified time.Time // of the newest copy, by the store's clock
+	Modified time.Time // the time of the newest copy, by the store's clock
 }
 
 // Want says what a Put expects of the bytes it is given.
 type Want struct {
-	Digest Digest // the zero digest expects nothing
-	Limit  int64  // most bytes; 0 = no limit
+	Digest Digest // the zero digest accepts any content
+	Limit  int64  // the maximum size in bytes; 0 means no limit
 }
 
-// Fresh is how long a blob stays protected at least after a Put of it returned:
-// a Put that finds the blob stored longer ago than this stores it anew. What a
-// Put returned must be referenced by a committed row within this time.
+// Fresh is the minimum time for which a blob is safe from garbage collection after a Put of it returns. A Put that
+// finds a copy older than this writes a new one. The caller must commit a row that references the blob within this
+// time.
 const Fresh = time.Hour
 
 // Store is the content-addressed store that all daemons share. Its methods are
 // safe for concurrent use by any number of daemons. Errors: ErrUnavailable and
 // ErrFull (Retryable), ErrCorrupt, ErrMissing, ErrOtherCluster, ErrRefused.
 type Store interface {
-	// Put stores what r yields, durably, before it returns; storing what is
-	// stored already is a success. Beside the store's errors it returns those
-	// of r unchanged, ErrTooLarge and ErrMismatch; then nothing was stored.
+	// Put durably stores the content of r. Storing an existing blob succeeds. Besides the store's errors, it can return
+	// ErrTooLarge, ErrMismatch or an unchanged error from r, and in those cases nothing was stored.
 	Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
-	// Get opens a blob and tells its size in bytes. Reading verifies the hash:
-	// bytes may be used only once Read has answered io.EOF, for damage comes
-	// as ErrCorrupt in its place. ctx must stay alive while reading.
+	// Get opens a blob and returns its size in bytes. Reading verifies the hash, and a damaged blob returns ErrCorrupt
+	// instead of io.EOF. The bytes may therefore be used only after io.EOF. ctx must remain valid while reading.
 	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
 	// Stat describes a blob without reading it.
 	Stat(ctx context.Context, d Digest) (Blob, error)
@@ -52,6 +51,6 @@ type Store interface {
 	Now(ctx context.Context) (time.Time, error)
 	// Health reports whether the store answers and belongs to this cluster.
 	Health(ctx context.Context) error
-	// Close ends idle connections; no call may follow.
+	// Close closes idle connections. The store must not be used afterwards.
 	Close() error
 }

@@ -1,4 +1,4 @@
-// Garbage collection: blobs that no row has named for a grace period are deleted.
+// Garbage collection: blobs that no row has referenced for a grace period are deleted.
 
 package artifact
 
@@ -16,34 +16,34 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// Grace periods of collection. A Put protects for Fresh, so twice that is the
-// least that leaves room for what is just being referenced.
+// The grace periods of garbage collection. A Put can reuse a copy that is up to Fresh old, and protects it for another
+// Fresh, so the minimum is twice that.
 const (
 	DefaultGrace = 24 * time.Hour
 	MinGrace     = 2 * Fresh
 )
 
-// CollectorConfig is what a Collector works with.
+// CollectorConfig holds a Collector's dependencies and settings.
 type CollectorConfig struct {
 	Store Store
 	DB    Database
 	Node  string        // this daemon, as its reports name it
-	Begin Begin         // takes the scope that makes this the only collection
-	Grace time.Duration // 0 = DefaultGrace; at least MinGrace
-	Every time.Duration // between the runs of Loop; 0 = 6 h
+	Begin Begin         // acquires the scope that excludes other collections
+	Grace time.Duration // defaults to DefaultGrace; at least MinGrace
+	Every time.Duration // the interval between the runs of Loop; defaults to 6 h
 
 	SpareKept bool // leave the kept area alone: it has blobs that the database does not list
 
-	Logger *slog.Logger // nil = discard
+	Logger *slog.Logger // if nil, nothing is logged
 }
 
-// Collector collects garbage. It is safe for concurrent use; its runs exclude
-// each other in the whole fleet, and each is written down for every daemon to show.
+// Collector collects garbage. It is safe for concurrent use. Only one collection runs in the fleet at a time, and its
+// report is stored so that every daemon can show it.
 type Collector struct {
 	cfg CollectorConfig
 }
 
-// NewCollector checks the configuration.
+// NewCollector validates the configuration and returns a Collector.
 func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	if cfg.Grace == 0 {
 		cfg.Grace = DefaultGrace
@@ -60,8 +60,8 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	return &Collector{cfg: cfg}, nil
 }
 
-// Loop collects now and then until ctx ends. That another process holds the
-// scope is normal: one collection is enough for the fleet.
+// Loop collects periodically until ctx is cancelled. It is not an error if another process holds the scope, because one
+// collection is enough for the fleet.
 func (c *Collector) Loop(ctx context.Context) {
 	t := time.NewTicker(c.cfg.Every)
 	defer t.Stop()
@@ -94,7 +94,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 		return Report{}, fmt.Errorf("collect garbage: %w", err)
 	}
 	defer func() {
-		// The scope is freed also when ctx has ended: nobody else could collect until this process ends.
+		// Free the scope even if ctx is cancelled, or no other process could collect until this one exits.
 		free, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		if failed := scope.Complete(free); failed != nil {
@@ -111,23 +111,23 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 	return run.report, err
 }
 
-// sizes of the steps of a collection.
+// The batch sizes of a collection.
 const (
 	markPage  = 5000 // references read at a time
 	sweepPage = 2000 // garbage checked again and deleted at a time
 )
 
-// collection is one run.
+// collection is the state of one run of the collector.
 type collection struct {
 	cfg    CollectorConfig
 	scope  Scope
 	named  references
-	cutoff time.Time // what is newer stays
+	cutoff time.Time // newer blobs are kept
 	report Report
 	batch  []Blob // garbage, to be checked again
 
-	garbageSQL  string // keeps those of some digests that are garbage now
-	markedUntil string // named has the files of all releases that were created before this time; "" outside the kept area
+	garbageSQL  string // selects those of the given digests that are garbage now
+	markedUntil string // the files of all releases created before this time are marked; "" outside the kept area
 }
 
 func (c *collection) run(ctx context.Context) error {
@@ -136,7 +136,7 @@ func (c *collection) run(ctx context.Context) error {
 		return err
 	}
 	c.report.At, c.cutoff = now, now.Add(-c.cfg.Grace)
-	if err := MayDelete(ctx, c.cfg.Store); err != nil { // also in a dry run: another site's blobs would be shown as garbage
+	if err := MayDelete(ctx, c.cfg.Store); err != nil { // Check in a dry run too, or another site's blobs would be reported as garbage.
 		return err
 	}
 	if err := c.raiseFence(ctx); err != nil {
@@ -179,9 +179,8 @@ func (c *collection) sweepAll(ctx context.Context) error {
 	return err
 }
 
-// mark reads which blobs are named. A reference that is made behind the page
-// just read is missed, and harmless: what it names was put within Fresh of it,
-// and is too young to be swept.
+// mark reads which blobs are referenced. It misses a reference that is added to a page it has already read. That is
+// harmless, because such a blob was put within Fresh of the reference, and is too new to be swept.
 func (c *collection) mark(ctx context.Context) error {
 	for _, sql := range markSQL {
 		var a, b string
@@ -213,8 +212,8 @@ func (c *collection) mark(ctx context.Context) error {
 	return nil
 }
 
-// sweep checks the batch against the rows of this moment and deletes what is
-// still garbage. Delete itself looks at the age once more.
+// sweep checks the batch against the current rows and deletes what is still garbage. Delete itself checks the age once
+// more.
 func (c *collection) sweep(ctx context.Context) error {
 	batch := c.batch
 	c.batch = c.batch[:0]

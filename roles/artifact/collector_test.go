@@ -1,4 +1,5 @@
-// Garbage collection: what is named stays, what is not goes after its grace, and no race loses anything.
+// Tests of garbage collection. Referenced blobs stay, others are deleted after the grace period, and no race loses a
+// blob.
 
 package artifact
 
@@ -24,7 +25,7 @@ import (
 // scope is a held operation that a test can take away.
 type scope struct {
 	mu        sync.Mutex
-	steps     int // that may still be taken; below 0: any number
+	steps     int // the number of steps still allowed; negative means unlimited
 	completed int
 }
 
@@ -246,8 +247,8 @@ func collectPages(t *testing.T, p *plane) {
 	p.fenced(`DELETE FROM forge.log_chunks WHERE lease_id = $1::text::uuid`, lease)
 }
 
-// Old garbage is stored again and named while collections run without a pause:
-// nothing that a row names may be missing, ever.
+// Old garbage is stored and referenced again while collections run continuously. A referenced blob must never be
+// missing.
 func collectRace(t *testing.T, p *plane) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		p := p.in(t)
@@ -285,7 +286,7 @@ func collectRace(t *testing.T, p *plane) {
 	})
 }
 
-// A new column with a digest must be marked, or what it names is collected.
+// A new column with a digest must be marked, or its blobs are collected.
 func collectSchema(t *testing.T, p *plane) {
 	rows, err := p.super.Query(t.Context(), `SELECT table_name || '.' || column_name FROM information_schema.columns
 		WHERE table_schema = 'forge' AND data_type = 'bytea' ORDER BY 1`)
@@ -305,8 +306,7 @@ func collectSchema(t *testing.T, p *plane) {
 	require.Len(t, markSQL, len(marked))
 }
 
-// The steps of a Put and of a collection in every order that a property test
-// finds: what is named is there.
+// A referenced blob must exist after any interleaving of the steps of a Put and a collection.
 func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 	r := newFileRig(t)
 	s := r.Store.(*fileStore)
@@ -320,7 +320,7 @@ func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 		for _, step := range rapid.SliceOfN(rapid.SampledFrom(steps), 1, 12).Draw(rt, "steps") {
 			seen[step]++
 			switch step {
-			case "put": // and named by a row right after
+			case "put": // A row references the blob right afterwards.
 				_, err := s.Put(t.Context(), bytes.NewReader(b), Want{})
 				require.NoError(rt, err)
 				named = true
@@ -331,7 +331,7 @@ func TestStepsOfPutAndCollectionInAnyOrder(t *testing.T) {
 				if !named {
 					paused, judged = true, cutoff(t, s, MinGrace)
 				}
-			case "discard": // it goes on
+			case "discard": // The paused collection resumes.
 				if paused {
 					_, err := s.discard(d, judged)
 					require.NoError(rt, err)

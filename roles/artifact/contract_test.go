@@ -1,4 +1,4 @@
-// What every store promises.
+// Tests of the contract that every store must meet.
 
 package artifact
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-func TestStoredBytesComeBack(t *testing.T) {
+func TestGetReturnsWhatPutStored(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		for i, n := range []int{0, 1, spoolAbove - 1, spoolAbove, spoolAbove + 1, 17 << 20} {
 			b := content(i, n)
@@ -131,7 +131,7 @@ func TestListIsOrderedAndResumes(t *testing.T) {
 	})
 }
 
-func TestDeleteSparesWhatIsYoung(t *testing.T) {
+func TestDeleteKeepsRecentBlobs(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		old, young := []byte("old"), []byte("young")
 		put(t, r, old)
@@ -189,7 +189,7 @@ func TestPutRenewsAnOldBlob(t *testing.T) {
 }
 
 // What Put has confirmed is there, however many deletions of the old copy run at the same time.
-func TestDeleteNeverTakesWhatPutConfirmed(t *testing.T) {
+func TestConcurrentDeleteNeverRemovesANewlyPutBlob(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		rounds := 60
 		if r.distant {
@@ -253,7 +253,7 @@ func TestDamageIsFoundWhileReading(t *testing.T) {
 		require.ErrorIs(t, err, ErrCorrupt)
 
 		r.pass(Fresh)
-		put(t, r, b) // heals it
+		put(t, r, b) // This repairs the blob.
 		holds(t, r, b)
 	})
 }

@@ -1,4 +1,5 @@
-// Files of the artifact store that changed at rest: never read as what they were, never another cluster's, and left as they are.
+// Corrupted files of the artifact store must never be read as valid or as another cluster's, and must be left
+// unchanged.
 
 package artifact
 

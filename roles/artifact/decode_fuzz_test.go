@@ -1,4 +1,4 @@
-// Fuzzing of the small texts: digests, a store's URL; and of a stored chunk of a log.
+// Fuzzing of digests, store URLs and stored log chunks.
 
 package artifact
 
@@ -34,7 +34,7 @@ func FuzzParseDigest(f *testing.F) {
 	})
 }
 
-// No refusal of a store's URL repeats what may be a secret in it.
+// An error about a store's URL must not quote a part that may be secret.
 func FuzzOpenURL(f *testing.F) {
 	for name, s := range map[string]string{
 		"file": "file:///srv/cas", "relative": "file:srv/cas", "a host": "file://host/srv", "s3": "s3://bucket/prefix?endpoint=localhost:9000&region=eu&insecure=true",

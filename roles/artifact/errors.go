@@ -14,44 +14,46 @@ import (
 
 // The errors of a store, of kind StorageFailure unless said otherwise.
 var (
-	// ErrUnavailable (FY-CAS-001): the store did not answer, or not in time. Kind TransportFailure: try again.
+	// ErrUnavailable (FY-CAS-001) means that the store did not respond in time. It has the kind TransportFailure, and
+	// can be retried.
 	ErrUnavailable = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-CAS-001", Message: "the artifact store cannot be reached",
 		Hint: "check the store and the way to it; jobs that need it wait, coordination goes on",
 	}
-	// ErrCorrupt (FY-CAS-002): stored bytes do not have the digest that names them.
+	// ErrCorrupt (FY-CAS-002) means that stored bytes do not have the digest that names them.
 	ErrCorrupt = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-002", Message: "a stored blob is damaged",
 		Hint: "restore the blob from a backup, or store the same bytes again; check the disk",
 	}
-	// ErrMissing (FY-CAS-003): no such blob.
+	// ErrMissing (FY-CAS-003) means that the blob does not exist.
 	ErrMissing = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-CAS-003", Message: "the artifact store has no such blob"}
-	// ErrOtherCluster (FY-CAS-004): the store belongs to another cluster, or its marker is gone.
+	// ErrOtherCluster (FY-CAS-004) means that the store belongs to another cluster, or its marker is gone.
 	ErrOtherCluster = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-004", Message: "this artifact store belongs to another cluster",
 		Hint: "give each cluster a store of its own; check the store's URL and this node's certificate",
 	}
-	// ErrURL (FY-CAS-005): the store's URL or its credentials cannot be used.
+	// ErrURL (FY-CAS-005) means that the store's URL or its credentials cannot be used.
 	ErrURL = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-005", Message: "the artifact store's URL cannot be used",
 		Hint: "write file:///directory or s3://bucket/prefix?endpoint=host:port; credentials come from the environment or a file",
 	}
-	// ErrRefused (FY-CAS-006): the store refuses this node's credentials or the access.
+	// ErrRefused (FY-CAS-006) means that the store refuses this node's credentials or the access.
 	ErrRefused = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-006", Message: "the artifact store refuses access",
 		Hint: "check the credentials, the bucket's name and policy, or the directory's owner",
 	}
-	// ErrFull (FY-CAS-007): no space is left. Retryable, though only an operator or the collector can help.
+	// ErrFull (FY-CAS-007) means that no space is left. It is retryable, although only an operator or the collector can
+	// free space.
 	ErrFull = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: "FY-CAS-007", Message: "the artifact store is full", Hint: "free or add space; what waits is stored then",
 	}
 )
 
-// The faults of what is stored or read.
+// The errors for content that a store rejects.
 var (
-	// ErrTooLarge (FY-CAS-008): more bytes than allowed; nothing was stored.
+	// ErrTooLarge (FY-CAS-008) means that the content exceeds the size limit. Nothing was stored.
 	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "too many bytes"}
-	// ErrMismatch (FY-CAS-009): the bytes do not have the promised digest; nothing was stored.
+	// ErrMismatch (FY-CAS-009) means that the bytes do not have the promised digest; nothing was stored.
 	ErrMismatch = &access.Fault{
 		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the bytes do not have the promised digest", Hint: "send them again",
 	}
@@ -59,39 +61,38 @@ var (
 
 // The reasons to refuse an archive; the message names the entry.
 var (
-	// ErrEscape (FY-TAR-001): a path is absolute, climbs with "..", or passes through a link.
+	// ErrEscape (FY-TAR-001) means that a path is absolute, climbs with "..", or passes through a link.
 	ErrEscape = tarball.ErrEscape
-	// ErrLink (FY-TAR-002): a link leads, or may lead, out of the tree.
+	// ErrLink (FY-TAR-002) means that a link leads, or may lead, out of the tree.
 	ErrLink = tarball.ErrLink
-	// ErrSpecial (FY-TAR-003): a device, a pipe, a socket, a sparse or an unknown kind of entry.
+	// ErrSpecial (FY-TAR-003) means that an entry is a device, a pipe, a socket, a sparse file or of an unknown type.
 	ErrSpecial = tarball.ErrSpecial
-	// ErrPrivileged (FY-TAR-004): an entry carries setuid, setgid or sticky bits.
+	// ErrPrivileged (FY-TAR-004) means that an entry carries setuid, setgid or sticky bits.
 	ErrPrivileged = tarball.ErrPrivileged
-	// ErrTypeSwitch (FY-TAR-005): a path appears twice as different kinds of entry.
+	// ErrTypeSwitch (FY-TAR-005) means that a path appears twice as different kinds of entry.
 	ErrTypeSwitch = tarball.ErrTypeSwitch
-	// ErrLimit (FY-TAR-006): the archive is larger than allowed, by one of the Limits.
+	// ErrLimit (FY-TAR-006) means that the archive is larger than allowed, by one of the Limits.
 	ErrLimit = tarball.ErrLimit
-	// ErrArchive (FY-TAR-007): not an archive, or a damaged one.
+	// ErrArchive (FY-TAR-007) means that the input is not an archive, or is damaged.
 	ErrArchive = tarball.ErrArchive
-	// ErrDestination (FY-TAR-008): the directory to unpack into holds something already.
+	// ErrDestination (FY-TAR-008) means that the directory to unpack into holds something already.
 	ErrDestination = tarball.ErrDestination
 )
 
-// The faults of a log.
+// The errors of logs.
 var (
-	// ErrGap (FY-LOG-001): a chunk starts after the log's end; see GapError.
+	// ErrGap (FY-LOG-001) means that a chunk starts after the log's end; see GapError.
 	ErrGap = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-LOG-001", Message: "bytes before this chunk are missing", Hint: "send the log from its stored end",
 	}
-	// ErrChunk (FY-LOG-002): a chunk is empty or larger than MaxChunk, or its place is out of bounds.
+	// ErrChunk (FY-LOG-002) means that a chunk is empty or larger than MaxChunk, or its place is out of bounds.
 	ErrChunk = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-LOG-002", Message: "the log chunk is refused"}
-	// ErrNoLease (FY-LOG-003): no lease with this id, or none of this agent.
+	// ErrNoLease (FY-LOG-003) means that the lease does not exist or belongs to another agent.
 	ErrNoLease = &access.Fault{Status: http.StatusNotFound, Code: "FY-LOG-003", Message: "no such lease"}
 )
 
-// Retryable reports whether the same call may succeed later without anyone
-// changing it: the store cannot be reached or is full, or the database says so.
-// Every call of this package is safe to repeat, so an unknown outcome counts too.
+// Retryable reports whether the same call may succeed later, because the store cannot be reached or is full, or the
+// database error is retryable. Every call of this package is safe to repeat, so an unknown outcome counts too.
 func Retryable(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) ||
 		errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrUnknown) || errors.Is(err, store.ErrReadOnly) ||

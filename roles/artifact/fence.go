@@ -52,7 +52,8 @@ func (c *collection) checkFence(ctx context.Context) error {
 	}
 }
 
-// askFence runs statements with the collection's fence as their arguments, and then requires that the fence stands.
+// askFence runs statements with the collection's fence as their arguments, and then requires that the fence is still
+// current.
 func (c *collection) askFence(ctx context.Context, statements ...string) (backingUp bool, err error) {
 	scope, ok := c.scope.(fenced)
 	if !ok {

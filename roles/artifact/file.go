@@ -6,11 +6,11 @@
 //	kept/sha256/ab/cdef…  one blob of a release or a deployment
 //	spare/                room for the writes of a collection on a full disk
 //	tmp/                  what is being written; leftovers of crashes
-//	trash/cdef….nonce     what a Delete is just deciding about
+//	trash/cdef….nonce     copies that a Delete is checking
 //
 // A blob is written to tmp, synced, and linked to its name, which never replaces
 // anything. The exception: a copy that is damaged, or so old that a collection
-// may be deciding about it, is replaced by the copy just written and verified.
+// may be about to delete it, is replaced by the copy just written and verified.
 
 package artifact
 
@@ -38,7 +38,7 @@ type fileStore struct {
 	owner fsm.ClusterID
 	site  Site // may be nil
 	admit admission
-	copy  func(io.Writer, io.Reader) (int64, error) // io.Copy
+	copy  func(io.Writer, io.Reader) (int64, error) // io.Copy, except in tests
 	sync  func(*os.File) error                      // makes a file or a directory durable
 }
 
@@ -50,7 +50,8 @@ func openFile(dir string, owner fsm.ClusterID) *fileStore {
 
 func (s *fileStore) tmp() string { return filepath.Join(s.dir, "tmp") }
 
-// trash is apart for each area, because Tidy puts what it finds there back into its own.
+// trash returns the area's trash directory. Each area has its own, because Tidy restores what it finds there to that
+// area.
 func (s *fileStore) trash() string {
 	if s.area == kept {
 		return filepath.Join(s.dir, string(kept), "trash")
@@ -66,7 +67,7 @@ func (s *fileStore) path(d Digest) string {
 	return filepath.Join(s.shard(h[:2]), h[2:])
 }
 
-// Put: see Store.
+// Put implements Store.
 func (s *fileStore) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return Blob{}, err
@@ -75,7 +76,7 @@ func (s *fileStore) Put(ctx context.Context, r io.Reader, want Want) (Blob, erro
 	if err != nil {
 		return Blob{}, explainFile(err)
 	}
-	defer os.Remove(f.Name()) // after a link it is the second name of the blob
+	defer os.Remove(f.Name()) // After a link, this removes only the temporary name.
 	defer f.Close()
 	b, err := s.write(ctx, f, r, want)
 	if err != nil {
@@ -128,8 +129,8 @@ func (s *fileStore) name(written string, b Blob) (Blob, error) {
 		case old != nil && b.Modified.Sub(old.Modified) < Fresh:
 			return *old, nil
 		}
-		// Both ways the name keeps standing for the same bytes. The file behind it
-		// is a new one: a Delete that has judged the old one notices.
+		// The name refers to the same content either way. The file is new, which a Delete that has checked the old one
+		// will notice.
 		if err := os.Rename(written, path); err != nil {
 			return Blob{}, err
 		}
@@ -159,7 +160,8 @@ func (s *fileStore) intact(path string, b Blob) (*Blob, error) {
 	return &Blob{Digest: b.Digest, Size: b.Size, Modified: info.ModTime()}, nil
 }
 
-// makeShard never makes the directories above: in a store whose file system is not mounted they are missing.
+// makeShard creates a shard directory but never its parents, whose absence may mean that the file system is not
+// mounted.
 func (s *fileStore) makeShard(dir string) error {
 	err := os.Mkdir(dir, 0o700)
 	if errors.Is(err, fs.ErrExist) {
@@ -171,7 +173,7 @@ func (s *fileStore) makeShard(dir string) error {
 	return s.syncDir(s.blobs())
 }
 
-// Get: see Store.
+// Get implements Store.
 func (s *fileStore) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
 	f, b, err := s.find(ctx, d)
 	if err != nil {
@@ -180,7 +182,7 @@ func (s *fileStore) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, er
 	return verify(f, b, explainFile), b.Size, nil
 }
 
-// Stat: see Store.
+// Stat implements Store.
 func (s *fileStore) Stat(ctx context.Context, d Digest) (Blob, error) {
 	f, b, err := s.find(ctx, d)
 	if err != nil {
@@ -189,8 +191,8 @@ func (s *fileStore) Stat(ctx context.Context, d Digest) (Blob, error) {
 	return b, f.Close()
 }
 
-// find opens a blob. One that a Delete is deciding about, or was when it
-// crashed, is in the trash for that moment and is found there.
+// find opens a blob. It also looks in the trash, which holds a blob while a Delete checks it or after a Delete has
+// crashed.
 func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, Blob{}, err
@@ -199,7 +201,7 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = s.openTrashed(d)
 	}
-	if errors.Is(err, fs.ErrNotExist) { // it may have come back before the trash was read
+	if errors.Is(err, fs.ErrNotExist) { // It may have been restored before the trash was read.
 		f, err = os.Open(s.path(d))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -231,7 +233,7 @@ func (s *fileStore) openTrashed(d Digest) (*os.File, error) {
 	return nil, fs.ErrNotExist
 }
 
-// List: see Store.
+// List implements Store.
 func (s *fileStore) List(ctx context.Context, after Digest, fn func(Blob) error) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
@@ -280,7 +282,7 @@ func (s *fileStore) listShard(ctx context.Context, shard string, after Digest, f
 	return nil
 }
 
-// Now: see Store. The clock is the one of the file server.
+// Now implements Store. It uses the file server's clock.
 func (s *fileStore) Now(ctx context.Context) (time.Time, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return time.Time{}, err
@@ -301,7 +303,7 @@ func (s *fileStore) Now(ctx context.Context) (time.Time, error) {
 	return info.ModTime(), nil
 }
 
-// Health: see Store.
+// Health implements Store.
 func (s *fileStore) Health(ctx context.Context) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
@@ -315,10 +317,10 @@ func (s *fileStore) Health(ctx context.Context) error {
 	return explainFile(s.checkMarker())
 }
 
-// Close: see Store.
+// Close implements Store.
 func (s *fileStore) Close() error { return nil }
 
-// explainFile gives an error of the file system its place among the store's errors.
+// explainFile converts a file system error to one of the store's errors.
 func explainFile(err error) error {
 	var known *cluster.Error
 	switch {

@@ -76,7 +76,7 @@ func TestPutHealsADamagedCopyAtOnce(t *testing.T) {
 	holds(t, r, b)
 }
 
-// A Delete that judged an old copy, was paused, and goes on after the blob was stored again.
+// A Delete checks an old copy, is paused, and resumes after the blob was stored again.
 func TestPausedDeletePutsANewCopyBack(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
@@ -121,7 +121,7 @@ func TestTidySparesWhatIsBeingWritten(t *testing.T) {
 	require.FileExists(t, young)
 }
 
-func TestLostMountIsNoEmptyStore(t *testing.T) {
+func TestLostMountIsNotTreatedAsAnEmptyStore(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
 	put(t, r, b)

@@ -1,4 +1,4 @@
-// Whose file store it is: the marker that its first cluster leaves.
+// The marker that records which cluster owns a file store.
 
 package artifact
 
@@ -13,9 +13,8 @@ import (
 
 const markerName = "cluster"
 
-// claim checks the marker, and makes it in a store that nobody has used. The
-// marker is complete before it has its name and never replaced, so of two
-// clusters that meet at an empty directory one wins and the other is told.
+// claim checks the marker, and creates it in an unused store. The marker appears atomically and is never replaced, so
+// if two clusters race for an empty directory, one wins and the other gets an error.
 func (s *fileStore) claim(ctx context.Context) error {
 	err := s.checkMarker()
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -36,9 +35,8 @@ func (s *fileStore) claim(ctx context.Context) error {
 	return s.checkMarker()
 }
 
-// checkMarker answers fs.ErrNotExist when there is none. The directories are
-// made after the marker and only with it: where they exist without it, the
-// marker was lost, and where both are missing, perhaps a mount is.
+// checkMarker returns fs.ErrNotExist if there is no marker. The directories are created only after the marker. If they
+// exist without it, the marker was lost. If both are missing, the file system may not be mounted.
 func (s *fileStore) checkMarker() error {
 	b, err := os.ReadFile(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,7 +75,7 @@ func (s *fileStore) writeMarker() error {
 	return s.syncDir(s.dir)
 }
 
-// mounted tells a store without a blob from a store that is not there.
+// mounted distinguishes a missing blob from a store that is not mounted.
 func (s *fileStore) mounted() error {
 	_, err := os.Stat(filepath.Join(s.dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -1,5 +1,5 @@
-// How the file store deletes: a copy leaves its name first and is judged then,
-// so that a Put which renews the blob at that moment loses nothing.
+// Deletion in the file store. A copy is moved to the trash before its final age check, so that a concurrent Put that
+// renews the blob loses nothing.
 
 package artifact
 
@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// Delete: see Store. Between the two renames readers find the copy in the trash.
+// Delete implements Store. Between the two renames readers find the copy in the trash.
 func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return false, err
@@ -34,7 +34,7 @@ func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (b
 	return s.discard(d, notAfter)
 }
 
-// discard deletes a copy that looked old enough: it may be another one by now.
+// discard deletes a copy that looked old enough. It checks again, because a Put may have replaced the copy since.
 func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	trashed := filepath.Join(s.trash(), d.Hex()+"."+rand.Text())
 	if err := os.Rename(s.path(d), trashed); errors.Is(err, fs.ErrNotExist) {
@@ -49,7 +49,7 @@ func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 	if err != nil {
 		return false, explainFile(err)
 	}
-	if info.ModTime().After(notAfter) { // renewed since it was judged
+	if info.ModTime().After(notAfter) { // It was renewed after the first check.
 		return false, s.putBack(trashed, d)
 	}
 	return true, ignoreMissing(os.Remove(trashed))
@@ -63,7 +63,7 @@ func (s *fileStore) putBack(trashed string, d Digest) error {
 	return ignoreMissing(os.Remove(trashed))
 }
 
-// Tidy: see Store. What a crashed Delete left undecided gets its name back.
+// Tidy implements Store. It restores the copies that a crashed Delete left in the trash.
 func (s *fileStore) Tidy(ctx context.Context, notAfter time.Time) (int, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return 0, err

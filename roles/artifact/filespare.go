@@ -18,8 +18,8 @@ const (
 
 func (s *fileStore) spare(name string) string { return filepath.Join(s.dir, "spare", name) }
 
-// makeSpares creates the missing spare files if there is room. The answer's comes first, because a question that nobody can
-// answer would pass for proof that this site is alone.
+// makeSpares creates the missing spare files if there is room. The file for the answer comes first, because a question
+// that nobody can answer would be mistaken for proof that this site is alone.
 func (s *fileStore) makeSpares() {
 	for _, name := range []string{"answer", "question", spareClock} {
 		if info, err := os.Stat(s.spare(name)); err == nil && info.Size() >= spareSize {

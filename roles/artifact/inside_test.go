@@ -1,4 +1,4 @@
-// The property that no archive reaches beyond the directory it is unpacked into, with a corpus of those that tried.
+// Property tests that no archive writes outside its destination, with a corpus of malicious archives.
 
 package artifact
 
@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// harmless unpacks something under a directory with neighbours and checks that
-// only dest changed, that every link in it stays in it, and that a refusal leaves nothing.
+// harmless unpacks an archive next to other files, and checks that only dest changed, that every link in it stays in
+// it, and that a refusal leaves nothing.
 func harmless(t require.TestingT, parent string, raw []byte) error {
 	neighbour := filepath.Join(parent, "neighbour")
 	require.NoError(t, os.MkdirAll(neighbour, 0o755))

@@ -18,9 +18,9 @@ const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
 // These rows keep no blob and give no access any more, so deleting them needs no fence.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept continues a collection in the kept area, and adds to its report. The files of releases are marked once. Each
-// batch of other old blobs is checked against the rows of that moment, except for the releases that were marked.
-// The sweep asks MayDelete, as for any other blob.
+// collectKept continues a collection in the kept area, and adds to its report. The files of releases are marked once.
+// Each batch of other old blobs is checked against the current rows, except for the releases that were marked. The
+// sweep asks MayDelete, as for any other blob.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {

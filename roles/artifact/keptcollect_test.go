@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// deploymentsSQL writes past the triggers. The content of each blob is its name.
+// deploymentsSQL bypasses the triggers. The content of each blob is its name.
 const deploymentsSQL = `
 SET session_replication_role = replica;
 CREATE FUNCTION pg_temp.of(name text) RETURNS text RETURN 'sha256:' || encode(sha256(name::bytea), 'hex');

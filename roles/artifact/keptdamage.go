@@ -18,7 +18,8 @@ import (
 // recheckTimeout limits how long Stat reads a blob with a note, to see whether a backup has replaced the blob.
 const recheckTimeout = 10 * time.Second
 
-// unreadable begins the note of a read that failed with EIO. A network file system also gives EIO for an intact blob.
+// unreadable is the prefix of the note for a read that failed with EIO. A network file system also gives EIO for an
+// intact blob.
 const unreadable = "unreadable: "
 
 const damagePrefix = "damaged-"
@@ -69,7 +70,8 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 	rechecking, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	err = readThrough(rechecking, k.Store, d)
-	// An EIO must happen again to count. Otherwise a short outage would hide for good an intact blob that is too large for the recheck.
+	// An EIO must happen again to count. Otherwise a short outage would permanently hide an intact blob that is too
+	// large for the recheck.
 	timedOut := rechecking.Err() != nil && ctx.Err() == nil && !isDamage(err)
 	if timedOut && bytes.HasPrefix(note, []byte(unreadable)) {
 		err = nil

@@ -13,7 +13,7 @@ import (
 
 // Tail is where a read of a log ended.
 type Tail struct {
-	End      int64 // offset of the next byte; read on from there
+	End      int64 // the offset of the next byte, from which to continue
 	Complete bool  // the agent has finished the log and all of it was read
 	Expired  bool  // the lease has expired: more comes only if its agent returns
 }
@@ -36,10 +36,9 @@ type chunk struct {
 	raw    []byte // in place of a digest: the whole of a small log
 }
 
-// Read calls fn with the bytes of a lease's log from an offset to its present
-// end, in order, each piece at most MaxChunk bytes and valid during the call.
-// Errors: ErrNoLease, those of the store and the database, and fn's unchanged;
-// Tail.End tells how far fn got.
+// Read calls fn with the bytes of a lease's log from an offset to its present end, in order, each piece at most
+// MaxChunk bytes and valid during the call. Errors: ErrNoLease, those of the store and the database, and fn's
+// unchanged; Tail.End is the offset up to which fn has received the log.
 func (l *Logs) Read(ctx context.Context, lease string, from int64, fn func(start int64, raw []byte) error) (Tail, error) {
 	tail := Tail{End: max(0, from)}
 	for {
@@ -77,7 +76,7 @@ func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(ch
 	return parallel.InOrder(ctx, len(chunks), mayStart, fetch, func(i int, raw []byte, err error) error { return deliver(chunks[i], raw, err) })
 }
 
-// page reads the log's state before its rows: what the state promises, they have.
+// page reads the log's state before its rows, so that the rows cover at least the length in the state.
 func (l *Logs) page(ctx context.Context, lease string, from int64) (s logState, page []chunk, err error) {
 	err = l.db.Batch(ctx, func(q *pgx.Batch) {
 		q.Queue(readStateSQL, lease).QueryRow(s.scan)

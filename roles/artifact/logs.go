@@ -13,14 +13,14 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Bounds of a log, in bytes before compression.
+// The limits of a log, in bytes before compression.
 const (
 	MaxChunk = 256 << 10
-	maxFrame = MaxChunk + 4<<10 // of a chunk that does not compress
+	maxFrame = MaxChunk + 4<<10 // the stored size of a chunk that does not compress
 	maxLog   = math.MaxInt64 - MaxChunk
 )
 
-// Database is what logs and collection need of the store.
+// Database is what logs and collection need of roles/store.
 type Database interface {
 	// Batch runs what fill queues as one transaction; see store.Store.
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
@@ -36,7 +36,7 @@ type Logs struct {
 	pageSize int // pageSize is readPage, except in tests.
 }
 
-// NewLogs makes the logs of one process.
+// NewLogs returns a Logs that stores chunks in s and their rows in db.
 func NewLogs(s Store, db Database) (*Logs, error) {
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxChunk))
 	if err != nil {
@@ -49,13 +49,13 @@ func NewLogs(s Store, db Database) (*Logs, error) {
 	return &Logs{store: s, db: db, enc: enc, dec: dec, pageSize: readPage}, nil
 }
 
-// Close frees the codec; no call may follow.
+// Close frees the decoder. The Logs must not be used afterwards.
 func (l *Logs) Close() { l.dec.Close() }
 
 // Place is where a chunk belongs.
 type Place struct {
 	Lease string // the lease id
-	Agent string // the certificate's id of the agent that appends; must be the lease's
+	Agent string // the id in the appending agent's certificate; must match the lease's agent
 	Start int64  // offset of the first byte in the log
 }
 
@@ -64,22 +64,20 @@ type GapError struct{ End int64 }
 
 func (e *GapError) Error() string { return e.Unwrap().Error() }
 
-// Unwrap is the fault that a client sees.
+// Unwrap returns the fault that a client sees.
 func (e *GapError) Unwrap() error {
 	return ErrGap.Because("bytes before this chunk are missing: the log ends at %d", e.End)
 }
 
-// Append stores raw at its place and returns the log's end, from which the next
-// chunk must start. What is stored already, whole or in part, is not stored
-// again: repeating an Append is harmless. A *GapError tells the log's end when
-// bytes before the chunk are missing. After a Retryable error nothing is lost
-// that the caller still has: repeat it. A log that is final keeps its end.
+// Append stores raw at the given offset and returns the log's end, where the next chunk must start. Bytes that are
+// already stored are skipped, so it is safe to repeat an Append, as the caller should after a Retryable error. If bytes
+// before the chunk are missing, it returns a *GapError with the log's end. A finished log does not grow.
 func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err error) {
 	if len(raw) == 0 || len(raw) > MaxChunk || at.Start < 0 || at.Start > maxLog {
 		return 0, ErrChunk.Because("a chunk of %d bytes at %d; at most %d are taken", len(raw), at.Start, MaxChunk)
 	}
 	start, part := at.Start, raw
-	for range 3 { // an end that another daemon moves meanwhile is read again
+	for range 3 { // Retry if another daemon appends concurrently.
 		stored, err := l.append(ctx, at, start, part)
 		if err != nil {
 			return 0, err
@@ -103,7 +101,7 @@ func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err
 	return 0, ErrUnavailable.Because("the log of lease %s is being appended to by others", at.Lease)
 }
 
-// append puts the bytes into the store first: a row never names a blob that is not there.
+// append stores the blob before the row, so that a row never references a missing blob.
 func (l *Logs) append(ctx context.Context, at Place, start int64, raw []byte) (stored bool, err error) {
 	frame := l.enc.EncodeAll(raw, nil)
 	b, err := l.store.Put(ctx, bytes.NewReader(frame), Want{Digest: DigestOf(frame)})
@@ -121,8 +119,7 @@ func (l *Logs) append(ctx context.Context, at Place, start int64, raw []byte) (s
 	return stored, nil
 }
 
-// Finish says that the log ends at at.Start and no more will come. It answers a
-// *GapError while bytes before that are missing.
+// Finish marks the log as complete at the offset at.Start. It returns a *GapError if earlier bytes are missing.
 func (l *Logs) Finish(ctx context.Context, at Place) error {
 	var s logState
 	err := l.db.Batch(ctx, func(q *pgx.Batch) {
@@ -140,7 +137,7 @@ func (l *Logs) Finish(ctx context.Context, at Place) error {
 	return nil
 }
 
-// logState is how far a log has come.
+// logState is a log's current length and status.
 type logState struct {
 	found, final, expired bool
 	end                   int64

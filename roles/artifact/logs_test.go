@@ -1,4 +1,4 @@
-// Logs: no byte lost, none twice, from any daemon.
+// Tests that logs neither lose nor repeat bytes, whichever daemon receives them.
 
 package artifact
 
@@ -145,7 +145,7 @@ func logAppendRepeatsAndOverlaps(t *testing.T, p *plane) {
 	require.ErrorIs(t, err, failure)
 }
 
-// An agent whose link moved sends the same log over two daemons at once, cut differently.
+// An agent that has reconnected sends the same log through two daemons at once, with different chunk boundaries.
 func logDaemonsAppendTheSameLogAtOnce(t *testing.T, p *plane) {
 	r := newFileRig(t)
 	lease := p.run(nil)
@@ -160,7 +160,7 @@ func logDaemonsAppendTheSameLogAtOnce(t *testing.T, p *plane) {
 				var end int64
 				end, errs[i] = l.Append(t.Context(), Place{lease, agent, int64(at)}, whole[at:min(at+step, len(whole))])
 				if Retryable(errs[i]) {
-					errs[i] = nil // the others were faster three times: again
+					errs[i] = nil // It lost the race three times, so retry.
 					continue
 				}
 				at = int(end)
@@ -191,7 +191,7 @@ func logStoreDownKeepsTheAgentWaiting(t *testing.T, p *plane) {
 	_, err = l.Append(t.Context(), at, []byte("line 1\n"))
 	require.NoError(t, err)
 
-	db.lose.Store(true) // the answer to what was committed
+	db.lose.Store(true) // Lose the reply to a commit.
 	_, err = l.Append(t.Context(), Place{lease, agent, 7}, []byte("line 2\n"))
 	require.True(t, Retryable(err), "%v", err)
 	end, err := l.Append(t.Context(), Place{lease, agent, 7}, []byte("line 2\n"))

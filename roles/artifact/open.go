@@ -16,16 +16,16 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Options are what a URL does not say.
+// Options holds the settings of a store that its URL does not contain.
 type Options struct {
-	// Credentials reads those of an s3 store when they are first needed. nil = the
-	// environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN), the
-	// shared AWS credentials file, or the role of the pod or instance.
+	// Credentials reads the credentials of an s3 store when they are first needed. If it is nil, they come from the
+	// environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN), the shared AWS credentials file, or
+	// the role of the pod or instance.
 	Credentials func() (Credentials, error)
 
-	Spool  string       // directory where an s3 store hashes large uploads before it sends them; "" = os.TempDir()
-	TLS    *tls.Config  // trust of an s3 store; nil = the system's
-	Logger *slog.Logger // nil = discard
+	Spool  string       // the directory in which an s3 store hashes large uploads before sending them; defaults to os.TempDir()
+	TLS    *tls.Config  // the TLS settings of an s3 store; nil trusts the system's authorities
+	Logger *slog.Logger // if nil, nothing is logged
 	Site   Site         // decides about claiming and deleting; nil allows both
 
 	// Failed is called whenever a request to an s3 store fails. It may be nil, and must not block.
@@ -42,7 +42,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Credentials of an s3 store.
+// Credentials holds the keys for an s3 store.
 type Credentials struct {
 	AccessKey, SecretKey, SessionToken string
 }
@@ -59,8 +59,8 @@ func (Credentials) GoString() string { return "REDACTED" }
 //	s3://bucket/prefix?endpoint=host:port&region=name&insecure=true
 //
 // A store that no cluster has used becomes this cluster's if Options.Site agrees; another's is refused
-// with ErrOtherCluster. A store that cannot be reached is no error: its calls
-// answer ErrUnavailable, and the cluster is checked as soon as it answers.
+// with ErrOtherCluster. A store that cannot be reached is not an error: its calls
+// return ErrUnavailable, and the cluster is checked as soon as it answers.
 func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	if cluster.IsZero() {
 		return nil, errors.New("artifact: no cluster id")
@@ -82,7 +82,7 @@ func Open(ctx context.Context, rawURL string, cluster fsm.ClusterID, opts Option
 func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		return nil, ErrURL.Because("the artifact store's URL is malformed") // its text may hold a secret
+		return nil, ErrURL.Because("the artifact store's URL is malformed") // The parser's error may quote a secret.
 	}
 	if u.User != nil {
 		return nil, ErrURL.Because("the artifact store's URL must not hold credentials")
@@ -101,8 +101,7 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	return nil, ErrURL.Because("the artifact store's URL is of neither kind: file:///directory or s3://bucket")
 }
 
-// admission lets calls through once the store was seen to belong to this
-// cluster, and asks again before each call until then.
+// admission checks before each call that the store belongs to this cluster, until one check has succeeded.
 type admission struct {
 	check func(context.Context) error
 	mu    sync.Mutex

@@ -40,8 +40,8 @@ func tree(t require.TestingT, root string, made map[string]string) {
 	}
 }
 
-// grown is the inverse of tree.
-func grown(t require.TestingT, root string) map[string]string {
+// readTree is the inverse of tree.
+func readTree(t require.TestingT, root string) map[string]string {
 	got := map[string]string{}
 	require.NoError(t, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		require.NoError(t, err)
@@ -75,7 +75,7 @@ func packed(t require.TestingT, root string, paths ...string) ([]byte, Packed) {
 	return b.Bytes(), p
 }
 
-func TestPackLeavesOutWhatCannotTravel(t *testing.T) {
+func TestPackSkipsUnsupportedEntries(t *testing.T) {
 	root := t.TempDir()
 	tree(t, root, map[string]string{
 		".git/config": "secret", "sub/.git": "gitdir: elsewhere", "sub/.github/x": "kept", ".gitignore": "kept",
@@ -96,7 +96,7 @@ func TestPackLeavesOutWhatCannotTravel(t *testing.T) {
 	require.Equal(t, p.Contents, got)
 	require.Equal(t, map[string]string{
 		"sub/": "", "sub/.github/": "", "sub/.github/x": "kept", ".gitignore": "kept", "run": "#!", "in": "->sub/.github", "sub/up": "->../run", "dangling": "->nowhere",
-	}, grown(t, dest))
+	}, readTree(t, dest))
 }
 
 func TestPackOfPaths(t *testing.T) {
@@ -110,7 +110,7 @@ func TestPackOfPaths(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{
 		"out/": "", "out/bin/": "", "out/bin/tool": "#!", "report.txt": "yes", "a/": "", "a/b/": "", "a/b/c/": "", "a/b/c/d": "deep",
-	}, grown(t, dest))
+	}, readTree(t, dest))
 
 	for path, want := range map[string]error{
 		"nothing": fs.ErrNotExist, "out/nothing": fs.ErrNotExist, "../x": ErrEscape, "/etc": ErrEscape, "link/bin": ErrEscape, "report.txt/x": ErrEscape,
@@ -135,7 +135,7 @@ func TestPackKeepsToItsLimits(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestTreesComeBackAsTheyWere(t *testing.T) {
+func TestTreesSurvivePackingAndUnpacking(t *testing.T) {
 	name := rapid.Custom(func(t *rapid.T) string {
 		part := rapid.OneOf(rapid.SampledFrom([]string{"a", "b", "a.b", "ä", "x y", "-", strings.Repeat("n", 120)}), rapid.StringMatching(`[a-z]{1,3}`))
 		return strings.Join(rapid.SliceOfN(part, 1, 4).Draw(t, "parts"), "/")
@@ -177,7 +177,7 @@ func TestTreesComeBackAsTheyWere(t *testing.T) {
 		contents, err := Unpack(ctxOf(rt), bytes.NewReader(first), dest, Limits{})
 		require.NoError(rt, err)
 		require.Equal(rt, p.Contents, contents)
-		require.Equal(rt, grown(rt, source), grown(rt, dest))
+		require.Equal(rt, readTree(rt, source), readTree(rt, dest))
 		copied, _ := packed(rt, dest)
 		require.Equal(rt, first, copied, "a copy packs to the same bytes")
 	})

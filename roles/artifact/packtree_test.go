@@ -33,7 +33,7 @@ func copyTree(t *testing.T, root string, o PackOptions) func(string) fs.FileInfo
 	}
 }
 
-func TestTimesAndModesArrive(t *testing.T) {
+func TestPackTreePreservesTimesAndModes(t *testing.T) {
 	root := t.TempDir()
 	files := map[string]string{"a.c": "", "caf\xe9/key": "", "future": "", "z.y": ""}
 	for i := range 200 {

@@ -45,7 +45,7 @@ func newPlane(t *testing.T) *plane {
 	return p
 }
 
-// in is the plane as a subtest sees it.
+// in returns the fixture for use in a subtest.
 func (p *plane) in(t *testing.T) *plane {
 	sub := *p
 	sub.T = t
@@ -140,10 +140,10 @@ func (l *losing) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return err
 }
 
-// TestDigestsAreLookedUp: neither a sweep nor anything else reads a whole table to learn whether a digest is named.
-func TestDigestsAreLookedUp(t *testing.T) {
+// No query may scan a whole table to find out whether a digest is referenced.
+func TestDigestLookupsUseAnIndex(t *testing.T) {
 	p := newPlane(t)
-	p.exec(`SET enable_seqscan = off`) // as the sessions of daemons have it
+	p.exec(`SET enable_seqscan = off`) // Daemons' sessions have the same setting.
 	rows, err := p.super.Query(t.Context(), `EXPLAIN `+unreferencedSQL, [][]byte{make([]byte, 32)})
 	require.NoError(t, err)
 	plan, err := pgx.CollectRows(rows, pgx.RowTo[string])

@@ -1,4 +1,4 @@
-// The set of digests that rows name, small enough for millions of them.
+// A compact set of referenced digests, which scales to millions.
 
 package artifact
 
@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// references keeps the first eight bytes of each digest. Two digests that share
-// them are taken for one, which can only keep garbage and never lose a blob.
+// references keeps the first eight bytes of each digest. Two digests that share them are treated as equal, which can
+// only keep garbage and never lose a blob.
 type references struct{ keys []uint64 }
 
 func key(d Digest) uint64 { return binary.BigEndian.Uint64(d[:]) }
 
 func (r *references) add(d Digest) { r.keys = append(r.keys, key(d)) }
 
-// seal must come between the last add and the first has.
+// seal must be called after the last call of add and before the first call of has.
 func (r *references) seal() {
 	slices.Sort(r.keys)
 	r.keys = slices.Compact(r.keys)

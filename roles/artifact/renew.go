@@ -1,4 +1,4 @@
-// Naming a stored blob again without having its bytes.
+// Protecting a stored blob for a new reference, without uploading it again.
 
 package artifact
 
@@ -16,9 +16,8 @@ type Renewable interface {
 	Now(ctx context.Context) (time.Time, error)
 }
 
-// Renew protects a stored blob for Fresh, as a Put of its bytes would. Call it
-// before a row is to name a digest that came without bytes. ErrMissing when the
-// blob is gone: then the bytes must be sent.
+// Renew protects a stored blob for Fresh, as a Put of its bytes would. Call it before storing a reference to a digest
+// that arrived without its content. It returns ErrMissing if the blob is gone, and the content must then be uploaded.
 func Renew(ctx context.Context, s Renewable, d Digest) (Blob, error) {
 	b, err := s.Stat(ctx, d)
 	if err != nil {

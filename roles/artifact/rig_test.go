@@ -1,4 +1,4 @@
-// The two stores under one set of controls: time passes, blobs rot, servers fail.
+// A test fixture for both stores that can advance time, corrupt blobs and make servers fail.
 
 package artifact
 
@@ -180,7 +180,7 @@ func (s *s3Rig) intercept(f func(w http.ResponseWriter, r *http.Request) (served
 	s.before = f
 }
 
-// fakeClock is the S3 server's.
+// fakeClock is the clock of the fake S3 server.
 type fakeClock struct {
 	mu  sync.Mutex
 	now time.Time

@@ -7,7 +7,7 @@
 //
 // S3 cannot delete "only if unchanged". So a copy's key is never used twice: a
 // Put that renews an old blob adds a copy, and a Delete, even one that arrives
-// late or twice, removes only keys that it has seen and judged. The price is one
+// late or twice, removes only keys that it has listed and checked. The price is one
 // listing for each read.
 
 package artifact
@@ -65,7 +65,7 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 // surplus and deleted before it is opened.
 const attempts = 3
 
-// Get: see Store.
+// Get implements Store.
 func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
 	for range attempts {
 		c, found, err := s.newest(ctx, d)
@@ -91,7 +91,7 @@ func (s *s3Store) openCopy(ctx context.Context, c copyOf) (io.ReadCloser, error)
 	return verify(body, c.Blob, explainS3), nil
 }
 
-// Stat: see Store.
+// Stat implements Store.
 func (s *s3Store) Stat(ctx context.Context, d Digest) (Blob, error) {
 	c, found, err := s.newest(ctx, d)
 	if err == nil && !found {
@@ -125,7 +125,7 @@ func (s *s3Store) copies(ctx context.Context, d Digest) ([]copyOf, error) {
 	return all, explainContext(ctx)
 }
 
-// List: see Store.
+// List implements Store.
 func (s *s3Store) List(ctx context.Context, after Digest, fn func(Blob) error) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
@@ -168,7 +168,7 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// Now: see Store.
+// Now implements Store.
 func (s *s3Store) Now(ctx context.Context) (time.Time, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return time.Time{}, err
@@ -181,7 +181,7 @@ func (s *s3Store) Now(ctx context.Context) (time.Time, error) {
 	return now, explainS3(err)
 }
 
-// Close: see Store.
+// Close implements Store.
 func (s *s3Store) Close() error {
 	s.close()
 	return nil

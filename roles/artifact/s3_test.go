@@ -28,7 +28,7 @@ func answer(w http.ResponseWriter, status int, code string) bool {
 }
 
 // A deletion that was sent before the blob was stored again, and arrives after.
-func TestLateDeletionTakesNoNewCopy(t *testing.T) {
+func TestLateDeletionDoesNotRemoveANewCopy(t *testing.T) {
 	r := newS3Rig(t)
 	b := []byte("content")
 	d := put(t, r, b)
@@ -61,7 +61,7 @@ func TestLateDeletionTakesNoNewCopy(t *testing.T) {
 	require.Len(t, all(t, r), 1)
 }
 
-func TestSurplusCopiesGo(t *testing.T) {
+func TestSurplusCopiesAreRemoved(t *testing.T) {
 	r := newS3Rig(t)
 	b := []byte("content")
 	for range 3 {
@@ -130,7 +130,7 @@ func TestServerThatIsDown(t *testing.T) {
 		}
 		conn, _, err := w.(http.Hijacker).Hijack()
 		if err == nil {
-			_ = conn.Close() // the answer is the broken connection
+			_ = conn.Close() // Break the connection instead of responding.
 		}
 		return true
 	})

@@ -14,11 +14,12 @@ import (
 const (
 	// probeName is the object that Health writes. Earlier releases write it to read the server's time.
 	probeName = "clock"
-	// probeEvery is how long a successful write spares Health its own, because writes are the expensive requests.
+	// probeEvery is how long after a successful write Health skips its own write, because writes are the expensive
+	// requests.
 	probeEvery = 30 * time.Minute
 )
 
-// Health: see Store.
+// Health implements Store.
 func (s *s3Store) Health(ctx context.Context) error {
 	check := s.admit.pass // It reads the marker too.
 	if s.admit.passed() {

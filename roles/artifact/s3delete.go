@@ -1,4 +1,4 @@
-// How the S3 store deletes: only copies that it has listed and judged.
+// How the S3 store deletes: only copies that it has listed and checked.
 
 package artifact
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// Delete: see Store.
+// Delete implements Store.
 func (s *s3Store) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
 	copies, err := s.copies(ctx, d)
 	if err != nil {
@@ -41,8 +41,7 @@ func (s *s3Store) remove(ctx context.Context, key string) error {
 	return nil
 }
 
-// Tidy: see Store. It aborts uploads in parts that nobody has finished, and
-// removes old copies of blobs that have a newer one.
+// Tidy implements Store. It aborts unfinished multipart uploads, and removes old copies of blobs that have a newer one.
 func (s *s3Store) Tidy(ctx context.Context, notAfter time.Time) (int, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return 0, err
@@ -60,7 +59,7 @@ func (s *s3Store) abortUploads(ctx context.Context, notAfter time.Time) (aborted
 	defer cancel() // ends the listing when this returns early
 	for u := range s.client.ListIncompleteUploads(listing, s.bucket, s.blobs(), true) {
 		if u.Err != nil {
-			if minio.ToErrorResponse(u.Err).Code == minio.NoSuchUpload { // some servers have no list of none
+			if minio.ToErrorResponse(u.Err).Code == minio.NoSuchUpload { // Some servers return this error instead of an empty list.
 				return aborted, nil
 			}
 			return aborted, explainS3(u.Err)

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 )
 
-// explainS3 gives an error of the client its place among the store's errors.
+// explainS3 converts an error of the S3 client to one of the store's errors.
 func explainS3(err error) error {
 	var known *cluster.Error
 	if err == nil || errors.As(err, &known) {
@@ -71,7 +71,7 @@ func explainConnection(err error) error {
 	return ErrUnavailable.Because("%s: %v", ErrUnavailable.Message, err)
 }
 
-// explainContext is the error of a listing that ended with its context, which the client does not report.
+// explainContext returns the error for a listing whose context was cancelled, which the client does not report.
 func explainContext(ctx context.Context) error { return explainS3(ctx.Err()) }
 
 func isNoKey(err error) bool { return err != nil && minio.ToErrorResponse(err).Code == minio.NoSuchKey }
@@ -80,7 +80,7 @@ func isThrottled(err error) bool {
 	return minio.ToErrorResponse(err).StatusCode == http.StatusTooManyRequests
 }
 
-// lostToAnother reports whether a conditional put found the object made by another.
+// lostToAnother reports whether a conditional put failed because another writer had created the object.
 func lostToAnother(err error) bool {
 	code := minio.ToErrorResponse(err).Code
 	return code == "PreconditionFailed" || code == "ConditionalRequestConflict"

@@ -47,7 +47,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
-		return nil, ErrURL.Because("the endpoint of the s3 store's URL is no host:port") // the library repeats it
+		return nil, ErrURL.Because("the endpoint of the s3 store's URL is no host:port") // The library's error would quote the endpoint.
 	}
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
@@ -71,9 +71,8 @@ func chooseCredentials(opts Options, endpoint, region string) *credentials.Crede
 	return s3client.Credentials(endpoint, region)
 }
 
-// claim checks the marker, and makes it in a place that nobody has used. The
-// marker is put only where there is none, so of two clusters that meet at an
-// empty prefix one wins and the other is told.
+// claim checks the marker, and creates it under an unused prefix. The write is conditional, so if two clusters race for
+// an empty prefix, one wins and the other gets an error.
 func (s *s3Store) claim(ctx context.Context) error {
 	err := s.checkMarker(ctx)
 	if !errors.Is(err, errMarkerless) {
@@ -118,8 +117,8 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 	return backoff.Sleep(ctx, markerSettles)
 }
 
-// errMarkerless tells claim that nobody owns the place. To everyone else it is
-// ErrUnavailable: a store that was in use and has no marker may be just being restored.
+// errMarkerless tells claim that the prefix has no owner. Other callers see ErrUnavailable, because a store that has
+// lost its marker may be in the middle of a restore.
 var errMarkerless = errors.New("no object with the cluster's marker")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {

@@ -17,7 +17,7 @@ import (
 // spoolAbove is the size in bytes from which a blob counts as large.
 const spoolAbove = s3http.SpoolAbove
 
-// Put: see Store.
+// Put implements Store.
 func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return Blob{}, err

@@ -21,13 +21,11 @@ type Scope interface {
 // Begin takes the scope of garbage collection.
 type Begin func(context.Context) (Scope, error)
 
-// Exclusively takes GlobalGcCoordination. A collection that was abandoned
-// is taken over at once: each of its deletions was right by itself, so there is
-// nothing to inspect or to undo. The same holds for one of this process whose
-// scope could not be freed, or not be handed out: the next Begin goes on with it,
-// or nobody could collect until this process ends.
+// Exclusively returns a Begin that acquires GlobalGcCoordination. It takes over an abandoned collection at once,
+// because each deletion was correct by itself and there is nothing to inspect or undo. It also reuses a scope that this
+// process still holds after a failed Complete or Begin. Otherwise no process could collect until this one exits.
 func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
-	turn := make(chan struct{}, 1) // one collection of this process
+	turn := make(chan struct{}, 1) // allows one collection at a time in this process
 	return func(ctx context.Context) (Scope, error) {
 		select {
 		case turn <- struct{}{}:
@@ -59,7 +57,8 @@ func take(ctx context.Context, ops *exclusive.Operations, view func() cluster.Vi
 	return op, op.Inspect(ctx, nothing)
 }
 
-// taken ends this process's turn with the collection, whether its scope could be freed or not.
+// taken is an acquired scope. Completing it lets this process's next collection start, even if the scope could not be
+// freed.
 type taken struct {
 	*exclusive.Operation
 	generation fsm.Generation
@@ -68,7 +67,7 @@ type taken struct {
 
 func (t taken) fence() fence { return fence{int64(t.generation), int64(t.Epoch())} }
 
-// Complete: see Scope.
+// Complete implements Scope.
 func (t taken) Complete(ctx context.Context) error {
 	defer t.leave()
 	return t.Operation.Complete(ctx)

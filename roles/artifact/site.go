@@ -19,14 +19,15 @@ import (
 
 // Site is one running copy of a cluster: its daemons and their database.
 type Site interface {
-	// MayClaim is asked before a store without a marker becomes this cluster's. Its error is that of the store's call.
+	// MayClaim is called before this cluster claims a store without a marker. The store's call fails with its error.
 	MayClaim(ctx context.Context) error
 	// MayDelete returns nil if this site's database alone decides which blobs of the store are needed.
 	MayDelete(ctx context.Context) error
 }
 
-// MayDelete answers "may this site delete here?": nil, or why not. Whoever deletes blobs that no row names must ask
-// first, and again for each batch. It may take a few seconds. A store that was opened without a Site always allows it.
+// MayDelete returns an error if this site may not delete from the store. Code that deletes unreferenced blobs must call
+// it first, and again for each batch. It may take a few seconds. A store that was opened without a Site always allows
+// it.
 func MayDelete(ctx context.Context, s Store) error {
 	if b, ok := s.(builtin); ok && b.usedBy() != nil {
 		return b.usedBy().MayDelete(ctx)
@@ -69,7 +70,7 @@ const maxNote = 64 << 10 // bytes
 
 func (s *fileStore) usedBy() Site { return s.site }
 
-// ReadNote: see Notes.
+// ReadNote implements Notes.
 func (s *fileStore) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, err
@@ -85,7 +86,7 @@ func (s *fileStore) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	return text, explainFile(err)
 }
 
-// WriteNote: see Notes.
+// WriteNote implements Notes.
 func (s *fileStore) WriteNote(ctx context.Context, name string, text []byte) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
@@ -113,14 +114,14 @@ func (s *fileStore) replaceNote(name string, text []byte) error {
 	return explainFile(s.syncDir(s.dir))
 }
 
-// RemoveNote: see Notes.
+// RemoveNote implements Notes.
 func (s *fileStore) RemoveNote(_ context.Context, name string) error {
 	return ignoreMissing(os.Remove(filepath.Join(s.dir, name)))
 }
 
 func (s *s3Store) usedBy() Site { return s.site }
 
-// ReadNote: see Notes.
+// ReadNote implements Notes.
 func (s *s3Store) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, err
@@ -137,7 +138,7 @@ func (s *s3Store) ReadNote(ctx context.Context, name string) ([]byte, error) {
 	return text, explainS3(err)
 }
 
-// WriteNote: see Notes.
+// WriteNote implements Notes.
 func (s *s3Store) WriteNote(ctx context.Context, name string, text []byte) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
@@ -145,7 +146,7 @@ func (s *s3Store) WriteNote(ctx context.Context, name string, text []byte) error
 	return explainS3(s.putNamed(ctx, name, text, s3http.PutOptions()))
 }
 
-// RemoveNote: see Notes.
+// RemoveNote implements Notes.
 func (s *s3Store) RemoveNote(ctx context.Context, name string) error {
 	return s.remove(ctx, s.prefix+name)
 }

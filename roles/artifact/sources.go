@@ -13,7 +13,7 @@ import (
 // Source is a stored tree: a tar in one zstd frame.
 type Source struct {
 	Digest   Digest
-	Size     int64 // of the stored form, bytes
+	Size     int64 // the stored size in bytes
 	Contents Contents
 }
 
@@ -21,8 +21,8 @@ type Source struct {
 // from, and what jobs leave as outputs.
 type Sources struct {
 	Store  Store
-	Limits Limits // of the tree
-	Size   int64  // most bytes of the stored form; 0 = 1 GiB
+	Limits Limits // the limits of the unpacked tree
+	Size   int64  // the maximum stored size in bytes; defaults to 1 GiB
 }
 
 // Put stores what PackZstd wrote. A tree that UnpackZstd would refuse is refused
@@ -37,7 +37,7 @@ func (s Sources) Put(ctx context.Context, r io.Reader, want Digest) (Source, err
 	b, err := s.Store.Put(ctx, j, Want{Digest: want, Limit: limit})
 	contents, verdict := j.end()
 	switch {
-	case err != nil: // the verdict is among them: Read answered it
+	case err != nil: // This includes a validation error, which Read returns.
 		return Source{}, err
 	case verdict != nil:
 		return Source{}, verdict
@@ -53,7 +53,7 @@ func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, e
 	}
 	defer r.Close()
 	contents, err := UnpackZstd(ctx, r, dest, s.Limits)
-	if errors.Is(err, ErrArchive) { // it passed the check at its upload: is it still what was stored?
+	if errors.Is(err, ErrArchive) { // The archive was valid when it was uploaded, so check whether the blob is damaged.
 		if _, damaged := io.Copy(io.Discard, r); errors.Is(damaged, ErrCorrupt) {
 			return Contents{}, damaged
 		}
@@ -61,8 +61,9 @@ func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, e
 	return contents, err
 }
 
-// judged passes an upload on, shows it to a scan, and ends with the scan's verdict in place of io.EOF.
-type judged struct {
+// validatingReader passes an upload through while a scan validates it. If the archive is invalid, it returns the scan's
+// error instead of io.EOF.
+type validatingReader struct {
 	r        io.Reader
 	pipe     *io.PipeWriter
 	scan     tasks.Children // sets contents and verdict
@@ -70,11 +71,11 @@ type judged struct {
 	verdict  error
 }
 
-func judge(ctx context.Context, r io.Reader, limits Limits) *judged {
+func judge(ctx context.Context, r io.Reader, limits Limits) *validatingReader {
 	pr, pw := io.Pipe()
-	j := &judged{r: r, pipe: pw}
-	j.scan.Go(func() { // ended by end, which waits for it
-		defer pr.CloseWithError(errJudged)
+	j := &validatingReader{r: r, pipe: pw}
+	j.scan.Go(func() { // The method end stops this goroutine and waits for it.
+		defer pr.CloseWithError(errScanDone)
 		j.verdict = tasks.Protect(func() (err error) { // the store may call Read on a goroutine of its own
 			j.contents, err = InspectZstd(ctx, pr, limits)
 			return err
@@ -83,10 +84,10 @@ func judge(ctx context.Context, r io.Reader, limits Limits) *judged {
 	return j
 }
 
-// errJudged ends an upload whose scan has ended: there is a verdict.
-var errJudged = errors.New("the archive has been judged")
+// errScanDone stops an upload whose scan has finished.
+var errScanDone = errors.New("the archive has been judged")
 
-func (j *judged) Read(p []byte) (int, error) {
+func (j *validatingReader) Read(p []byte) (int, error) {
 	n, err := j.r.Read(p)
 	if n > 0 {
 		if _, piped := j.pipe.Write(p[:n]); piped != nil {
@@ -102,8 +103,8 @@ func (j *judged) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// conclude waits for the verdict. Bytes after a complete archive are its last possible reason.
-func (j *judged) conclude() error {
+// conclude waits for the scan's result. Trailing bytes after a complete archive also make it invalid.
+func (j *validatingReader) conclude() error {
 	j.scan.Wait()
 	if j.verdict != nil {
 		return j.verdict
@@ -112,7 +113,7 @@ func (j *judged) conclude() error {
 }
 
 // end stops the scan, if the upload ended early, and returns its verdict.
-func (j *judged) end() (Contents, error) {
+func (j *validatingReader) end() (Contents, error) {
 	j.pipe.CloseWithError(io.ErrUnexpectedEOF)
 	j.scan.Wait()
 	return j.contents, j.verdict

@@ -1,4 +1,4 @@
-// Trees from outside: checked at the upload, whole on the way out.
+// Tests that uploaded trees are validated, and are unpacked intact.
 
 package artifact
 
@@ -24,7 +24,7 @@ func zipped(t *testing.T, made map[string]string) []byte {
 	return b.Bytes()
 }
 
-func TestSourcesGoInAndOut(t *testing.T) {
+func TestSourcesSurviveStoringAndUnpacking(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		s := Sources{Store: r}
 		b := zipped(t, map[string]string{"main.go": "package main", "build.sh": "#!", "sub/link": "->../main.go"})
@@ -35,7 +35,7 @@ func TestSourcesGoInAndOut(t *testing.T) {
 		contents, err := s.Unpack(t.Context(), got.Digest, dest)
 		require.NoError(t, err)
 		require.Equal(t, got.Contents, contents)
-		require.Equal(t, map[string]string{"main.go": "package main", "build.sh": "#!", "sub/": "", "sub/link": "->../main.go"}, grown(t, dest))
+		require.Equal(t, map[string]string{"main.go": "package main", "build.sh": "#!", "sub/": "", "sub/link": "->../main.go"}, readTree(t, dest))
 
 		r.rot(got.Digest)
 		dest = filepath.Join(t.TempDir(), "work")

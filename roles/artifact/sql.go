@@ -2,7 +2,7 @@
 
 package artifact
 
-// A malformed lease id is no lease, not an error of the database.
+// leaseID makes a malformed lease id match no lease, instead of causing a database error.
 const leaseID = `CASE WHEN $1 ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN $1::text::uuid END`
 
 const stateSQL = `
@@ -11,7 +11,7 @@ SELECT log_bytes, log_final, state = 'expired' FROM forge.leases WHERE id = ` + 
 const readStateSQL = `
 SELECT log_bytes, log_final, state = 'expired' FROM forge.leases WHERE id = ` + leaseID
 
-// The row lock puts appends in order: of two that start at the same end, one finds it moved.
+// The row lock serialises appends. If two start at the same offset, the second finds that the log's end has moved.
 const appendSQL = `
 WITH l AS (
     UPDATE forge.leases SET log_bytes = log_bytes + $4
@@ -35,8 +35,8 @@ SELECT start, length, digest FROM forge.log_chunks
 const smallLogSQL = `
 SELECT output_tail FROM forge.leases WHERE id = ` + leaseID + ` AND log_final AND log_bytes > $2 AND log_bytes = length(output_tail)`
 
-// markSQL reads every reference in pages by primary key: a cursor of two columns, and the digest. A table that
-// gains a column with a digest gains a line here, or its blobs are collected; a test compares them with the schema.
+// markSQL reads every reference in pages by primary key: a cursor of two columns, and the digest. Every new column that
+// holds a digest needs an entry here, or its blobs are collected; a test compares them with the schema.
 var markSQL = [...]string{
 	`SELECT id, '', source FROM forge.runs WHERE source IS NOT NULL AND id > $1 AND $2 = '' ORDER BY id LIMIT $3`,
 	`SELECT lease_id::text, name, digest FROM forge.artifacts
@@ -49,7 +49,7 @@ var markSQL = [...]string{
 	`SELECT encode(whole, 'hex'), '', whole FROM forge.source_changes WHERE whole > decode($1, 'hex') AND $2 = '' ORDER BY whole LIMIT $3`,
 }
 
-// unreferencedSQL keeps those of some digests that no row names now.
+// unreferencedSQL selects those of the given digests that no row references now.
 const unreferencedSQL = `
 SELECT d FROM unnest($1::bytea[]) d
  WHERE NOT EXISTS (SELECT FROM forge.runs WHERE source = d)

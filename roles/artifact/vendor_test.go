@@ -143,8 +143,8 @@ func TestBucketWithoutConditionsIsClaimed(t *testing.T) {
 	require.NoError(t, r.Health(t.Context()))
 }
 
-// told returns what a client of the API sees of an error.
-func told(err error) string {
+// clientMessage returns what a client of the API sees of an error.
+func clientMessage(err error) string {
 	_, problem := access.Explain(err)
 	return problem.Message + "; " + problem.Hint
 }
@@ -190,7 +190,7 @@ func TestRefusalKeepsItsCause(t *testing.T) {
 			_, err = s.Put(t.Context(), strings.NewReader("x"), Want{})
 			require.ErrorIs(t, err, c.want)
 			for _, text := range c.says {
-				require.Contains(t, told(err), text)
+				require.Contains(t, clientMessage(err), text)
 			}
 			require.Contains(t, log.String(), fmt.Sprint(c.status, " ", http.StatusText(c.status)))
 			require.Positive(t, failures)
@@ -209,14 +209,14 @@ func TestConnectionFailureKeepsItsCause(t *testing.T) {
 	for server, want := range map[*httptest.Server]string{untrusted: "certificate signed by unknown authority; give the bucket", plain: "insecure=true"} {
 		err := TryBucket(t.Context(), "s3://yard?endpoint="+server.Listener.Addr().String(), Options{Credentials: testCredentials})
 		require.ErrorIs(t, err, ErrUnavailable)
-		require.Contains(t, told(err), want)
+		require.Contains(t, clientMessage(err), want)
 	}
 	lookup := &net.OpError{Op: "dial", Err: &net.DNSError{Name: "s3.example.org", Err: "i/o timeout", IsTimeout: true}}
-	require.Contains(t, told(explainS3(lookup)), "lookup s3.example.org: i/o timeout; check the endpoint")
-	require.Contains(t, told(explainS3(context.DeadlineExceeded)), "did not answer in time")
+	require.Contains(t, clientMessage(explainS3(lookup)), "lookup s3.example.org: i/o timeout; check the endpoint")
+	require.Contains(t, clientMessage(explainS3(context.DeadlineExceeded)), "did not answer in time")
 }
 
-func TestTrialFindsWhatTheStoreWouldMeet(t *testing.T) {
+func TestTryBucketDetectsAnUnusableBucket(t *testing.T) {
 	refuse := func(status int, code string, matches func(*http.Request) bool) interceptor {
 		return func(w http.ResponseWriter, r *http.Request) bool {
 			if !matches(r) {

@@ -1,4 +1,4 @@
-// Hashing while bytes pass: what is stored gets its digest, what is read must have it.
+// Streaming hashes, which compute the digest of stored content and verify that of content that is read.
 
 package artifact
 
@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// intake reads what a Put is given: it hashes, counts, keeps to the limit and to the context.
+// intake reads the input of a Put. It hashes and counts the bytes, and enforces the size limit and the context.
 type intake struct {
 	ctx  context.Context
 	r    io.Reader
@@ -39,7 +39,7 @@ func (i *intake) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// digest is the digest of everything read; ErrMismatch unless it is the wanted one.
+// digest returns the digest of everything read, or ErrMismatch if a different one was expected.
 func (i *intake) digest() (d Digest, err error) {
 	i.hash.Sum(d[:0])
 	if !i.want.Digest.IsZero() && d != i.want.Digest {
@@ -48,13 +48,13 @@ func (i *intake) digest() (d Digest, err error) {
 	return d, nil
 }
 
-// sourceError marks a failure of the side that gives the bytes, not of the store.
+// sourceError marks a failure of a Put's input, as opposed to one of the store.
 type sourceError struct{ err error }
 
 func (e *sourceError) Error() string { return e.err.Error() }
 func (e *sourceError) Unwrap() error { return e.err }
 
-// unmark tells a failure of the source from one of the file system that takes the bytes.
+// unmark distinguishes a failure of the input from one of the file system that is being written.
 func unmark(err error) error {
 	var source *sourceError
 	if errors.As(err, &source) {
@@ -63,14 +63,13 @@ func unmark(err error) error {
 	return explainFile(err)
 }
 
-// verifier passes a blob's bytes on and answers ErrCorrupt instead of io.EOF
-// when they were not the blob's.
+// verifier reads a blob, and returns ErrCorrupt instead of io.EOF if the content does not match its digest.
 type verifier struct {
 	io.ReadCloser
 	stored  Blob // the copy that is read, as the store describes it
 	hash    hash.Hash
 	read    int64
-	explain func(error) error // of errors while reading
+	explain func(error) error // converts read errors
 }
 
 func verify(r io.ReadCloser, b Blob, explain func(error) error) *verifier {
@@ -104,7 +103,7 @@ func readThrough(ctx context.Context, s Store, d Digest) error {
 	return err
 }
 
-// ReadAll reads a blob of at most limit bytes whole, verified.
+// ReadAll reads and verifies a whole blob of at most limit bytes.
 func ReadAll(ctx context.Context, s Store, d Digest, limit int64) ([]byte, error) {
 	r, size, err := s.Get(ctx, d)
 	if err != nil {

@@ -14,12 +14,12 @@ import (
 type Report struct {
 	DryRun    bool      `json:"dry_run"`
 	At        time.Time `json:"at"`        // when it began, by the store's clock
-	Blobs     int64     `json:"blobs"`     // stored
-	Bytes     int64     `json:"bytes"`     // stored
-	Garbage   int64     `json:"garbage"`   // blobs that no row names and that are older than the grace period
-	Deleted   int64     `json:"deleted"`   // of these
-	Reclaimed int64     `json:"reclaimed"` // bytes of the deleted; of the garbage in a dry run
-	Leftovers int       `json:"leftovers"` // of interrupted calls, cleared away
+	Blobs     int64     `json:"blobs"`     // the number of stored blobs
+	Bytes     int64     `json:"bytes"`     // their total size
+	Garbage   int64     `json:"garbage"`   // unreferenced blobs that are older than the grace period
+	Deleted   int64     `json:"deleted"`   // the garbage blobs that were deleted
+	Reclaimed int64     `json:"reclaimed"` // the bytes that were freed, or that would be in a dry run
+	Leftovers int       `json:"leftovers"` // the leftovers of interrupted calls that were removed
 }
 
 // Digest names a blob by the SHA-256 of its bytes. In a database it is a bytea of 32 bytes.
@@ -67,7 +67,7 @@ func (d Digest) Hex() string { return hex.EncodeToString(d[:]) }
 // Bytes is the database's form.
 func (d Digest) Bytes() []byte { return d[:] }
 
-// IsZero reports whether the digest names nothing.
+// IsZero reports whether d is the zero digest.
 func (d Digest) IsZero() bool { return d == Digest{} }
 
 // Compare orders digests by their bytes, which is the order of the text form.
@@ -86,15 +86,15 @@ func (d *Digest) UnmarshalText(b []byte) (err error) {
 type Collection struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`
-	Node       string    `json:"node,omitempty"`    // which made it
+	Node       string    `json:"node,omitempty"`    // the daemon that ran the collection
 	Finished   time.Time `json:"finished,omitzero"` // by the database's clock; zero for a dry run
-	Last       *Report   `json:"last,omitempty"`    // the last one of the fleet that ended; absent when there was none
+	Last       *Report   `json:"last,omitempty"`    // the fleet's last completed collection; absent if there was none
 
-	Retention *Retention `json:"retention,omitempty"` // only GET tells it
+	Retention *Retention `json:"retention,omitempty"` // set only in the response to GET
 }
 
-// Retention is what left the database because it ended long ago. Blobs that
-// these rows named are garbage then.
+// Retention counts the old rows that were deleted from the database. The blobs that only they referenced become
+// garbage.
 type Retention struct {
 	Removed map[string]int64 `json:"removed"`             // rows so far, by table
 	Passed  *time.Time       `json:"passed_at,omitempty"` // when nothing more was left to remove, by the database's clock

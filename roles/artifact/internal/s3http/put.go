@@ -26,8 +26,8 @@ type Object struct {
 	Bucket, Key string
 }
 
-// PutOptions have each request checked by a hash of its whole body, which every
-// server knows, and not by signatures between pieces of it, which some do not.
+// PutOptions returns options that verify each request by a hash of its whole body. Every server supports that, whereas
+// some do not support chunked signatures.
 func PutOptions() minio.PutObjectOptions {
 	return minio.PutObjectOptions{ContentType: "application/octet-stream", DisableContentSha256: true, SendContentMd5: true}
 }

@@ -1,6 +1,5 @@
-// Package s3http has the parts of the S3 store that know nothing of blobs: its HTTP transport, and requests for plain objects.
-//
-// This file: the transport's timeouts, and what it learns from the server's answers.
+// Package s3http has the parts of the S3 store that know nothing of blobs: its HTTP transport, and requests for plain
+// objects.
 package s3http
 
 import (
@@ -20,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/lookup"
 )
 
-// Bounds of one request to an S3 store. A transfer may take any time as long as bytes move.
+// The limits of one request to an S3 store. A transfer may take any time as long as bytes move.
 const (
 	dialTimeout   = 3 * time.Second
 	AnswerTimeout = 8 * time.Second  // from the end of the request to the header of the answer; all attempts fit into a client's 30 s
@@ -50,7 +49,8 @@ func NewTransport(trust *tls.Config) *http.Transport {
 	}
 }
 
-// movingConn breaks when no byte moves for stallTimeout, so that a silent server ends no caller's patience but its own.
+// movingConn is a connection that fails when no byte is transferred for stallTimeout, so that a silent server cannot
+// block its caller.
 type movingConn struct{ net.Conn }
 
 func (c *movingConn) Read(p []byte) (int, error) {

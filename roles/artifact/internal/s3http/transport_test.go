@@ -1,4 +1,4 @@
-// A slow upload completes while bytes move, and a stalled one ends. Time is virtual.
+// A slow upload completes while bytes move, and a stalled one times out. Time is virtual.
 
 package s3http
 
@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// uploadSlowly sends 4 MiB to a server that reads 16 KiB a second, and stops reading after so many bytes.
+// uploadSlowly sends 4 MiB to a server that reads 16 KiB a second, and stops reading after readAtMost bytes.
 func uploadSlowly(t *testing.T, readAtMost int) (*http.Response, error) {
 	client, server := net.Pipe()
 	defer server.Close()
@@ -52,7 +52,7 @@ func TestSlowUploadCompletes(t *testing.T) {
 	})
 }
 
-func TestStalledUploadEnds(t *testing.T) {
+func TestStalledUploadTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		_, err := uploadSlowly(t, 1<<20)

@@ -1,6 +1,4 @@
-// Package tarball packs trees into archives, and unpacks archives that nobody vouches for. Package artifact exports it.
-//
-// This file: the errors.
+// Package tarball packs trees into archives, and unpacks untrusted archives. Package artifact exports its API.
 package tarball
 
 import (
@@ -13,25 +11,25 @@ import (
 
 // The reasons to refuse an archive; the message names the entry.
 var (
-	// ErrEscape (FY-TAR-001): a path is absolute, climbs with "..", or passes through a link.
+	// ErrEscape (FY-TAR-001) means that a path is absolute, climbs with "..", or passes through a link.
 	ErrEscape = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-001", Message: "an entry's path leaves the archive's tree"}
-	// ErrLink (FY-TAR-002): a link leads, or may lead, out of the tree.
+	// ErrLink (FY-TAR-002) means that a link leads, or may lead, out of the tree.
 	ErrLink = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-002", Message: "a link leads out of the archive's tree"}
-	// ErrSpecial (FY-TAR-003): a device, a pipe, a socket, a sparse or an unknown kind of entry.
+	// ErrSpecial (FY-TAR-003) means that an entry is a device, a pipe, a socket, a sparse file or of an unknown type.
 	ErrSpecial = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-003", Message: "an entry is neither file, directory nor link"}
-	// ErrPrivileged (FY-TAR-004): an entry carries setuid, setgid or sticky bits.
+	// ErrPrivileged (FY-TAR-004) means that an entry carries setuid, setgid or sticky bits.
 	ErrPrivileged = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-004", Message: "an entry carries privileged mode bits"}
-	// ErrTypeSwitch (FY-TAR-005): a path appears twice as different kinds of entry.
+	// ErrTypeSwitch (FY-TAR-005) means that a path appears twice as different kinds of entry.
 	ErrTypeSwitch = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-005", Message: "a path appears as two kinds of entry"}
-	// ErrLimit (FY-TAR-006): the archive is larger than allowed, by one of the Limits.
+	// ErrLimit (FY-TAR-006) means that the archive is larger than allowed, by one of the Limits.
 	ErrLimit = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-TAR-006", Message: "the archive is larger than allowed"}
-	// ErrArchive (FY-TAR-007): not an archive, or a damaged one.
+	// ErrArchive (FY-TAR-007) means that the input is not an archive, or is damaged.
 	ErrArchive = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-TAR-007", Message: "the archive cannot be read"}
-	// ErrDestination (FY-TAR-008): the directory to unpack into holds something already.
+	// ErrDestination (FY-TAR-008) means that the directory to unpack into holds something already.
 	ErrDestination = &access.Fault{Status: http.StatusConflict, Code: "FY-TAR-008", Message: "the directory to unpack into is not empty"}
 )
 
-// isOwn reports whether an error has its place in the error model already.
+// isOwn reports whether err is already one of Forgeyard's typed errors.
 func isOwn(err error) bool {
 	var fault *access.Fault
 	var known *cluster.Error

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Limits bound an archive. A zero field means its default.
+// Limits holds the size limits of an archive. A zero field takes its default.
 type Limits struct {
-	Entries int   // files, directories and links, implied directories among them; 0 = 100,000
-	Bytes   int64 // of all files together, unpacked; 0 = 4 GiB
-	File    int64 // of one file, unpacked; 0 = 2 GiB
-	Depth   int   // components of a path; 0 = 64
-	PathLen int   // bytes of a path; 0 = 1024
+	Entries int   // files, directories (including implied ones) and links; defaults to 100,000
+	Bytes   int64 // the total unpacked size; defaults to 4 GiB
+	File    int64 // the unpacked size of one file; defaults to 2 GiB
+	Depth   int   // the components of a path; defaults to 64
+	PathLen int   // the bytes of a path; defaults to 1024
 }
 
 // WithDefaults returns the limits with each zero field set to its default.
@@ -39,8 +39,8 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
-// raw is the most bytes an archive within the limits can have: each entry may
-// cost headers, long names and padding, but not more than this.
+// raw returns the maximum size in bytes of an archive within the limits, allowing for each entry's headers, long names
+// and padding.
 func (l Limits) raw() int64 {
 	perEntry := int64(8<<10 + 2*l.PathLen)
 	return l.Bytes + int64(l.Entries)*perEntry + 1<<20
@@ -49,7 +49,7 @@ func (l Limits) raw() int64 {
 // maxName is what file systems allow for one component of a path, in bytes.
 const maxName = 255
 
-// kind is what a path of an archive is.
+// kind is the type of an archive's entry.
 type kind uint8
 
 const (
@@ -63,16 +63,15 @@ func (k kind) String() string { return [...]string{"", "directory", "file", "sym
 // Contents counts what an archive holds.
 type Contents struct {
 	Entries int   // files, directories and links
-	Bytes   int64 // of all files together, unpacked
+	Bytes   int64 // the total unpacked size of the files
 }
 
-// rules judge the entries of one archive in order. They are pure: what passes
-// them stays inside the directory it is unpacked into, whoever looks at it.
+// rules validates the entries of one archive in order, without using the file system. An accepted entry stays inside
+// the destination, no matter which program later follows its links.
 //
-// A symbolic link climbs only with leading "..", no further than its directory
-// is deep, and nothing lies below a link. So every link starts in a real
-// directory, climbs over real directories, stays inside, and descends from there
-// through names for which the same holds.
+// A symbolic link climbs only with leading "..", no further than its directory is deep, and nothing lies below a link.
+// So every link starts in a real directory, climbs over real directories, stays inside, and descends from there through
+// names for which the same holds.
 type rules struct {
 	limits   Limits
 	seen     map[string]kind
@@ -83,14 +82,14 @@ func newRules(l Limits) *rules {
 	return &rules{limits: l.WithDefaults(), seen: map[string]kind{}}
 }
 
-// entry is a tar header that passed.
+// entry is a tar header that has passed validation.
 type entry struct {
 	path   string // relative, clean, never "."
 	kind   kind
-	target string // of a link; of a hard link the path of an earlier file
+	target string // a link's target; for a hard link, the path of an earlier file
 	hard   bool
 	mode   fs.FileMode
-	time   time.Time // of a file
+	time   time.Time // a file's modification time
 	size   int64
 	again  bool // the path was there before, as the same kind
 }
@@ -99,7 +98,7 @@ type entry struct {
 func fileMode(m fs.FileMode) fs.FileMode      { return m&0o755 | 0o400 }
 func directoryMode(m fs.FileMode) fs.FileMode { return m&0o755 | 0o700 }
 
-// admit judges a header; skip tells that it is no entry of its own.
+// admit validates a header. skip is true if the header does not describe an entry to unpack.
 func (r *rules) admit(h *tar.Header) (e entry, skip bool, err error) {
 	if h.Typeflag == tar.TypeXGlobalHeader {
 		return entry{}, true, r.count(h.Name, 0)
@@ -203,7 +202,7 @@ func Inside(at, target string) bool {
 	return true
 }
 
-// place enters a path and the directories it implies.
+// place records a path and the directories it implies.
 func (r *rules) place(e *entry) error {
 	for i := range len(e.path) {
 		if e.path[i] != '/' {

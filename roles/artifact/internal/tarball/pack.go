@@ -20,7 +20,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Packed tells what Pack wrote and what it left out.
+// Packed reports what Pack wrote and what it left out.
 type Packed struct {
 	Contents
 	Skipped  []string // links that lead out of the tree, devices, pipes and sockets
@@ -34,16 +34,15 @@ type PackOptions struct {
 	Modes  bool // keep permission bits, except write permission for group and others
 	Times  bool // keep the modification times of files, so that make sees what is stale
 	Git    bool // keep entries named .git
-	// Exclude is asked about each entry below Paths, a directory before its contents. It may be nil.
+	// Exclude is called for each entry below Paths, a directory before its contents. It may be nil.
 	Exclude func(name string, dir bool) (bool, error)
 }
 
-// Pack writes a tar of the paths below root; no paths mean all of root. Names
-// are sorted, times and owners are zero, modes are 0644 or, for directories and
-// what is executable, 0755. Left out are entries named .git and what Packed
-// lists. A tree that Pack accepts within the same limits, Unpack accepts too.
-// Errors: ErrLimit, ErrEscape for a path outside of root, and those of the file
-// system and of w.
+// Pack writes a tar of the given paths below root, or of all of root if there are none. Names are sorted, and times and
+// owners are zero. Modes are 0755 for directories and executables, and 0644 otherwise. It leaves out entries named
+// .git, and those that it lists in Packed.Skipped. Unpack accepts every tree that Pack accepts with the same limits.
+//
+// Pack returns ErrLimit, ErrEscape for a path outside root, or an error from the file system or from w.
 func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
 	return pack(ctx, root, PackOptions{Paths: paths, Limits: limits}, w)
 }
@@ -239,7 +238,7 @@ func (p *packer) entry(name string, info fs.FileInfo) error {
 	return p.header(h)
 }
 
-// file packs a regular file as it is once it is open: what the walk saw may have changed.
+// file packs a regular file using the metadata of the opened file, which may have changed since the walk.
 func (p *packer) file(h *tar.Header) error {
 	// A pipe that took the file's place must not make this wait for a writer.
 	f, err := p.root.OpenFile(h.Name, os.O_RDONLY|syscall.O_NONBLOCK, 0)

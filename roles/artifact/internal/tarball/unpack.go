@@ -1,4 +1,4 @@
-// Unpacking an archive that nobody vouches for.
+// Unpacking untrusted archives.
 
 package tarball
 
@@ -23,13 +23,12 @@ const (
 	MaxDecode = 16 << 20
 )
 
-// Unpack writes the archive into dest, which must be missing or empty. It reads
-// r to its end, so that a blob is verified before Unpack succeeds. Refused are
-// paths and links that leave the tree or pass through a link, everything but
-// files, directories and links, privileged mode bits, a path that appears as two
-// kinds, and what exceeds the limits; the error is one of the archive's refusals
-// and names the entry. After an error nothing of the archive is left in dest,
-// and dest is gone if it was missing.
+// Unpack extracts the archive into dest, which must be missing or empty. It reads r to its end, so that a blob is
+// verified before Unpack succeeds.
+//
+// It rejects paths and links that leave the tree or pass through a link, entries other than files, directories and
+// links, privileged mode bits, a path that appears with two types, and anything that exceeds the limits. The error is
+// one of the FY-TAR errors, and names the entry. After an error dest is empty or missing, as it was before.
 func Unpack(ctx context.Context, r io.Reader, dest string, limits Limits) (Contents, error) {
 	made, err := prepare(dest)
 	if err != nil {
@@ -52,7 +51,7 @@ func Unpack(ctx context.Context, r io.Reader, dest string, limits Limits) (Conte
 	return contents, err
 }
 
-// UnpackZstd is Unpack of what PackZstd wrote.
+// UnpackZstd is like Unpack, for an archive that PackZstd wrote.
 func UnpackZstd(ctx context.Context, r io.Reader, dest string, limits Limits) (Contents, error) {
 	z, err := decompress(r)
 	if err != nil {
@@ -62,7 +61,7 @@ func UnpackZstd(ctx context.Context, r io.Reader, dest string, limits Limits) (C
 	return Unpack(ctx, z, dest, limits)
 }
 
-// InspectZstd judges an archive as UnpackZstd would, and writes nothing.
+// InspectZstd validates an archive as UnpackZstd would, and writes nothing.
 func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, error) {
 	z, err := decompress(r)
 	if err != nil {
@@ -72,7 +71,7 @@ func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, err
 	return Inspect(ctx, z, limits)
 }
 
-// Inspect judges an archive as Unpack would, and writes nothing.
+// Inspect validates an archive as Unpack would, and writes nothing.
 func Inspect(ctx context.Context, r io.Reader, limits Limits) (Contents, error) {
 	return scan(ctx, r, limits, func(entry, io.Reader) error { return nil })
 }
@@ -109,7 +108,7 @@ func empty(root *os.Root) error {
 	return err
 }
 
-// scan reads an archive to the end of r and hands on what passes the rules.
+// scan reads an archive to the end of r and calls fn for each valid entry.
 func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Reader) error) (Contents, error) {
 	rules := newRules(limits)
 	in := &bounded{ctx: ctx, r: r, left: rules.limits.raw()}
@@ -119,7 +118,7 @@ func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Rea
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		// A path that the reader itself finds unsafe is judged by the rules below.
+		// A path that the reader itself finds unsafe is checked by the rules below.
 		if err != nil && !errors.Is(err, tar.ErrInsecurePath) {
 			return Contents{}, in.explain(err)
 		}
@@ -171,7 +170,7 @@ func (b *bounded) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// explain prefers the reason why reading failed to what the tar reader made of it.
+// explain returns the underlying read error, if there was one, in preference to the tar reader's error.
 func (b *bounded) explain(err error) error {
 	var local *writeError
 	switch {
@@ -272,12 +271,12 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), name)
-	_, err = io.CopyBuffer(struct{ io.Writer }{f}, r, u.buffer) // the file's own ReadFrom would allocate another
+	_, err = io.CopyBuffer(struct{ io.Writer }{f}, r, u.buffer) // Hide the file's ReadFrom, which would allocate another buffer.
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	// Files without a time all get the same one, or make would see them age in the order of their names.
-	// A time in the future would make it rebuild for ever.
+	// Files without a time all get the same one, or make(1) would see later names as newer. A time in the future would
+	// cause endless rebuilds.
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}
