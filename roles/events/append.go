@@ -1,4 +1,4 @@
-// Events about something else than a run: they name a subject, such as "release/app/1.4.0".
+// Events that are not about a run. They have a subject, such as "release/app/1.4.0".
 
 package events
 

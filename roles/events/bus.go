@@ -1,4 +1,4 @@
-// Bus: wake-ups inside one daemon, and the set of those that other daemons are to hear.
+// The Bus, which delivers wake-ups inside one daemon and collects those to send to other daemons.
 
 package events
 
@@ -19,19 +19,17 @@ func NewBus() *Bus {
 	return &Bus{subs: map[string][]func(){}, pending: map[string]bool{}, more: make(chan struct{}, 1)}
 }
 
-// Subscribe calls wake after each Notify of the topic, on any daemon of the
-// fleet, and after a break in which one may have been lost. Calls coalesce and
-// come from other goroutines; wake must not block. There is no way out: those
-// who subscribe live as long as the daemon.
+// Subscribe calls wake after each Notify of the topic, on any daemon of the fleet, and after a disconnection during
+// which one may have been lost. Calls coalesce and come from other goroutines; wake must not block. There is no way to
+// unsubscribe, because subscribers live as long as the daemon.
 func (b *Bus) Subscribe(topic string, wake func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.subs[topic] = append(b.subs[topic], wake)
 }
 
-// Notify wakes the subscribers of a topic here and, when a notifier runs, on
-// every other daemon. Call it only after the commit is known: whoever is woken
-// reads, and must find what it was woken for.
+// Notify wakes the subscribers of a topic here and, when a notifier runs, on every other daemon. Call it only after the
+// commit is confirmed, so that subscribers find the change when they read the database.
 func (b *Bus) Notify(topic string) {
 	b.mu.Lock()
 	b.pending[topic] = true
@@ -62,7 +60,7 @@ func (b *Bus) wake(topics ...string) {
 	}
 }
 
-// spread lists the topics whose subscribers a topic concerns.
+// spread returns the topics whose subscribers are woken by the given topic.
 func spread(topic string) []string {
 	if topic == Logs || topic == Happens {
 		return []string{topic}
@@ -70,7 +68,7 @@ func spread(topic string) []string {
 	return []string{topic, Happens}
 }
 
-// take returns what is to be sent, in a fixed order, and forgets it.
+// take returns the pending topics in a fixed order, and clears them.
 func (b *Bus) take() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

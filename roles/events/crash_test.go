@@ -1,4 +1,5 @@
-// A cursor through a crash of PostgreSQL, which gives transaction ids out again that had left nothing on its disk.
+// Tests that a cursor survives a crash of PostgreSQL, after which transaction ids that never reached the disk are
+// reused.
 
 package events_test
 
@@ -18,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestCursorOutlivesACrash: neither the head nor the end of a page lies beyond an event that is still to come.
+// Neither the head nor the end of a page lies beyond an event that is still to come.
 func TestCursorOutlivesACrash(t *testing.T) {
 	sample.Long(t)
 	p := planeOn(t, privateDatabase(t))
@@ -66,7 +67,7 @@ func (p *plane) wasteID() (xid uint64) {
 	return xid
 }
 
-// crash kills a backend, for which the server ends all others and recovers from its log.
+// crash kills a backend, which makes the server terminate all others and recover from its log.
 func (p *plane) crash() {
 	p.Helper()
 	witness := p.session()

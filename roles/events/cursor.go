@@ -22,7 +22,7 @@ type Cursor struct {
 
 const cursorVersion, cursorSize = 1, 1 + 8 + 4 + 8 + 8
 
-// ErrCursor is a cursor that no daemon of any fleet has made.
+// ErrCursor is returned for a malformed cursor.
 var ErrCursor = errors.New("the cursor is malformed")
 
 // String is the form that clients keep: letters, digits, '-' and '_'.
@@ -36,13 +36,13 @@ func (c Cursor) String() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// ParseCursor reads what String wrote; ErrCursor otherwise.
+// ParseCursor parses the result of Cursor.String. It returns ErrCursor for any other text.
 func ParseCursor(s string) (Cursor, error) {
 	if len(s) != base64.RawURLEncoding.EncodedLen(cursorSize) {
 		return Cursor{}, fmt.Errorf("%w: %d characters", ErrCursor, len(s))
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(s)
-	if err != nil || len(b) != cursorSize || b[0] != cursorVersion { // the decoder passes over line ends
+	if err != nil || len(b) != cursorSize || b[0] != cursorVersion { // The decoder ignores newlines.
 		return Cursor{}, ErrCursor
 	}
 	c := Cursor{

@@ -4,5 +4,5 @@ package events
 
 import "time"
 
-// SetProbe makes a notifier prove its listening session so often.
+// SetProbe sets how often the notifier checks its listening session.
 func (n *Notifier) SetProbe(every time.Duration) { n.probe = every }

@@ -1,4 +1,4 @@
-// Faults that fleets like this met in the field, by kind.
+// Tests of faults that are known from production use of similar systems.
 
 package events_test
 
@@ -62,9 +62,8 @@ func (d *deafSessions) Session(ctx context.Context) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, cfg)
 }
 
-// The listening session is half open: no notification, no error. The notifier
-// misses its own word, listens on a new session, and wakes everyone, for
-// anything may have been missed.
+// The listening session is half open, so it gets neither notifications nor an error. The notifier must notice that its
+// own probe is missing, reconnect, and wake all subscribers, which may have missed something.
 func TestFieldFaultPgConnection(t *testing.T) {
 	t.Run("half-open session", func(t *testing.T) {
 		p := newPlane(t)

@@ -77,14 +77,14 @@ func (p *plane) write(run string, n int) {
 	require.NoError(p, err)
 }
 
-// prune empties the outbox; unlike retention, also of what an open transaction still holds back.
+// prune empties the outbox. Unlike retention, it also deletes events that an open transaction still holds back.
 func (p *plane) prune() {
 	p.Helper()
 	_, err := p.super.Exec(p.Context(), `ALTER TABLE forge.outbox DISABLE TRIGGER outbox_pruned; DELETE FROM forge.outbox; ALTER TABLE forge.outbox ENABLE TRIGGER outbox_pruned`)
 	require.NoError(p, err)
 }
 
-// database runs batches by what stands here instead of in one go.
+// database is a Database whose batches are run by the given function.
 type database func(ctx context.Context, fill func(*pgx.Batch)) error
 
 func (d database) Batch(ctx context.Context, fill func(*pgx.Batch)) error { return d(ctx, fill) }
@@ -155,7 +155,7 @@ func (c *client) connect(d *daemon) {
 	}
 }
 
-// next returns the next event with data; ids without data only move the client on.
+// next returns the next event with data; ids without data only advance the client's cursor.
 func (c *client) next() message {
 	c.Helper()
 	var m message

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestOtherDatabaseHoldsNothingBack(t *testing.T) {
+func TestTransactionInAnotherDatabaseDoesNotDelayEvents(t *testing.T) {
 	p := newPlane(t)
 	other, err := pgx.Connect(t.Context(), pgtest.NewEmpty(t).Super)
 	require.NoError(t, err)

@@ -1,8 +1,7 @@
-// Hub: one reader of the outbox per daemon, for however many clients follow it.
+// The Hub, which reads the outbox once per daemon for any number of clients.
 //
-// Clients pull: each has its own cursor and takes what lies after it, from the
-// ring while it is recent and from the outbox when it is not. So nothing is
-// queued for a client, and one that does not read costs its own connection only.
+// Each client has its own cursor and pulls the events after it, from a ring buffer if they are recent and from the
+// outbox otherwise. Nothing is queued for a client, so one that stops reading costs only its own connection.
 
 package events
 
@@ -17,22 +16,22 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 )
 
-// Bounds of the hub.
+// The limits and intervals of the hub.
 const (
 	ringSize  = 4096                   // events kept in memory
 	pageSize  = 512                    // events read in one go
-	pollEvery = time.Second            // without being woken
-	pendingIn = 20 * time.Millisecond  // the next look when a transaction held something back
+	pollEvery = time.Second            // the polling interval without a wake-up
+	pendingIn = 20 * time.Millisecond  // the delay until the next read when an open transaction holds events back
 	failedIn  = 500 * time.Millisecond // the next try when the outbox could not be read
 )
 
-// Hub reads the outbox while somebody follows it.
+// Hub reads the outbox while at least one client is connected.
 type Hub struct {
 	db   Database
 	log  *slog.Logger
 	wake chan struct{}
 
-	foreign atomic.Bool // a reader has met ErrRestored
+	foreign atomic.Bool // whether a reader has received ErrRestored
 
 	mu      sync.Mutex
 	clients int
@@ -42,7 +41,7 @@ type Hub struct {
 	grown   chan struct{}
 }
 
-// NewHub makes a hub; Run it. A bus wakes it.
+// NewHub returns a hub that the bus wakes. Call Run to start it.
 func NewHub(db Database, bus *Bus, logger *slog.Logger) *Hub {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -52,7 +51,7 @@ func NewHub(db Database, bus *Bus, logger *slog.Logger) *Hub {
 	return h
 }
 
-// ask asks for a look now.
+// ask requests an immediate read of the outbox.
 func (h *Hub) ask() {
 	select {
 	case h.wake <- struct{}{}:
@@ -60,14 +59,14 @@ func (h *Hub) ask() {
 	}
 }
 
-// Clients is how many follow the hub now.
+// Clients returns the number of connected clients.
 func (h *Hub) Clients() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.clients
 }
 
-// Run reads until ctx ends. Without a client it reads nothing.
+// Run reads until ctx is done. Without a client it reads nothing.
 func (h *Hub) Run(ctx context.Context) error {
 	for {
 		next := pollEvery
@@ -87,14 +86,14 @@ func (h *Hub) Run(ctx context.Context) error {
 	}
 }
 
-// look takes what is new into the ring and says when to look again.
+// look reads new events into the ring, and returns the delay until the next read.
 func (h *Hub) look(ctx context.Context) time.Duration {
 	for ctx.Err() == nil {
 		h.mu.Lock()
 		after := h.upto
 		h.mu.Unlock()
 		page, err := Read(ctx, h.db, after, "", pageSize)
-		if errors.Is(err, ErrRestored) { // without a ring each client reads for itself, and finds it
+		if errors.Is(err, ErrRestored) { // With an empty ring, each client reads the outbox itself and gets this error.
 			page, err = Page{Gap: true}, nil
 		}
 		actors.Report(ctx, err)
@@ -103,10 +102,10 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		}
 		h.mu.Lock()
 		switch {
-		case h.upto != after: // emptied meanwhile: what was read does not follow what the ring holds
+		case h.upto != after: // The ring was reset meanwhile, so this page does not continue it.
 			h.mu.Unlock()
 			continue
-		case page.Gap: // another history, or nobody looked for days: clients find their own way
+		case page.Gap: // The history has changed or the events were pruned. Each client detects that itself.
 			h.ring, h.from, h.upto = nil, page.Next, page.Next
 		default:
 			h.keep(page)
@@ -134,8 +133,7 @@ func (h *Hub) keep(page Page) {
 	}
 }
 
-// follow counts a client in; leave counts it out. ok is false, and leave nil,
-// when MaxClients follow already.
+// follow registers a client until leave is called. If MaxClients are already registered, ok is false and leave is nil.
 func (h *Hub) follow() (leave func(), ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -143,7 +141,7 @@ func (h *Hub) follow() (leave func(), ok bool) {
 		return nil, false
 	}
 	h.clients++
-	if h.clients == 1 { // nobody has looked for a while: begin where the outbox ends now
+	if h.clients == 1 { // The hub was idle, so start at the current end of the outbox.
 		h.ring, h.from, h.upto = nil, Cursor{}, Cursor{}
 	}
 	h.ask()
@@ -187,9 +185,8 @@ func (h *Hub) recent(after Cursor, run string, limit int) (page Page, grown <-ch
 	return page, h.grown, true
 }
 
-// next returns the next events for a client, waiting for them until ctx ends,
-// which is no error. An empty page without a gap means that the cursor moved on
-// past what is of no interest.
+// next returns the next events for a client, waiting for them until ctx is done, which is not an error. An empty page
+// without a gap means that the cursor advanced past events that were filtered out.
 func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Page, error) {
 	for {
 		page, grown, recent := h.recent(after, run, limit)

@@ -1,8 +1,7 @@
 // Notifier: carries wake-ups between daemons, on connections of its own and after commit.
 //
-// NOTIFY inside a transaction that submits, leases or completes would serialise
-// every commit of the database behind one lock; here one session per daemon
-// sends, coalesced, what has committed before.
+// NOTIFY inside a transaction that submits, leases or completes would serialise every commit of the database behind one
+// lock; here one session per daemon sends coalesced wake-ups for transactions that have already committed.
 
 package events
 
@@ -26,7 +25,7 @@ import (
 // channel is the one LISTEN channel of the fleet; databases are not shared between fleets.
 const channel = "forgeyard"
 
-// probe is the topic of a notifier's word to itself.
+// probe is the topic that a notifier sends to itself to check its listening session.
 const probe = "probe"
 
 // Timing of the notifier.
@@ -34,11 +33,11 @@ const (
 	sendEvery  = 5 * time.Millisecond // one NOTIFY in this time, on average
 	sendBurst  = 8                    // so that the wake-ups of one job, which follow each other closely, do not wait
 	sendBound  = 5 * time.Second
-	probeEvery = 10 * time.Second // a session that stays silent for one and a half of it is given up
+	probeEvery = 10 * time.Second // a session that is silent for 1.5 times this long is replaced
 	retryMost  = 5 * time.Second
 )
 
-// Sessions opens sessions that pass no pooler: LISTEN belongs to a session.
+// Sessions opens direct sessions, without a pooler, because LISTEN is tied to a session.
 type Sessions interface {
 	Session(ctx context.Context) (*pgx.Conn, error)
 }
@@ -51,11 +50,10 @@ type Notifier struct {
 	log   *slog.Logger
 	heard atomic.Int64 // when the listening session last proved alive, in nanoseconds since born
 	born  time.Time
-	probe time.Duration // probeEvery
+	probe time.Duration // probeEvery, except in tests
 }
 
-// NewNotifier makes a notifier; self must differ between processes, such as an
-// incarnation id. Run it.
+// NewNotifier returns a notifier. self must be unique to the process, such as its incarnation id. Call Run to start it.
 func NewNotifier(bus *Bus, db Sessions, self string, logger *slog.Logger) *Notifier {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -63,9 +61,8 @@ func NewNotifier(bus *Bus, db Sessions, self string, logger *slog.Logger) *Notif
 	return &Notifier{bus: bus, db: db, self: self, log: logger, born: time.Now(), probe: probeEvery}
 }
 
-// Run sends and listens until ctx ends. While PostgreSQL is away it tries
-// again; when it is back every subscriber is woken once, for anything may have
-// been missed.
+// Run sends and listens until ctx is cancelled. It retries while PostgreSQL is unavailable. After reconnecting it wakes
+// every subscriber once, because wake-ups may have been lost.
 func (n *Notifier) Run(ctx context.Context) error {
 	pause := backoff.Pause{First: 100 * time.Millisecond, Limit: retryMost}
 	quiet := false
@@ -80,7 +77,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 			quiet = false
 		}
 		actors.Report(ctx, err)
-		if !quiet { // said once, not at every try
+		if !quiet { // Log only the first failure.
 			n.log.Info("wake-ups from other daemons are not heard; polling covers for them", "err", err)
 			quiet = true
 		}
@@ -89,8 +86,8 @@ func (n *Notifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// session listens on one connection and sends on another until either fails or
-// the listening one falls silent: a half-open one reports no error, ever.
+// session listens on one connection and sends on another until either fails or the listening one falls silent. A
+// half-open connection never reports an error.
 func (n *Notifier) session(ctx context.Context) error {
 	in, err := n.open(ctx)
 	if err != nil {
@@ -126,10 +123,10 @@ func (n *Notifier) open(ctx context.Context) (*pgx.Conn, error) {
 func closeSession(c *pgx.Conn) {
 	ctx, done := context.WithTimeout(context.Background(), time.Second)
 	defer done()
-	_ = c.Close(ctx) // given up whether it can say goodbye or not
+	_ = c.Close(ctx) // The connection is discarded even if closing it fails.
 }
 
-// listen wakes the subscribers of what other daemons say.
+// listen receives the notifications of other daemons and wakes their subscribers.
 func (n *Notifier) listen(ctx context.Context, c *pgx.Conn) error {
 	for {
 		m, err := c.WaitForNotification(ctx)
@@ -140,18 +137,18 @@ func (n *Notifier) listen(ctx context.Context, c *pgx.Conn) error {
 	}
 }
 
-// receive acts on a notification. Any text may come: who can write to the database can notify.
+// receive handles a notification. Its text is untrusted, because any client of the database can send one.
 func (n *Notifier) receive(text string) {
 	switch from, topics, ok := parse(text); {
 	case !ok:
 	case from == n.self:
-		n.hear() // it came all the way round
+		n.hear() // Our own notification has arrived, so the session is alive.
 	default:
 		n.bus.wake(topics...)
 	}
 }
 
-// payload is the text of a notification: who sends it, and what of.
+// payload returns the text of a notification, which consists of the sender and the topics.
 func payload(self string, topics []string) string { return self + " " + strings.Join(topics, ",") }
 
 func parse(text string) (from string, topics []string, ok bool) {
@@ -161,8 +158,8 @@ func parse(text string) (from string, topics []string, ok bool) {
 
 func (n *Notifier) hear() { n.heard.Store(int64(time.Since(n.born))) }
 
-// send passes on what the bus collected, a few milliseconds of it at a time,
-// and now and then a word to itself that the listening session must hear.
+// send sends the bus's pending topics, batched over a few milliseconds. It also sends a periodic probe that the
+// listening session must receive.
 func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 	t := time.NewTicker(n.probe)
 	defer t.Stop()

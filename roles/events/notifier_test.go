@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 )
 
-// fleet starts a notifier for each name and returns their buses and what wakes a topic's subscriber.
+// notifiers starts a notifier for each name. It returns their buses, and channels that signal a wake-up on the topic.
 func (p *plane) notifiers(topic string, names ...string) (buses []*events.Bus, woken []chan struct{}) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(p.Context()))
 	over := make(chan error, len(names))
@@ -62,8 +62,8 @@ func TestNotifierWakesOtherDaemons(t *testing.T) {
 	p.wait(woken[2], "orders on b")
 }
 
-// Whoever lost its session may have missed anything: it is woken when it listens again.
-func TestNotifierSurvivesItsSessions(t *testing.T) {
+// A notifier that lost its session may have missed wake-ups, so it wakes its subscribers when it reconnects.
+func TestNotifierReconnectsAfterLosingItsSessions(t *testing.T) {
 	p := newPlane(t)
 	buses, woken := p.notifiers(events.Work, "a", "b")
 	for range 3 {
@@ -77,7 +77,7 @@ func TestNotifierSurvivesItsSessions(t *testing.T) {
 	p.wait(woken[1], "work on a")
 }
 
-func TestEventsTopicHearsOthers(t *testing.T) {
+func TestOtherTopicsAlsoWakeEventSubscribers(t *testing.T) {
 	b := events.NewBus()
 	n := 0
 	b.Subscribe(events.Happens, func() { n++ })

@@ -1,4 +1,4 @@
-// Projector: what the committed view shows, written down as events by the node that leads.
+// The Projector, with which the leader records changes of the committed view as events.
 
 package events
 
@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	reloadEvery  = 5 * time.Second // covers lost hints of view changes
+	reloadEvery  = 5 * time.Second // covers lost notifications of view changes
 	stalledAfter = 2 * time.Minute // for one pass
-	seenEvery    = time.Hour       // how often what the view still shows is noted, so that retention keeps it
+	seenEvery    = time.Hour       // how often current facts are marked as seen, so that retention keeps them
 )
 
 // Views is what the projector needs of the coordination backend.
@@ -32,21 +32,20 @@ type Views interface {
 	Leadership() (cluster.Leadership, bool)
 }
 
-// Projector writes one event for each fact of the view: a leadership, a role's
-// grant or release, a member's state or removal, an exclusive operation, a maintenance
-// state. The event's id is made from the fact, so a fact is told once, by
-// whichever leader sees it first. Views coalesce: a grant that was replaced
-// before any leader looked is not told.
+// Projector writes one event for each fact of the view: a leadership, a role's grant or release, a member's state or
+// removal, an exclusive operation, a maintenance state. The event's id is made from the fact, so a fact is emitted
+// once, by whichever leader sees it first. Views coalesce: a grant that was replaced before any leader saw it is not
+// emitted.
 type Projector struct {
 	views Views
 	db    Database
 	bus   *Bus
 	log   *slog.Logger
-	told  map[string]bool // of the current view, already in the database
-	seen  time.Time       // when all of it was last noted as still shown
+	told  map[string]bool // the facts of the current view that are already in the database
+	seen  time.Time       // when those facts were last marked as seen
 }
 
-// NewProjector makes a projector; Run it.
+// NewProjector returns a projector. Call Run to start it.
 func NewProjector(views Views, db Database, bus *Bus, logger *slog.Logger) *Projector {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -54,7 +53,7 @@ func NewProjector(views Views, db Database, bus *Bus, logger *slog.Logger) *Proj
 	return &Projector{views: views, db: db, bus: bus, log: logger, told: map[string]bool{}}
 }
 
-// Run projects until ctx ends, while this node leads. It never fails: what
+// Run projects until ctx is done, while this node leads. It never fails: what
 // could not be written is tried again with the next change or in a few seconds.
 func (p *Projector) Run(ctx context.Context) error {
 	hint, stop := p.views.Changes()
@@ -69,7 +68,7 @@ func (p *Projector) Run(ctx context.Context) error {
 				p.log.Debug("coordination events wait for PostgreSQL", "err", err)
 			}
 		} else {
-			clear(p.told) // another leader may tell of a member's state in between
+			clear(p.told) // Another leader may emit a member's state in the meantime.
 		}
 		select {
 		case <-ctx.Done():
@@ -80,8 +79,9 @@ func (p *Projector) Run(ctx context.Context) error {
 	}
 }
 
-// Both rows or none: an id that is there already has told its event. A member can return to an earlier state, so
-// its fact is compared with the last one told of it, and a repetition gets the view's index ($2) into its id.
+// projectSQL writes both the fact and its event, or neither if the fact's id already exists. A member can return to an
+// earlier state, so its fact is compared with its last emitted one, and a repeated state gets the view's index ($2) in
+// its id.
 const projectSQL = `
 WITH fresh AS (
   INSERT INTO coordination.events (id, kind, data)
@@ -94,8 +94,7 @@ WITH fresh AS (
   ON CONFLICT (id) DO NOTHING RETURNING id, kind, data)
 INSERT INTO forge.outbox (kind, data) SELECT kind, data FROM fresh ORDER BY id`
 
-// All that the view shows is noted at one moment: the newest seen_at of the
-// table is theirs, and no other row's.
+// seenSQL gives all current facts the same seen_at, so that exactly these rows have the table's newest value.
 const seenSQL = `UPDATE coordination.events SET seen_at = (SELECT coordination.clock()) WHERE id = ANY ($1)`
 
 // fact is one thing that a view shows.
@@ -103,7 +102,7 @@ type fact struct {
 	ID     string         `json:"id"`
 	Kind   string         `json:"kind"`
 	Data   map[string]any `json:"data"`
-	Member string         `json:"member,omitempty"` // how the ids of this member's states begin
+	Member string         `json:"member,omitempty"` // the prefix of the ids of this member's states
 }
 
 func (p *Projector) project(ctx context.Context, v cluster.View) error {

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/treetest"
 )
 
-// views is a backend that shows what it is told to.
+// views is a fake backend whose view the test sets.
 type views struct {
 	mu   sync.Mutex
 	view cluster.View
@@ -40,8 +40,8 @@ func (v *views) show(view cluster.View) {
 	v.hint <- struct{}{}
 }
 
-// Two leaders, one after the other or at once, tell each fact once.
-func TestProjectedOnce(t *testing.T) {
+// Two leaders, one after the other or at once, emit each fact once.
+func TestEachFactIsProjectedOnce(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error, 2)
@@ -84,9 +84,9 @@ func TestProjectedOnce(t *testing.T) {
 	require.Equal(t, n, outbox, "one event for each fact")
 }
 
-// TestStillShown: what the view shows when a leader begins to look is noted as
-// seen, all at one moment, so that retention never takes it; what it does not show is left.
-func TestStillShown(t *testing.T) {
+// A new leader marks all facts of its view as seen at the same instant, so that retention never deletes them. It leaves
+// other facts unchanged.
+func TestProjectorMarksCurrentFactsAsSeen(t *testing.T) {
 	p := newPlane(t)
 	node := cluster.NewNodeID()
 	shown := cluster.View{View: fsm.View{

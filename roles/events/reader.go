@@ -26,7 +26,7 @@ type Event struct {
 	Cursor Cursor
 	At     time.Time
 	Kind   string // such as "job.leased"
-	Run    string // "" when it is of no run
+	Run    string // "" if the event is not about a run
 	Job    string
 	Data   json.RawMessage
 }
@@ -36,11 +36,11 @@ type Page struct {
 	Events []Event
 	Next   Cursor // continue after this; it also covers what the filter left out
 	More   bool   // the page is full, or transactions that began before its end have not ended
-	Gap    bool   // retention, or another history of the database, has taken what should follow: Events is empty
+	Gap    bool   // the next events were pruned or belong to another history of the database; Events is empty
 }
 
-// Only rows of transactions older than every running one of this database are taken: nothing
-// that commits later can come to lie before them. The rest waits.
+// readSQL reads only the rows of transactions that are older than every running transaction of this database, so that
+// no later commit can sort before them. Other rows wait for a later read.
 const readSQL = `
 SELECT o.xid::text::bigint, o.seq, o.at, o.kind, coalesce(o.run_id, ''), coalesce(o.job_id, ''), o.data
   FROM forge.outbox o
@@ -55,22 +55,23 @@ const (
 // topSQL is the highest transaction id that the outbox has, or has had.
 const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1))`
 
-// The head lies below every running transaction, and not above the newest event: after a crash PostgreSQL gives those
-// ids out again that no commit had followed to its disk, and a cursor beyond them would pass over their events.
+// The head lies below every running transaction, and not above the newest event: after a crash PostgreSQL reuses the
+// transaction ids after the last commit on its disk, and a cursor beyond them would skip their events.
 //
-// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a resync.
+// A recovery's generation is folded into the timeline, so that cursors from before a restore are answered with a
+// resync.
 const headSQL = `
 SELECT coordination.system_identifier(),
        coordination.timeline() + coalesce((SELECT (generation - 1) % 32768 FROM coordination.cluster), 0)::int * 65536,
        least(h.xid::text::bigint - 1, ` + topSQL + `::text::bigint), EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= h.xid)
   FROM (SELECT forge.outbox_horizon() AS xid OFFSET 0) h`
 
-// Whatever a statement sees was committed below its snapshot's xmax, unless another server gave it its number.
+// Every visible row has a transaction id below the snapshot's xmax, unless it was restored from another server.
 const floorSQL = `
 SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current_snapshot()) FROM forge.outbox_floor f`
 
-// ErrRestored (FY-EVENT-003) is what Head, Floor and Read answer when a dump has brought the outbox from a server with
-// higher transaction ids: a reader would wait until this one has caught up, which may be never.
+// ErrRestored (FY-EVENT-003) is returned by Head, Floor and Read if the outbox was restored from a server with higher
+// transaction ids. A reader would otherwise wait until this server reaches those ids, which may never happen.
 var ErrRestored = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-EVENT-003", Message: "the events were restored from another PostgreSQL server and cannot be ordered on this one",
 	Hint: "renumber them: forgeyard cluster recover database",
@@ -78,7 +79,7 @@ var ErrRestored = &access.Fault{
 
 // place is where the outbox begins and ends for a reader at this moment.
 type place struct {
-	head    Cursor // everything up to here is decided
+	head    Cursor // no more events can appear up to here
 	floor   Cursor // everything up to here may be gone
 	pending bool   // there are rows beyond the head
 	foreign bool   // rows or the floor lie beyond every transaction of this server
@@ -91,7 +92,7 @@ func queueHead(b *pgx.Batch, p *place) {
 	})
 }
 
-// queueFloor comes after queueHead.
+// queueFloor queues the read of the floor. It must be called after queueHead.
 func queueFloor(b *pgx.Batch, p *place) {
 	b.Queue(floorSQL).QueryRow(func(row pgx.Row) error {
 		var xid int64
@@ -101,13 +102,13 @@ func queueFloor(b *pgx.Batch, p *place) {
 	})
 }
 
-// Head is where a reader starts that wants only what happens from now on.
+// Head returns the cursor for a reader that wants only future events.
 func Head(ctx context.Context, db Database) (Cursor, error) {
 	p, err := where(ctx, db)
 	return p.head, err
 }
 
-// Floor is where a reader starts that wants everything that is still there.
+// Floor returns the cursor for a reader that wants all retained events.
 func Floor(ctx context.Context, db Database) (Cursor, error) {
 	p, err := where(ctx, db)
 	return p.floor, err
@@ -135,8 +136,8 @@ SELECT e.xid::text::bigint, e.seq FROM (
   UNION ALL (SELECT xid, seq FROM forge.outbox WHERE run_id = $1 ORDER BY xid DESC, seq DESC LIMIT 1)) e
  ORDER BY e.xid DESC, e.seq DESC LIMIT 1`
 
-// newest is how far a reader of one run, or with "" of all, must come to have everything that is committed now, also
-// what an open transaction still holds back. It is for comparing only, and names no history.
+// newest returns the position of the last committed event of a run, or of any event if run is "". That includes events
+// that an open transaction still holds back. The cursor identifies no history, and is only for comparisons.
 func newest(ctx context.Context, db Database, run string) (c Cursor, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(newestSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&c.XID, &c.Seq) })
@@ -147,10 +148,9 @@ func newest(ctx context.Context, db Database, run string) (c Cursor, err error) 
 	return c, nil
 }
 
-// Read returns at most limit events after a cursor, of one run or, with "", of
-// all. The head is read first, for a row that appears meanwhile lies beyond it and
-// is taken the next time; the floor last, for what retention takes meanwhile is
-// missing among the rows and must be said.
+// Read returns at most limit events after a cursor, for one run or, if run is "", for all. It reads the head first, so
+// that a row that appears meanwhile is left for the next call. It reads the floor last, so that rows pruned meanwhile
+// are reported as a gap.
 func Read(ctx context.Context, db Database, after Cursor, run string, limit int) (Page, error) {
 	var at place
 	var found []Event
@@ -179,7 +179,7 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 		return Page{}, ErrRestored
 	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
-	case after.before(at.floor): // the head lies in the gap too: whoever went on from there would be told of it again and again
+	case after.before(at.floor): // The head is inside the gap too, so a reader that resumed there would get the same gap repeatedly.
 		return Page{Next: after, More: true}, nil
 	}
 	for i := range found {

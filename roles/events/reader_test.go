@@ -1,4 +1,4 @@
-// Pages: nothing is missed though transactions commit out of order, and what is gone is said.
+// Tests that paging misses no event although transactions commit out of order, and that it reports pruned events.
 
 package events_test
 
@@ -50,9 +50,8 @@ func TestLateCommitIsNotMissed(t *testing.T) {
 	require.False(t, p.reads(page.Next, "").More)
 }
 
-// reads waits until exactly these events of a run, or of all, are there to be
-// read, and no more are to come: a transaction of anybody on the server, in another
-// database too, holds back what was written after it began.
+// reads waits until exactly these events of a run, or of all runs, can be read and no more are pending. It has to wait
+// because an open transaction holds back the events that were written after it began.
 func (p *plane) reads(after events.Cursor, run string, want ...int) (page events.Page) {
 	p.Helper()
 	require.Eventually(p, func() bool {
@@ -142,7 +141,7 @@ func TestFilterMovesTheCursor(t *testing.T) {
 	require.Empty(t, page.Events, "the cursor has moved past what the filter left out")
 }
 
-func TestGapIsSaid(t *testing.T) {
+func TestGapIsReported(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -163,9 +162,9 @@ func TestGapIsSaid(t *testing.T) {
 	require.True(t, page.Gap, "a cursor of another history says nothing about this one")
 }
 
-// The outbox is cut beyond its head, which an open transaction holds back. A reader that went on from the head would
-// meet the same gap again and again; one that went on from the floor would never learn what that transaction writes.
-func TestGapBeyondTheHeadIsSaidOnce(t *testing.T) {
+// The outbox is pruned beyond its head, which an open transaction holds back. A reader that resumed at the head would
+// get the same gap repeatedly, and one that resumed at the floor would miss that transaction's events.
+func TestGapBeyondTheHeadIsReportedOnce(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -188,8 +187,8 @@ func TestGapBeyondTheHeadIsSaidOnce(t *testing.T) {
 	p.reads(page.Next, "", 2)
 }
 
-// What retention takes between any two statements of a reading is read or said to be gone.
-func TestPruneAmidAReading(t *testing.T) {
+// Events that are pruned between any two statements of a read are either returned or reported as a gap.
+func TestEventsPrunedDuringAReadAreReturnedOrReportedAsAGap(t *testing.T) {
 	p := newPlane(t)
 	for at := range 3 {
 		start, err := events.Head(t.Context(), p.store)
@@ -249,7 +248,7 @@ func FuzzParseCursor(f *testing.F) {
 	})
 }
 
-// A database that is away is an error, not an end of the outbox.
+// An unavailable database causes an error, and is not mistaken for the end of the outbox.
 func TestReadFailure(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())

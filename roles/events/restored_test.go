@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 )
 
-// TestRestoredOutboxIsRefused: no kind of stream waits for the server to catch up, and what the refusal advises helps.
+// No kind of stream waits for the server's transaction ids to catch up, and the fix in the error's hint works.
 func TestRestoredOutboxIsRefused(t *testing.T) {
 	for name, restore := range map[string]string{
 		"its events": `INSERT INTO forge.outbox (xid, kind) VALUES ('9000000000', 'test')`,
@@ -50,7 +50,7 @@ func TestRestoredOutboxIsRefused(t *testing.T) {
 	}
 }
 
-// TestStreamEndsAtARestoredOutbox: one that is open when its daemon finds such a database ends, so that its client asks again.
+// An open stream is closed when its daemon detects a restored outbox, so that its client reconnects.
 func TestStreamEndsAtARestoredOutbox(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()

@@ -1,4 +1,4 @@
-// Server-sent events: the outbox as a stream that a client can leave on one daemon and go on with on another.
+// Server-sent events: the outbox as a stream that a client can leave on one daemon and resume on another.
 
 package events
 
@@ -19,23 +19,23 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Bounds of the streams.
+// The limits and intervals of streams.
 const (
 	MaxClients = 1000                   // streams of one daemon
-	heartbeat  = 15 * time.Second       // a silent stream says that it lives, and moves its client's cursor on
+	heartbeat  = 15 * time.Second       // how often an idle stream sends a heartbeat, which advances the client's cursor
 	batch      = 256                    // events written before a flush
-	heldPoll   = 250 * time.Millisecond // a stream that is to end looks so often for what is held back
+	heldPoll   = 250 * time.Millisecond // how often a finite stream polls for events that are held back
 )
 
-// ErrTooManyClients (FY-EVENT-001): this daemon serves MaxClients streams already.
+// ErrTooManyClients (FY-EVENT-001) means that this daemon serves MaxClients streams already.
 var ErrTooManyClients = &access.Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-EVENT-001", Message: fmt.Sprintf("this daemon serves %d event streams already", MaxClients),
 	Hint: "follow another daemon",
 }
 
-// The kinds of event that come from no row.
+// The kinds of event that the stream itself generates.
 const (
-	kindResync = "resync" // what should follow is gone, so read the state again and go on from here
+	kindResync = "resync" // events were lost, so the client must reload its state and continue from here
 	kindEnd    = "end"    // with follow=false: all that had happened when the stream began was sent
 )
 
@@ -56,11 +56,10 @@ var (
 	lastEventParameter = access.Header("Last-Event-ID", "Go on after the event with this id. It wins over after.")
 )
 
-// Routes returns GET /v1/events (from now on, unless Last-Event-ID or ?after
-// names a cursor) and GET /v1/runs/{id}/events (everything that is still there
-// of that run, then what comes). With ?follow=false both end, by an event "end",
-// behind all that was committed when they were asked. ?subject= keeps only the
-// events about that subject or one below it.
+// Routes returns GET /v1/events and GET /v1/runs/{id}/events. The first starts with future events, unless Last-Event-ID
+// or ?after gives a cursor. The second starts with the run's retained events. With ?follow=false, both send everything
+// that was committed at the time of the request and then an "end" event. ?subject= keeps only the events about that
+// subject or one below it.
 func Routes(h *Hub) []access.Route {
 	return []access.Route{
 		{
@@ -123,10 +122,10 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 	}
 }
 
-// restored reports whether the outbox was seen to be, and still is, another server's. A client that has a cursor gets its stream also
-// while PostgreSQL is away, so no other error counts.
+// restored reports whether an earlier ErrRestored still applies. It ignores other errors, because a client with a
+// cursor gets its stream even while PostgreSQL is unavailable.
 func (h *Hub) restored(ctx context.Context) bool {
-	if !h.foreign.Load() { // many clients that come back at once cost the database nothing
+	if !h.foreign.Load() { // Avoid a query in the usual case, since many clients may reconnect at once.
 		return false
 	}
 	_, err := where(ctx, h.db)
@@ -134,7 +133,7 @@ func (h *Hub) restored(ctx context.Context) bool {
 	return errors.Is(err, ErrRestored)
 }
 
-// notice remembers a reader's error that says so, and logs the first.
+// notice records that a reader got ErrRestored, and logs the first occurrence.
 func (h *Hub) notice(err error) {
 	if errors.Is(err, ErrRestored) && !h.foreign.Swap(true) {
 		h.log.Error("event streams are refused", "err", err, "hint", ErrRestored.Hint)
@@ -165,7 +164,7 @@ func resume(r *http.Request) (Cursor, error) {
 type stream struct {
 	w       http.ResponseWriter
 	flush   *http.ResponseController
-	subject string // only events about it are sent; "": all
+	subject string // only events about this subject are sent; "" means all
 }
 
 func (s stream) open(c Cursor) error {
@@ -186,10 +185,10 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, ErrRestored): // the client asks again, and is told
+		case errors.Is(err, ErrRestored): // The client reconnects and gets the error.
 			h.notice(err)
 			return
-		case err != nil: // PostgreSQL is away: the stream stays, and says so by a heartbeat only
+		case err != nil: // PostgreSQL is unavailable. Keep the stream open with heartbeats.
 			if s.beat(after) != nil || backoff.Sleep(ctx, failedIn) != nil {
 				return
 			}
@@ -201,11 +200,11 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 	}
 }
 
-// serveUpTo sends everything up to last, for however long it is held back, and then says that this was all.
+// serveUpTo sends everything up to last, for however long it is held back, and then sends the "end" event.
 func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run string) {
 	for {
 		page, err := Read(ctx, h.db, after, run, batch)
-		if err != nil { // PostgreSQL is away: the client asks again, and is told
+		if err != nil { // PostgreSQL is unavailable. The client reconnects and gets the error.
 			h.notice(err)
 			_ = backoff.Sleep(ctx, failedIn)
 			return
@@ -224,7 +223,7 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 }
 
 func (s stream) page(page Page) error {
-	if s.subject != "" { // on a copy: streams may share a page
+	if s.subject != "" { // Filter a copy, because streams may share a page.
 		page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e Event) bool { return !e.about(s.subject) })
 	}
 	switch {
@@ -266,7 +265,7 @@ func (s stream) event(c Cursor, kind string, data any) error {
 	return err
 }
 
-// beat is a message without data: clients take its id and dispatch nothing.
+// beat sends a message without data. Clients record its id but dispatch no event.
 func (s stream) beat(c Cursor) error {
 	if _, err := s.w.Write([]byte("retry: 1000\nid: " + c.String() + "\n\n")); err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// writeUntil makes numbered events until stop closes, and tells how many.
+// writeUntil makes numbered events until stop closes, and then sends their count.
 func (p *plane) writeUntil(stop <-chan struct{}, daemons ...*daemon) <-chan int {
 	made := make(chan int, 1)
 	c := p.session()
@@ -99,8 +99,9 @@ func TestRunEventsFromTheStart(t *testing.T) {
 	require.Equal(t, 4, c.next().N)
 }
 
-// A stream that does not follow ends behind all that was committed, also what an open transaction held back.
-func TestEndComesAfterWhatIsHeldBack(t *testing.T) {
+// With follow=false, a stream sends all committed events before it finishes, including those that an open transaction
+// held back.
+func TestFiniteStreamWaitsForDelayedEvents(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	start, err := events.Head(t.Context(), p.store)
@@ -157,19 +158,19 @@ func TestResyncAfterPrune(t *testing.T) {
 	require.Equal(t, 2, c.next().N)
 }
 
-// A hub that nobody follows any more may be reading still when the next client
-// comes; what it read does not make its empty ring look whole.
+// A hub whose last client has left may still be reading when the next one connects. The result of that read must not
+// make its reset ring look complete.
 func TestClientsComeWhileTheHubReads(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
-	var readings atomic.Int32 // of the hub
-	var hold atomic.Bool      // hold the next one up
+	var readings atomic.Int32 // the hub's reads
+	var hold atomic.Bool      // blocks the hub's next read
 	d := p.daemonOn(database(func(ctx context.Context, fill func(*pgx.Batch)) error {
 		err := p.store.Batch(ctx, fill)
 		var whole pgx.Batch
 		fill(&whole)
 		if !slices.ContainsFunc(whole.QueuedQueries, func(q *pgx.QueuedQuery) bool { return slices.Contains(q.Arguments, any(512)) }) {
-			return err // a client's
+			return err // This is a client's read.
 		}
 		readings.Add(1)
 		if hold.CompareAndSwap(true, false) {
@@ -211,7 +212,7 @@ func TestClientsComeWhileTheHubReads(t *testing.T) {
 	}
 }
 
-// Five hundred clients cost memory once; one that never reads costs its own connection.
+// Five hundred clients share one buffer, and a client that never reads costs only its own connection.
 func TestManyClientsOneStalled(t *testing.T) {
 	sample.Long(t)
 	p := newPlane(t)
@@ -230,7 +231,7 @@ func TestManyClientsOneStalled(t *testing.T) {
 		defer all[i].cut()
 	}
 	require.Eventually(t, func() bool { return d.hub.Clients() == clients+1 }, soon, time.Millisecond)
-	for _, c := range all { // each has its place
+	for _, c := range all { // Wait until each client has a cursor.
 		for c.lastID == "" {
 			require.True(t, c.body.Scan())
 			if id, ok := cutPrefix(c.body.Text(), "id: "); ok {
