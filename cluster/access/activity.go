@@ -1,4 +1,4 @@
-// Activities: what a route starts, and which maintenance states forbid it.
+// The kinds of work that routes start, and the maintenance states that forbid them.
 
 package access
 
@@ -29,7 +29,7 @@ func (a Activity) BlockedBy(m fsm.Maintenance) bool {
 	return false
 }
 
-// ErrMaintenance (FY-API-020): the cluster's maintenance state forbids the request.
+// ErrMaintenance (FY-API-020) means that the cluster's maintenance state forbids the request.
 var ErrMaintenance = &Fault{
 	Status: http.StatusConflict, Code: "FY-API-020", Message: "the cluster is in maintenance",
 	Hint: "see why and for how long: forgeyard cluster status",

@@ -1,5 +1,5 @@
-// Two things that the JSON decoder accepts and alters: it mixes the values of a repeated key, and takes null in a list
-// or a map for an empty value. Either would run a command that nobody has written.
+// Rejecting two ambiguous inputs that encoding/json accepts. It merges the values of a repeated key, and decodes null
+// in a list or a map as a zero value. Either could run a different command than the user wrote.
 
 package access
 
@@ -11,11 +11,12 @@ import (
 	"strings"
 )
 
-// structFields remembers the fields of each struct that a document has: listing them costs more than decoding one.
+// structFields caches the fields of each struct type in a document, because listing them costs more than decoding a
+// value.
 type structFields map[reflect.Type][]reflect.StructField
 
-// check refuses both in the next value of a well-formed document, which stands under the given key and is decoded into
-// the given type. It tells whether that value itself is null.
+// check rejects repeated keys and null elements in the next value of a well-formed document. The value has the key
+// under, and is decoded into the type into. check also reports whether the value itself is null.
 func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (null bool, err error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
@@ -45,12 +46,12 @@ func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (n
 			return false, fmt.Errorf("it has null in %.100q, where a value must stand", under)
 		}
 	}
-	_, err = d.Token() // its end
+	_, err = d.Token() // Consume the closing delimiter.
 	return false, err
 }
 
-// member tells where the decoder puts the value of a key, or an element of a list: it finds a struct's field whatever
-// the case of the letters, while "PATH" and "path" are two keys of a map.
+// member returns the name and type under which the decoder stores a key's value or a list's element. Struct fields
+// match case-insensitively, whereas "PATH" and "path" are different keys of a map.
 func (s structFields) member(of reflect.Type, key string) (name string, value reflect.Type) {
 	switch of.Kind() {
 	case reflect.Map, reflect.Slice, reflect.Array:

@@ -1,14 +1,14 @@
-// Routes whose callers may prove themselves by signing the request.
+// Routes whose callers may authenticate by signing the request.
 
 package access
 
 import "net/http"
 
-// BySignature is the means of a caller that signed the request's body with a shared secret.
+// BySignature is the authentication method of a caller that signed the request's body with a shared secret.
 const BySignature Means = "signature"
 
-// Authenticator is implemented by a route's Handler that knows a credential of its own. The server asks it
-// first, and still checks that the caller it returns holds the route's permission.
+// Authenticator is implemented by a route's Handler that accepts its own kind of credential. The server calls it first,
+// and still checks that the caller it returns holds the route's permission.
 type Authenticator interface {
 	// Authenticate reports presented as false when the request has no such credential. It may read the body, and then replaces it.
 	Authenticate(r *http.Request) (caller Caller, presented bool, err error)

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// Means is how a caller proved who it is.
+// Means is the method by which a caller authenticated.
 type Means string
 
-// The ways to be known.
+// The authentication methods.
 const (
-	Anonymous     Means = "anonymous"   // it did not; public routes only
-	ByLoopback    Means = "loopback"    // it runs on this machine, and nothing else is demanded
-	BySocket      Means = "socket"      // it could open the administration socket
+	Anonymous     Means = "anonymous"   // not authenticated; public routes only
+	ByLoopback    Means = "loopback"    // a local caller, when no credential is required
+	BySocket      Means = "socket"      // a caller on the administration socket
 	ByToken       Means = "token"       // a signed token
 	ByCertificate Means = "certificate" // a client certificate of this cluster
 	BySession     Means = "session"     // a console session; its Name is the String of the caller who signed in
@@ -23,7 +23,7 @@ const (
 	ByLogin        Means = "user"    // the token of a forgeyard login, for a person whom the provider has confirmed
 )
 
-// Caller is who makes a request. The zero Caller may do nothing.
+// Caller identifies who makes a request. The zero Caller has no permissions.
 type Caller struct {
 	Means Means
 	Name  string // subject of the token or certificate, "" when there is none
@@ -32,15 +32,16 @@ type Caller struct {
 	permissions []Permission
 }
 
-// NewCaller makes a caller with permissions.
+// NewCaller returns a caller with the given permissions.
 func NewCaller(m Means, name, id string, permissions ...Permission) Caller {
 	return Caller{Means: m, Name: name, ID: id, permissions: slices.Clone(permissions)}
 }
 
-// Permissions lists what the caller holds, limited permissions too.
+// Permissions returns the caller's permissions, including the scoped ones.
 func (c Caller) Permissions() []Permission { return slices.Clone(c.permissions) }
 
-// May reports whether the caller holds a permission without a scope. Nobody holds one that is neither Known nor Custom.
+// May reports whether the caller holds a permission without a scope. It is always false for a permission that is
+// neither Known nor Custom.
 func (c Caller) May(p Permission) bool {
 	return slices.Contains(c.permissions, p) && (p.Known() || p.Custom())
 }
@@ -50,7 +51,7 @@ func (c Caller) String() string {
 	if c.Name == "" {
 		return string(c.Means)
 	}
-	if c.Means == BySession { // the same person, or a requester could approve their own promotion in the console
+	if c.Means == BySession { // Use the same name as outside the console, or requesters could approve their own promotions there.
 		return c.Name
 	}
 	return string(c.Means) + ":" + c.Name
@@ -58,12 +59,12 @@ func (c Caller) String() string {
 
 type callerKey struct{}
 
-// WithCaller notes who makes a request.
+// WithCaller returns a context that carries the caller of a request.
 func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// CallerOf returns who makes the request that ctx belongs to; the anonymous caller when nobody noted one.
+// CallerOf returns the caller that ctx carries, or the anonymous caller if it has none.
 func CallerOf(ctx context.Context) Caller {
 	if c, ok := ctx.Value(callerKey{}).(Caller); ok {
 		return c

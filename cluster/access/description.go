@@ -7,9 +7,9 @@ import "reflect"
 // Doc describes a route.
 type Doc struct {
 	Summary    string
-	Parameters []Parameter // those of the path come from the pattern
-	Request    Content     // zero: no body
-	Response   Content     // of a success
+	Parameters []Parameter // excludes path parameters, which come from the pattern
+	Request    Content     // zero if the request has no body
+	Response   Content     // the body of a successful response
 }
 
 // Parameter is a query parameter or a header of a request.

@@ -7,14 +7,14 @@ import (
 	"net/http"
 )
 
-// HandlerFunc is a handler that returns its error instead of writing it. Once it has begun its answer, it must wrap
-// an error with Abort.
+// HandlerFunc is a handler that returns its error instead of writing it. Once it has started to write the response, it
+// must wrap an error with Abort.
 type HandlerFunc func(http.ResponseWriter, *http.Request) error
 
 func (h HandlerFunc) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	err := h(w, r)
 	if aborted := (*abortError)(nil); errors.As(err, &aborted) {
-		panic(http.ErrAbortHandler) // closes the connection, so the client cannot take a part for the whole
+		panic(http.ErrAbortHandler) // Close the connection, so that a truncated response does not look complete.
 	}
 	if err != nil {
 		WriteError(w, err)
@@ -32,7 +32,7 @@ func JSON[T any](handle func(http.ResponseWriter, *http.Request) (int, T, error)
 	}
 }
 
-// Abort marks the error of an answer that has begun and cannot be completed.
+// Abort marks an error that occurred after the response had started, so that the connection is closed.
 func Abort(err error) error { return &abortError{err} }
 
 type abortError struct{ error }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// QueryInt reads a parameter that is a number from 1 to most; absent is fallback. The error is an ErrBadRequest.
+// QueryInt returns a parameter that must be a number from 1 to most, or fallback if it is absent. The error is an
+// ErrBadRequest.
 func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	text := query.Get(name)
 	if text == "" {
@@ -21,7 +22,8 @@ func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	return n, nil
 }
 
-// QueryTime reads a parameter that is an RFC 3339 time; absent is the zero time. The error is an ErrBadRequest.
+// QueryTime returns a parameter that must be an RFC 3339 time, or the zero time if it is absent. The error is an
+// ErrBadRequest.
 func QueryTime(query url.Values, name string) (time.Time, error) {
 	text := query.Get(name)
 	if text == "" {

@@ -1,4 +1,4 @@
-// How handlers answer: JSON documents, strict request bodies, and one mapping from an error to its HTTP answer.
+// Helpers for handlers: writing JSON, strictly decoding request bodies, and mapping errors to HTTP responses.
 
 package access
 
@@ -18,17 +18,17 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// MaxBody is the largest body of a request for which LimitBody set no other bound, in bytes.
+// MaxBody is the maximum size in bytes of a request body, unless LimitBody sets another limit.
 const MaxBody = 1 << 20
 
-// Problem is what every refused or failed request answers, under the key "error".
+// Problem describes a refused or failed request. It appears in the response under the key "error".
 type Problem struct {
 	Code           string `json:"code"` // stable; `forgeyard explain CODE`
 	Kind           string `json:"kind"` // one of the nine kinds of cluster.Error, or "Request"
 	Message        string `json:"message"`
 	Hint           string `json:"hint,omitempty"`
 	Retryable      bool   `json:"retryable"`
-	OutcomeUnknown bool   `json:"outcome_unknown"` // read the truth before trying again
+	OutcomeUnknown bool   `json:"outcome_unknown"` // the request may have taken effect; check the state before retrying
 	RequestID      string `json:"request_id,omitempty"`
 }
 
@@ -37,8 +37,8 @@ type Document struct {
 	Error Problem `json:"error"`
 }
 
-// Fault is a fault of the request itself, not of coordination: a bad body, an
-// unknown name, a missing permission. Status is its HTTP status (4xx).
+// Fault is an error in the request itself rather than in coordination, such as a bad body, an unknown name or a missing
+// permission. Status is its HTTP status (4xx).
 type Fault struct {
 	Status  int
 	Code    string
@@ -61,15 +61,15 @@ func (f *Fault) Because(format string, args ...any) *Fault {
 	return &c
 }
 
-// Hinted returns a copy of f that says what to do now.
+// Hinted returns a copy of f with a hint on what to do next.
 func (f *Fault) Hinted(format string, args ...any) *Fault {
 	c := *f
 	c.Hint = fmt.Sprintf(format, args...)
 	return &c
 }
 
-// The faults of a request. What a run and an agent are is nothing to this package;
-// every package that answers for them says the same when there is none.
+// The common faults. Those for a missing run or agent are defined here so that all packages report them in the same
+// way.
 var (
 	ErrBadRequest = &Fault{Status: http.StatusBadRequest, Code: "FY-API-001", Message: "the request is malformed"}
 	ErrNotFound   = &Fault{
@@ -83,8 +83,7 @@ var (
 // RequestIDHeader carries the id under which the server logs a request.
 const RequestIDHeader = "X-Request-Id"
 
-// WriteJSON answers with a JSON document. v must be encodable: a type that is
-// not is a defect, and answers 500.
+// WriteJSON writes a JSON response. A v that cannot be encoded is a programming error, and results in status 500.
 func WriteJSON(w http.ResponseWriter, status int, v any) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -96,11 +95,11 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(b.Bytes()) // the client is gone: nobody is left to tell
+	_, _ = w.Write(b.Bytes()) // A write fails only if the client has disconnected.
 }
 
-// WriteError answers with the status and the document that belong to err. Only
-// the fields of a typed error leave this process; causes and other errors stay.
+// WriteError writes the status and the error document for err. It exposes only the fields of typed errors, never their
+// causes or the text of other errors.
 func WriteError(w http.ResponseWriter, err error) {
 	status, p := Explain(err)
 	p.RequestID = w.Header().Get(RequestIDHeader)
@@ -113,7 +112,7 @@ func WriteError(w http.ResponseWriter, err error) {
 	WriteJSON(w, status, Document{Error: p})
 }
 
-// reportCause hands the cause of an internal error to the server, which logs it: the caller is not told.
+// reportCause passes the cause of an internal error to the server for logging. The client does not see it.
 func reportCause(w http.ResponseWriter, err error) {
 	for {
 		switch inner := w.(type) {
@@ -128,8 +127,7 @@ func reportCause(w http.ResponseWriter, err error) {
 	}
 }
 
-// Explain maps an error to its HTTP status and problem. No answer is a redirect
-// and none names the leader's address.
+// Explain maps an error to its HTTP status and problem. It never redirects, and never reveals the leader's address.
 func Explain(err error) (int, Problem) {
 	var e *cluster.Error
 	var f *Fault
@@ -175,7 +173,8 @@ func statusOf(e *cluster.Error) int {
 	return http.StatusInternalServerError
 }
 
-// retryAfter is in seconds; 0 for none. An election takes about a second, a lost quorum longer.
+// retryAfter returns the value of Retry-After in seconds, or 0 for none. An election takes about a second, and a lost
+// quorum lasts longer.
 func retryAfter(status int, p Problem) int {
 	switch {
 	case status != http.StatusServiceUnavailable:
@@ -186,10 +185,10 @@ func retryAfter(status int, p Problem) int {
 	return 1
 }
 
-// boundedBody is a body that LimitBody has bounded.
+// boundedBody marks a body that LimitBody has already limited.
 type boundedBody struct{ io.ReadCloser }
 
-// LimitBody bounds a request's body to so many bytes, for every reader of it.
+// LimitBody limits a request's body to most bytes, for all of its readers.
 func LimitBody(w http.ResponseWriter, r *http.Request, most int64) {
 	r.Body = boundedBody{http.MaxBytesReader(w, r.Body, most)}
 }
@@ -198,10 +197,9 @@ func tooLarge(long *http.MaxBytesError) *Fault {
 	return ErrTooLarge.Because("the body is larger than %d bytes", long.Limit)
 }
 
-// ReadJSON reads one JSON document into v: no unknown field, nothing after it,
-// within the bound of LimitBody, or MaxBody, and all of it Unicode: a decoder
-// would put U+FFFD for what is not, and so run another command than was sent.
-// Its errors are *Fault.
+// ReadJSON decodes one JSON document into v. It rejects unknown fields, trailing data, and a body above the limit set
+// by LimitBody (MaxBody by default). It also rejects invalid Unicode, which the decoder would replace with U+FFFD, so
+// that a different command would run than was sent. Its errors are *Fault.
 func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	if _, bounded := r.Body.(boundedBody); !bounded {
 		LimitBody(w, r, MaxBody)
@@ -254,7 +252,7 @@ func loneSurrogate(text []byte) bool {
 	}
 }
 
-// escaped returns what the \uXXXX at the beginning of a text stands for, -1 when none is there.
+// escaped returns the value of the \uXXXX escape at the start of text, or -1 if there is none.
 func escaped(text []byte) rune {
 	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
 		return -1

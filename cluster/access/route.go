@@ -1,7 +1,5 @@
-// Package access describes HTTP routes as values, who calls them and what a caller may do: every package exports its
-// routes, the server mounts them and lets nobody through that lacks the permission a route names.
-//
-// This file: permissions and routes.
+// Package access describes HTTP routes, their callers and the callers' permissions. Each package exports its routes as
+// values. The server mounts them, and rejects callers that lack a route's permission.
 package access
 
 import (
@@ -16,7 +14,7 @@ type Permission string
 
 // The permissions of coordination and of the job plane.
 const (
-	Public             Permission = "" // for the few routes that the server's own list of public ones names
+	Public             Permission = "" // only for the few routes on the server's list of public routes
 	ClusterRead        Permission = "cluster.read"
 	ClusterManage      Permission = "cluster.manage"
 	ClusterMaintenance Permission = "cluster.maintenance"
@@ -47,7 +45,7 @@ const (
 	BuildRead    Permission = "build.read"  // also repositories
 	BuildStart   Permission = "build.start" // also rerun
 	BuildCancel  Permission = "build.cancel"
-	BuildApprove Permission = "build.approve" // a fork's commit
+	BuildApprove Permission = "build.approve" // approve the build of a fork's commit
 	RepoManage   Permission = "repo.manage"
 )
 
@@ -85,7 +83,7 @@ func (p Permission) Custom() bool {
 	return customPermission.MatchString(string(p)) && (area == "secret" || !slices.ContainsFunc(Permissions(), inArea))
 }
 
-// PermissionNames is the list of permissions for people.
+// PermissionNames returns the list of permissions as text for messages.
 func PermissionNames() string {
 	var names []string
 	for _, p := range Permissions() {
@@ -94,39 +92,40 @@ func PermissionNames() string {
 	return strings.Join(names, ", ")
 }
 
-// Route is one HTTP endpoint. The server does what the fields ask for before
-// the handler runs; a handler that runs has a caller with the permission.
+// Route is one HTTP endpoint. The server enforces its fields before it calls the handler, so the handler can assume
+// that the caller has the permission.
 type Route struct {
 	Method     string
 	Pattern    string // net/http pattern without the method, e.g. "/v1/runs/{id}"
 	Permission Permission
 	Handler    http.Handler
 
-	// Scope lets callers in whose permission is limited to the name that the request is about; nil lets none in.
+	// Scope admits callers whose permission is limited to the name that the request concerns. If it is nil, they are
+	// rejected.
 	Scope *Scope
 
-	// Upload is the largest body in bytes of a route that takes something else
-	// than JSON; 0 is a JSON route under the server's body limit. An upload may
-	// take any time as long as bytes keep coming.
+	// Upload is the largest body in bytes of a route that does not take JSON. Zero means a JSON route under the
+	// server's body limit. An upload may take any time as long as bytes keep coming.
 	Upload int64
 	// Unparsed marks an upload whose handler only stores the body. Small ones need little memory, so more may run at a time.
 	Unparsed bool
-	// LargeBody raises the server's body limit, in bytes, for a route that is no upload: it keeps a request's deadlines.
+	// LargeBody raises the server's body limit, in bytes, for a route that is not an upload. The usual request
+	// deadlines still apply.
 	LargeBody int64
-	// Stream marks an answer without an end (server-sent events). It may last
-	// for ever, each write has its own deadline, and the request's context ends
-	// when the server stops.
+	// Stream marks a response that may last indefinitely, such as server-sent events. Each write has its own deadline,
+	// and the request's context is cancelled when the server stops.
 	Stream bool
 
 	// Form marks a route that takes an HTML form. Another site can make a browser send one, so its handler must check a CSRF token or
 	// a credential that browsers do not add.
 	Form bool
 
-	// Activity is what the route starts. The server refuses the request in the maintenance states that forbid it.
+	// Activity is the kind of work that the route starts. The server refuses the request in the maintenance states that
+	// forbid it.
 	Activity Activity
 	// Audit is the action under which the server records every request of a known caller, such as "cluster.drain".
 	Audit string
-	// StepUp demands the administration socket or an admin certificate besides the permission.
+	// StepUp requires the administration socket or an admin certificate in addition to the permission.
 	StepUp bool
 
 	// Doc describes the route in the OpenAPI document.

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// ErrDenied (FY-AUTH-006): it is known who calls, and that is not enough.
+// ErrDenied (FY-AUTH-006) means that the caller is authenticated but lacks the permission.
 var ErrDenied = &Fault{
 	Status: http.StatusForbidden, Code: "FY-AUTH-006", Message: "the caller lacks the permission",
 	Hint: "get a token that has it: forgeyard token create NAME --permission …",
@@ -40,7 +40,7 @@ func (p Permission) Limitable() bool {
 
 var scopeForm = regexp.MustCompile(`^[A-Za-z0-9_.][A-Za-z0-9_./+~@-]{0,128}\*?$`)
 
-// Check says why p cannot be granted; nil if it can. custom are the permissions of an embedder's modules.
+// Check returns an error if p cannot be granted. custom lists the permissions of an embedder's modules.
 func (p Permission) Check(custom []Permission) error {
 	plain, scope := p.Split()
 	switch _, below, nested := strings.Cut(scope, "/"); {
@@ -64,7 +64,7 @@ func (p Permission) Check(custom []Permission) error {
 	return nil
 }
 
-// Project is the name under which a scope must cover a whole project, as for its releases.
+// Project returns the name that a scope must cover to grant access to a whole project, such as to its releases.
 func Project(project string) string { return project + "/" }
 
 // Scopes are the names and prefixes for which a caller holds a permission.
@@ -73,12 +73,13 @@ type Scopes struct {
 	Prefixes []string // "" for a plain permission
 }
 
-// Cover reports whether a name is among them.
+// Cover reports whether name matches one of the names or prefixes.
 func (s Scopes) Cover(name string) bool {
 	return slices.Contains(s.Names, name) || slices.ContainsFunc(s.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Scopes returns where the caller holds a plain permission. A list's handler filters by it.
+// Scopes returns the scopes in which the caller holds the plain permission p. List handlers filter their results by
+// them.
 func (c Caller) Scopes(p Permission) (s Scopes) {
 	if c.May(p) {
 		return Scopes{Prefixes: []string{""}}
@@ -118,7 +119,7 @@ func (c Caller) Demand(p Permission, name string) error {
 	return ErrDenied.Because("%s lacks the permission %s for %.200q", c, p, name)
 }
 
-// Scope opens a route to callers whose permission is limited. A route without one demands the plain permission.
+// Scope opens a route to callers whose permission is limited. A route without one requires the plain permission.
 type Scope struct {
 	// Of says what the scope must cover, such as "repository".
 	Of string

@@ -28,7 +28,7 @@ func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activatio
 	return a, err
 }
 
-// supported asks for every member, not only the voters: a learner applies the log too.
+// supported checks every member, not only the voters: a learner applies the log too.
 func supported(v fsm.View) error {
 	if len(v.Unsupporting(fsm.LatestFeature())) == 0 {
 		return nil

@@ -21,7 +21,8 @@ const (
 	maxRevokedAtOnce = 200
 )
 
-// Certificates asks every member. One that does not answer within two seconds has an Error.
+// Certificates collects the certificates of every member. A member that does not answer within two seconds has an
+// Error.
 func (o *Operator) Certificates(ctx context.Context) Certificates {
 	v := o.cfg.Backend.View()
 	out := Certificates{APIVersion: apiVersion, Kind: "Certificates", Rotation: v.Rotation, Revoked: append([]fsm.Revocation{}, v.Revoked...)}

@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// placement is read on the leader, which has the owners' reports.
+// placement returns the leader and the owners of the roles. It runs on the leader, which has the owners' health
+// reports.
 func (o *Operator) placement(v fsm.View) Placement {
 	p, reports := Placement{Leader: nameOf(v, o.self()), Roles: []Owner{}}, o.cfg.Backend.Reports()
 	for _, g := range v.Roles {
@@ -31,7 +32,7 @@ func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, 
 	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
-// checkRequest refuses a change that has not begun yet, when the verdict forbids it or the membership moved.
+// checkRequest refuses a change that has not begun yet, when the verdict forbids it or the membership has changed.
 func checkRequest(r Request, c Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
 		return ErrConflict.Because("the fleet changed after this command checked it")
@@ -39,9 +40,8 @@ func checkRequest(r Request, c Change) error {
 	return c.Verdict.Err()
 }
 
-// run plans a change, carries it out for the member that the plan found, and
-// waits for the roles. Naming the member by id keeps a retry on the same one.
-// vacates says that the member must end without a role.
+// run plans a change, carries it out for the member that the plan found, and waits for the roles. Naming the member by
+// id keeps a retry on the same one. If vacates is true, the member must be left without a role.
 func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -84,7 +84,7 @@ func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bo
 	return c, nil
 }
 
-// olderLeader reports whether a call reached a leader whose build does not have it.
+// olderLeader reports whether a call reached a leader whose build does not support the call.
 func olderLeader(err error) bool {
 	var failed *transport.Error
 	return errors.As(err, &failed) && failed.Code == transport.CodeNoHandler
@@ -96,7 +96,7 @@ func handedOver(v cluster.View, c Change) bool {
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
 }
 
-// doneUnderOlderLeader ends a change that has made an older build the leader.
+// doneUnderOlderLeader completes a change that has made an older build the leader.
 func (o *Operator) doneUnderOlderLeader(c Change) Change {
 	v := o.cfg.Backend.View()
 	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
@@ -112,8 +112,8 @@ func inactive(p Placement, roles []fsm.Role) []fsm.Role {
 
 // settleRequest says what a change waits for.
 type settleRequest struct {
-	Vacate fsm.NodeID // must neither lead nor run a role; zero for none
-	Roles  []fsm.Role // should be active again
+	Vacate fsm.NodeID // the node that must neither lead nor run a role; zero for none
+	Roles  []fsm.Role // the roles that should become active again
 }
 
 const (
@@ -121,8 +121,8 @@ const (
 	settlePoll    = 5 * time.Millisecond
 )
 
-// serveSettle fails only when the member keeps a role. A role that does not become
-// active elsewhere, as without PostgreSQL, must not block the work on a host.
+// serveSettle waits for the roles to move. It fails only when the member keeps a role. A role that does not become
+// active elsewhere, as without PostgreSQL, must not block maintenance of a machine.
 func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placement, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -152,8 +152,8 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 	}
 }
 
-// vacated reports whether a node neither leads nor owns a role, and reports no role instance that is still stopping.
-// A new leader has no report yet, so silence counts only once the node's guards would have expired.
+// vacated reports whether a node neither leads nor owns a role, and reports no role instance that is still stopping. A
+// new leader has no report yet, so a missing report counts only once the node's guards would have expired.
 func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool {
 	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
 	r, fresh := o.report(n)

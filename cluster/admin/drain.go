@@ -19,9 +19,9 @@ const (
 	requestWait = 4 * time.Second
 )
 
-// Drain returns once the member neither leads nor runs a role, and its requests in
-// flight have finished; slow ones are a warning. It keeps its vote, and stays drained
-// through restarts until Undrain. membership.ErrUnsafe when the quorum could not spare it.
+// Drain returns once the member neither leads nor runs a role, and its requests in flight have finished; slow ones
+// cause a warning. The member keeps its vote, and stays drained through restarts until Undrain. Drain returns
+// membership.ErrUnsafe if the quorum needs the member.
 func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
 	c, err := o.run(ctx, "Drain", req, true, o.drain.Do)
 	if err != nil || req.DryRun {

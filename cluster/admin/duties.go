@@ -1,4 +1,5 @@
-// What the leader does without being asked: hand over when it should not lead, finish removals, end expired maintenance.
+// The leader's background tasks: transferring leadership when it should not lead, finishing removals, and expiring
+// maintenance.
 
 package admin
 
@@ -13,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// dutyInterval is the longest pause between two looks, and the shortest after a failure.
+// dutyInterval is the longest pause between two rounds, and the shortest after a failure.
 const dutyInterval = time.Second
 
-// Run does the leader's duties whenever this node leads, until ctx ends.
+// Run performs the leader's background tasks whenever this node leads, until ctx is cancelled.
 func (o *Operator) Run(ctx context.Context) error {
 	changed, stop := o.cfg.Backend.Changes()
 	defer stop()
@@ -55,7 +56,7 @@ func (o *Operator) duties(ctx context.Context) error {
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
 	default:
-		return nil // a command is at work
+		return nil // A command is running.
 	}
 	v := o.cfg.Backend.View().View
 	err := o.expireMaintenance(ctx, v)
@@ -65,7 +66,7 @@ func (o *Operator) duties(ctx context.Context) error {
 	return errors.Join(err, o.finishRemovals(ctx, v), o.handOverIfUnfit(ctx, v))
 }
 
-// handOverIfUnfit exists because Raft elects any voter, also one that is drained or unfit.
+// handOverIfUnfit transfers leadership away from a drained or unfit node, because Raft may elect any voter.
 func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	self, _ := v.Member(o.self())
 	report, _ := o.report(o.self())

@@ -14,10 +14,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// maxMaintenance bounds the duration of a state that expires.
+// maxMaintenance is the longest duration that can be given for a maintenance state.
 const maxMaintenance = 366 * 24 * time.Hour
 
-// maintenanceOrder is a checked request on its way to the leader.
+// maintenanceOrder is a validated request that is forwarded to the leader.
 type maintenanceOrder struct {
 	ID       fsm.RequestID // makes a retry on the next leader harmless
 	State    fsm.Maintenance
@@ -47,8 +47,8 @@ func timeOf(t fsm.UnixMilli) time.Time {
 	return time.UnixMilli(int64(t)).UTC().Truncate(time.Second)
 }
 
-// SetMaintenance changes the state; by names the operator. It returns once this
-// node has applied the change, so its caller's next request meets the new state.
+// SetMaintenance changes the state; by names the operator. It returns once this node has applied the change, so its
+// caller's next request sees the new state.
 func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
 	order, err := orderOf(req, by)
 	if err != nil {
@@ -137,7 +137,7 @@ func (o *Operator) expireMaintenance(ctx context.Context, v fsm.View) error {
 	})
 }
 
-// awaitView waits briefly until this node has applied a change that is on its way.
+// awaitView waits briefly until this node has applied an expected change.
 func (o *Operator) awaitView(ctx context.Context, shows func(fsm.View) bool) {
 	changed, stop := o.cfg.Backend.Changes()
 	defer stop()

@@ -1,8 +1,6 @@
-// Package admin carries out an operator's changes to the fleet: drain, removal,
-// leadership transfer, maintenance, feature activation and revocation. Every method
-// works on any node and can be repeated after an interruption. See DESIGN.md.
-//
-// This file: the Operator and what its commands share.
+// Package admin carries out an operator's changes to the fleet: drain, removal, leadership transfer, maintenance,
+// feature activation and revocation. Every method works on any node and can be repeated after an interruption. See
+// DESIGN.md.
 package admin
 
 import (
@@ -26,7 +24,7 @@ const (
 	commandTimeout = 30 * time.Second
 )
 
-// Raft is what changes of membership need beyond cluster.Backend; raftnode.Node is one.
+// Raft has the methods that membership changes need beyond cluster.Backend. raftnode.Node implements it.
 type Raft interface {
 	Suffrage() raftnode.Suffrage
 	LastIndex() uint64
@@ -35,7 +33,7 @@ type Raft interface {
 	TransferTo(ctx context.Context, node fsm.NodeID) error
 }
 
-// Config is what an Operator is made of. Raft and Control are nil on a standalone node.
+// Config holds an Operator's dependencies. Raft and Control are nil on a standalone node.
 type Config struct {
 	Backend cluster.Backend
 	Raft    Raft
@@ -50,7 +48,7 @@ type Config struct {
 	Audit  cluster.Audit
 	Logger *slog.Logger
 	Now    func() time.Time
-	// Report is told the result of each round of the leader's own tasks, with the context of Run; may be nil.
+	// Report receives the result of each round of the leader's own tasks, with the context of Run; may be nil.
 	Report func(context.Context, error)
 }
 
@@ -92,8 +90,8 @@ func New(cfg Config) *Operator {
 	return o
 }
 
-// exclusively makes a leader call that runs alone and starts from a linearizable
-// view, so that no safety check overlooks another operator's change.
+// exclusively returns a leader call that excludes all other commands and starts from a linearizable view, so that no
+// safety check overlooks another operator's change.
 func exclusively[Req, Resp any](o *Operator, method string, serve func(context.Context, fsm.View, Req) (Resp, error)) *membership.LeaderCall[Req, Resp] {
 	return membership.NewLeaderCall(o.cfg.Backend, o.cfg.Control, method, func(ctx context.Context, req Req) (resp Resp, err error) {
 		select {
@@ -157,7 +155,7 @@ func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }
 
-// CheckStop is CanStop as an error, for roles, which know nothing of voters.
+// CheckStop returns the verdict of CanStop as an error. It is for roles, which do not know about voters.
 func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
 	verdict, err := o.CanStop(ctx, node.String())
 	if err != nil {

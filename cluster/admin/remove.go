@@ -1,4 +1,5 @@
-// Removal: Draining, Leaving, out of Raft's configuration, out of the members.
+// Removing a member. It becomes Draining and then Leaving, and is removed from Raft's configuration and then from the
+// member list.
 
 package admin
 
@@ -13,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Remove takes a member out of the cluster for good. req.Confirm must repeat its name or id.
+// Remove takes a member out of the cluster permanently. req.Confirm must repeat its name or id.
 func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
 	c, err := o.run(ctx, "Removal", req, false, o.remove.Do)
 	// A node that removes itself is cut off before the leader's answer arrives.
@@ -62,7 +63,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 	return c, o.expel(ctx, m)
 }
 
-// beginLeaving drains the member and commits Leaving, from which there is no way back.
+// beginLeaving drains the member and commits Leaving, which cannot be undone.
 func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.Reachable, m fsm.Member) error {
 	if up[m.Node] && o.cfg.Raft.Suffrage().Contains(m.Node) {
 		if err := o.cfg.Raft.SettledWithout(m.Node); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Rotate checks and commits one step. ErrRotation names who is not ready.
+// Rotate checks and commits one step. ErrRotation names the certificate holders that are not ready.
 func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
 	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {
 		return Rotated{}, access.ErrBadRequest.Because("rotation: name the old and the new authority")
@@ -33,7 +33,7 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	if err := membership.RequireFeature(v, fsm.Feature2, "rotating the authority"); err != nil {
 		return out, err
 	}
-	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // finished before
+	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // The rotation has already finished.
 		return out, nil
 	}
 	if err := readyToRotate(o.Certificates(ctx), req); err != nil {
@@ -59,7 +59,7 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	if err == nil {
 		err = o.propose(ctx, fsm.RotateAuthority{Epoch: guard.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: expiredBefore})
 	}
-	// Release the scope even if the caller has left: nobody else can while this process lives.
+	// Release the scope even if the caller has disconnected, because no other process can while this one runs.
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), cluster.DefaultRequestTimeout)
 	defer cancel()
 	return out, errors.Join(err, op.Complete(release))

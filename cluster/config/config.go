@@ -1,9 +1,7 @@
-// Package config is the daemon's configuration: what can be set, its defaults,
-// where a value came from, and what is refused with a reason.
+// Package config defines, loads and validates the daemon's configuration, and tracks where each value came from.
 //
-// This file: the settings. A setting's dotted path gives all its names:
-// cluster.listen in the file, FORGEYARD_CLUSTER_LISTEN in the environment,
-// --cluster-listen as a flag.
+// A setting's dotted path determines all its names: cluster.listen in the file, FORGEYARD_CLUSTER_LISTEN in the
+// environment, and --cluster-listen as a flag.
 package config
 
 import (
@@ -39,7 +37,7 @@ type Config struct {
 	Log       Log        `ron:"log"`
 }
 
-// Cluster is this daemon's part in the fleet.
+// Cluster configures this daemon's membership in the fleet.
 type Cluster struct {
 	Mode   Mode   `ron:"mode" choices:"Standalone,Distributed" doc:"Standalone (one process, no Raft) or Distributed"`
 	Name   string `ron:"name" doc:"name of the cluster, used when it is created"`
@@ -52,7 +50,7 @@ type Cluster struct {
 	Timers    Timers   `ron:"timers"`
 	// EarlyElection must be the same on all nodes to be of use: a majority must see that the leader is gone.
 	EarlyElection bool `ron:"early_election" doc:"elect at once when a majority sees that the leader's process is gone, instead of waiting for the timers"`
-	// Snapshots bound the log between two of them.
+	// Snapshots limits how far the Raft log grows between two snapshots.
 	Snapshots Snapshots `ron:"snapshots"`
 	Limits    Limits    `ron:"limits"`
 }
@@ -80,33 +78,32 @@ func (t Timers) Scaled() (heartbeat, election, lease time.Duration) {
 	return scale(t.Heartbeat), scale(t.Election), scale(cmp.Or(t.Lease, t.Heartbeat))
 }
 
-// Snapshots say when the Raft log is compacted: at whichever comes first.
+// Snapshots sets when the Raft log is compacted. The first threshold that is reached triggers a snapshot.
 type Snapshots struct {
 	Entries int  `ron:"entries" doc:"log entries after which a snapshot is taken"`
 	Bytes   Size `ron:"bytes" doc:"bytes of log entries after which a snapshot is taken"`
 }
 
-// Limits bound what the daemon accepts.
+// Limits holds the limits on what the daemon accepts.
 type Limits struct {
 	Connections int  `ron:"connections" doc:"QUIC connections of the socket for nodes"`
 	Agents      int  `ron:"agents" doc:"QUIC connections of the socket for agents"`
 	Body        Size `ron:"body" doc:"largest HTTP request body"`
 }
 
-// Agents is where runners connect.
+// Agents configures the listener to which agents connect.
 type Agents struct {
 	Listen    string `ron:"listen" doc:"UDP address for agents"`
 	Advertise string `ron:"advertise" doc:"UDP address that agents use for this daemon; listen when empty"`
 }
 
-// HTTP is the API's address. An address that others can reach demands api.tls:
-// submitting a run is remote code execution.
+// HTTP configures the API's address. A non-loopback address requires api.tls, because submitting a run executes code.
 type HTTP struct {
 	Listen string `ron:"listen" doc:"TCP address of the API; loopback only, unless api.tls is set"`
 }
 
-// API is how its callers prove who they are. With neither TLS nor token keys,
-// whoever runs on this machine may call it over loopback.
+// API configures how callers authenticate. With neither TLS nor token keys, any process on this machine may call the
+// API over loopback.
 type API struct {
 	TLS     bool      `ron:"tls" doc:"serve TLS 1.3 with this node's certificate, and accept admin certificates of this cluster"`
 	Cert    SecretRef `ron:"cert" doc:"certificate with host names for curl, Prometheus and browsers: File(\"…\")"`
@@ -119,7 +116,7 @@ type API struct {
 	OIDC      OIDC   `ron:"oidc"`
 }
 
-// Tokens says whose signatures make a token good. Daemons hold public keys only.
+// Tokens lists the keys whose signed tokens are accepted. Daemons hold public keys only.
 type Tokens struct {
 	Keys []string `ron:"keys" doc:"public keys of token signers: files, or directories of *.pub files"`
 }
@@ -146,20 +143,20 @@ type OnLoss string
 // Continue recovers such a database without an operator; finished jobs may then run again.
 const Continue OnLoss = "Continue"
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (o *OnLoss) UnmarshalText(b []byte) error {
 	return oneOf((*string)(o), string(b), "Refuse", string(Continue))
 }
 
-// CAS is where bytes are kept: sources, logs, artifacts. All daemons share one; without it jobs run, but
-// nothing of their output is kept beyond its tail.
+// CAS configures the artifact store for sources, logs and artifacts, which all daemons share. Without it jobs still
+// run, but only the tail of their output is kept.
 type CAS struct {
 	URL   string        `ron:"url" doc:"artifact store that all daemons share: file:///directory or s3://bucket/dir?endpoint=host:port"`
 	Grace time.Duration `ron:"grace" doc:"how long bytes that nothing names are kept, at least 2h"`
 	Every time.Duration `ron:"every" doc:"pause between two collections of them"`
 }
 
-// Retention is how long rows stay after they are of no use to the fleet any more.
+// Retention sets how long rows are kept once the fleet no longer needs them.
 type Retention struct {
 	Runs   time.Duration `ron:"runs" doc:"how long a finished run is kept, with its logs and outputs"`
 	Events time.Duration `ron:"events" doc:"how long events can be read again"`
@@ -259,10 +256,10 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", uint8(m))
 }
 
-// MarshalText writes the name.
+// MarshalText implements encoding.TextMarshaler.
 func (m Mode) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (m *Mode) UnmarshalText(b []byte) error {
 	for _, v := range []Mode{Standalone, Distributed} {
 		if v.String() == string(b) {
@@ -276,7 +273,7 @@ func (m *Mode) UnmarshalText(b []byte) error {
 // Level is a log level's name: Debug, Info, Warn or Error.
 type Level string
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (l *Level) UnmarshalText(b []byte) error {
 	return oneOf((*string)(l), string(b), "Debug", "Info", "Warn", "Error")
 }
@@ -287,7 +284,7 @@ type Audience string
 // Everyone is the audience that needs no permission.
 const Everyone Audience = "Public"
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (a *Audience) UnmarshalText(b []byte) error {
 	return oneOf((*string)(a), string(b), "Permission", string(Everyone))
 }
@@ -295,7 +292,7 @@ func (a *Audience) UnmarshalText(b []byte) error {
 // Format is a log format's name: Text or Json.
 type Format string
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (f *Format) UnmarshalText(b []byte) error {
 	return oneOf((*string)(f), string(b), "Text", "Json")
 }

@@ -1,4 +1,4 @@
-// The configuration's promises: the example of the specification, layers, refusals with line and key.
+// Tests of the example configuration, the precedence of layers, and errors that name the line and the key.
 
 package config
 

@@ -41,7 +41,7 @@ func defaultDeploy() Deploy {
 // HookKeys refers to the secret of each hook, by its name without "hook.".
 type HookKeys map[string]SecretRef
 
-// String is the map as RON writes it.
+// String returns the map in RON syntax.
 func (h HookKeys) String() string {
 	var entries []string
 	for _, name := range slices.Sorted(maps.Keys(h)) {
@@ -52,7 +52,8 @@ func (h HookKeys) String() string {
 
 const aliasPrefix = "OPENAGENTS_"
 
-// deployAliases are the environment variables of the system that the deployment transaction comes from, by setting.
+// deployAliases maps settings to their environment variables in OpenAgents, the system on which the deployment
+// transaction is modelled.
 var deployAliases = map[string]string{
 	"deploy.enabled":             "OPENAGENTS_FEATURE_FORGE_DEPLOY",
 	"deploy.boot_convergence":    "OPENAGENTS_FEATURE_BOOT_CONVERGENCE",

@@ -1,4 +1,4 @@
-// What a connection string must look like, checked before any driver guesses at it.
+// Validating connection strings before the driver can misinterpret them.
 
 package config
 
@@ -16,7 +16,7 @@ func isURL(dsn string) bool {
 	return strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
 }
 
-// checkDSN says why a text is no connection string. The error shows nothing of the text.
+// checkDSN returns an error if dsn is not a connection string. The error never quotes dsn.
 func checkDSN(dsn string) error {
 	switch {
 	case dsn == "":

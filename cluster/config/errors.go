@@ -1,4 +1,4 @@
-// What is wrong with a configuration: a stable code, the place, and what to do.
+// Configuration errors, each with a stable code, a location and a hint.
 
 package config
 
@@ -20,8 +20,8 @@ const (
 	CodeUnknownEnv   = "FY-CONFIG-007" // a FORGEYARD_ variable that sets nothing
 )
 
-// Error is one fault of a configuration. Err tells the place and what is wrong;
-// when it came from a file its text ends with the line and a caret.
+// Error is one problem in a configuration. Err gives its location and description. For a value from a file, the text
+// ends with the source line and a caret.
 type Error struct {
 	Code string
 	Path string // dotted path of the setting, "" when none
@@ -31,10 +31,10 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Errors is every fault found at once.
+// Errors lists all problems found in a configuration.
 type Errors []*Error
 
 func (e Errors) Error() string {
@@ -45,7 +45,7 @@ func (e Errors) Error() string {
 	return strings.Join(texts, "\n")
 }
 
-// Unwrap gives the single faults.
+// Unwrap returns the individual errors.
 func (e Errors) Unwrap() []error {
 	all := make([]error, len(e))
 	for i, x := range e {
@@ -54,7 +54,7 @@ func (e Errors) Unwrap() []error {
 	return all
 }
 
-// refuse points at a value with another code than CodeSyntax.
+// refuse returns an error that points at v and has a code other than CodeSyntax.
 func refuse(code string, v ron.Value, message string) error {
 	return &Error{Code: code, Err: v.Errorf("%s", message)}
 }

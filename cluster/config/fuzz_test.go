@@ -1,4 +1,4 @@
-// Fuzzing of what operators write and a data directory keeps: the configuration, connection strings, the identity file.
+// Fuzzing of the configuration, connection strings and the identity file.
 
 package config
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// A configuration loads or is refused with a code, and what is shown of it loads as the same.
+// A configuration either is refused with a code, or loads, in which case the output of Show loads to the same result.
 func FuzzLoad(f *testing.F) {
 	for name, s := range map[string]string{
 		"example": Example(), "sample": sample, "nothing": "()", "empty": "", "JSON": `{"cluster":{"mode":"Distributed","node_id":"a","seeds":["10.0.0.11:7443"]}}`,
@@ -60,7 +60,7 @@ func FuzzShownDSN(f *testing.F) {
 		require.Equal(t, d.String(), d.GoString())
 		c, err := pgconn.ParseConfig(dsn)
 		if err != nil || len(c.Password) < 4 || strings.Count(dsn, c.Password) > 1 {
-			return // nothing that could be told from the rest of the text
+			return // The password cannot be distinguished from the rest of the text.
 		}
 		require.NotContains(t, d.String(), c.Password)
 	})

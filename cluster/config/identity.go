@@ -1,4 +1,5 @@
-// The node's identity on disk: written once, then the only truth; names and addresses never matter.
+// The node's identity on disk. It is written once and is authoritative from then on. Names and addresses are not part
+// of it.
 
 package config
 
@@ -15,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// NodeState is what a data directory remembers of the node it belongs to.
+// NodeState identifies the node to which a data directory belongs.
 type NodeState struct {
 	Cluster fsm.ClusterID `json:"cluster"`
 	Node    fsm.NodeID    `json:"node"`
@@ -29,12 +30,12 @@ const (
 // IdentityDir is the directory of certificates and the node's identity.
 func (c Config) IdentityDir() string { return filepath.Join(c.DataDir, "identity") }
 
-// Persist binds a data directory to a node at its first start and afterwards
-// returns what was bound then. want is the identity that the certificate names,
-// or for a standalone daemon freshly minted ids that are used only if nothing
-// was bound yet; mustMatch says which of the two it is. A directory bound to
-// another node or cluster is refused (FY-CONFIG-006): an identity is replaced by
-// enrolling again with an empty data directory, never by a changed file.
+// Persist binds a data directory to a node at its first start, and returns the stored identity at later starts. If
+// mustMatch is true, want is the identity in the node's certificate. Otherwise it holds new ids for a standalone
+// daemon, which are used only if none are stored yet.
+//
+// A directory that is bound to another node or cluster is refused (FY-CONFIG-006). The only way to replace an identity
+// is to enrol again with an empty data directory.
 func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 	path := filepath.Join(dir, nodeStateFile)
 	have, sealed, err := readNodeState(path)
@@ -48,7 +49,7 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 		return NodeState{}, &Error{Code: CodeIdentity, Err: err, Hint: "restore the file from a backup, or enrol the node again with an empty data_dir"}
 	case mustMatch && have != want:
 		return NodeState{}, otherNode(dir, have, want)
-	case !sealed: // an earlier build's: a changed digit of an id would be another id
+	case !sealed: // An earlier build wrote no checksum. Add one, or a corrupted digit would read as another valid id.
 		return have, writeNodeState(dir, path, have)
 	}
 	return have, nil
@@ -76,7 +77,7 @@ func otherNode(dir string, have, want NodeState) error {
 	}
 }
 
-// readNodeState also tells whether a checksum proves what it read.
+// readNodeState reads the identity file, and reports whether it had a checksum.
 func readNodeState(path string) (s NodeState, sealed bool, err error) {
 	defer func() {
 		if err != nil {

@@ -84,7 +84,8 @@ func TestDamagedIdentityIsRefused(t *testing.T) {
 	require.Error(t, err)
 }
 
-// TestChangedIdentityIsRefused: a bit or the end of the file changes; a standalone daemon has no certificate that would notice another id.
+// A flipped bit or a changed end of the file must be detected, because a standalone daemon has no certificate that
+// would reveal a wrong id.
 func TestChangedIdentityIsRefused(t *testing.T) {
 	const flips, cuts = 100, 50
 	first := mint()
@@ -118,7 +119,7 @@ func TestChangedIdentityIsRefused(t *testing.T) {
 	require.Greater(t, refused, flips)
 }
 
-// TestIdentityOfAnEarlierBuild: without a checksum it is read once, and written again with one.
+// An identity file without a checksum is accepted, and rewritten with one.
 func TestIdentityOfAnEarlierBuild(t *testing.T) {
 	first := mint()
 	dir := t.TempDir()

@@ -44,7 +44,7 @@ func (o Origin) String() string {
 
 // Options says where to look. The zero Options reads nothing but defaults.
 type Options struct {
-	File    string            // from --config; "" searches
+	File    string            // from --config; if empty, the file is searched for
 	Environ []string          // as os.Environ gives it
 	Flags   map[string]string // by dotted path, only those that were given
 	Search  []string          // files to try when neither File nor FORGEYARD_CONFIG names one
@@ -53,7 +53,7 @@ type Options struct {
 // SearchPath is where a configuration is looked for when none is named.
 func SearchPath() []string { return []string{"./forgeyard.ron", "/etc/forgeyard/forgeyard.ron"} }
 
-// Loaded is a configuration that passed validation, and how it came about.
+// Loaded is a configuration that passed validation, and the origins of its values.
 type Loaded struct {
 	Config
 	File     string // "" when no file was found
@@ -175,8 +175,8 @@ func (l *Loaded) set(s Setting, source, text string) error {
 	return nil
 }
 
-// unknownVariables refuses a misspelt setting: FORGEYARD_CLUSTER_LISTE would
-// otherwise be ignored in silence. Other FORGEYARD_ variables are not settings.
+// unknownVariables refuses a misspelt setting: FORGEYARD_CLUSTER_LISTE would otherwise be silently ignored. Other
+// FORGEYARD_ variables are not settings.
 func unknownVariables(env map[string]string, known map[string]bool) error {
 	sections := []string{"CLUSTER_", "AGENTS_", "HTTP_", "API_", "ADMIN_", "POSTGRES_", "LOG_"}
 	names := make([]string, 0, len(env))

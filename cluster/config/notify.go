@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 )
 
-// Notify says who hears when a branch breaks, a rollout is undone or an approval is wanted.
+// Notify configures who is notified when a branch breaks, a rollout is rolled back or an approval is needed.
 type Notify struct {
 	Receivers []Receiver `ron:"receivers" doc:"Slack(name, url) or Webhook(name, url, secret), with optional repositories, projects and fleet; the same on every daemon"`
 	Heartbeat SecretRef  `ron:"heartbeat" doc:"URL that the fleet calls each minute while it has a quorum and can write: File(\"…\") or Env(\"…\")"`
@@ -24,7 +24,7 @@ const (
 	WebhookReceiver ReceiverKind = "Webhook"
 )
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (k *ReceiverKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(SlackReceiver), string(WebhookReceiver))
 }
@@ -34,8 +34,8 @@ type Receiver struct {
 	Kind    ReceiverKind `ron:"kind" choices:"Slack,Webhook"`
 	Name    string       `ron:"name"`
 	URL     string       `ron:"url"`
-	URLFrom SecretRef    `ron:"url_from"` // in place of URL, which is a chat's only credential
-	Secret  SecretRef    `ron:"secret"`   // Webhook
+	URLFrom SecretRef    `ron:"url_from"` // replaces URL, because a chat's URL is its credential
+	Secret  SecretRef    `ron:"secret"`   // only for Webhook
 	// Without a filter the receiver gets everything. Otherwise it gets what matches at least one filter.
 	Repositories []string `ron:"repositories"`
 	Projects     []string `ron:"projects"`
@@ -47,7 +47,7 @@ func (r Receiver) WantsFleet() bool { return r.Fleet || len(r.Repositories)+len(
 
 // UnmarshalRON reads one receiver and checks it, so that an error points at it.
 func (r *Receiver) UnmarshalRON(v ron.Value) error {
-	type fields Receiver // without this method
+	type fields Receiver // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(r)); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (r Receiver) problem() string {
 	return ""
 }
 
-// String is the receiver as RON writes it, without what may be a token in its URL.
+// String returns the receiver in RON syntax, with possible tokens in its URL hidden.
 func (r Receiver) String() string {
 	list := func(all []string) string {
 		quoted := make([]string, len(all))

@@ -26,7 +26,7 @@ type OIDC struct {
 	Groups       Groups    `ron:"groups" doc:"permissions by group, such as {\"acme:ops\": [\"cluster.read\"]}; \"*\" is every permission"`
 }
 
-// GitHubIssuer has no OpenID Connect for people, who sign in there through an OAuth app.
+// GitHubIssuer is GitHub's issuer. GitHub offers no OpenID Connect for users, so they sign in through an OAuth app.
 const GitHubIssuer = "https://github.com"
 
 // WithDefaults fills in the scopes and the claims that were left out.
@@ -42,10 +42,10 @@ func (o OIDC) WithDefaults() OIDC {
 // Groups has the permissions of each group of the provider.
 type Groups map[string][]string
 
-// EveryPermission stands in a group for all permissions.
+// EveryPermission grants a group all permissions.
 const EveryPermission = "*"
 
-// String is the map as RON writes it.
+// String returns the map in RON syntax.
 func (g Groups) String() string {
 	var entries []string
 	for _, name := range slices.Sorted(maps.Keys(g)) {

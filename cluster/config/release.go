@@ -27,7 +27,7 @@ const (
 	WebhookPublisher   PublisherKind = "Webhook"
 )
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (k *PublisherKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(DirectoryPublisher), string(S3Publisher), string(WebhookPublisher))
 }
@@ -46,7 +46,7 @@ type Publisher struct {
 
 // UnmarshalRON reads one publisher and checks it, so that an error points at it.
 func (p *Publisher) UnmarshalRON(v ron.Value) error {
-	type fields Publisher // without this method
+	type fields Publisher // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(p)); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func webURL(text string) bool {
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil
 }
 
-// String is the publisher as RON writes it. It holds references to secrets, never the secrets,
+// String returns the publisher in RON syntax. It holds references to secrets, never the secrets,
 // and what may be a token in a webhook's URL is hidden.
 func (p Publisher) String() string {
 	if p.Kind == WebhookPublisher {

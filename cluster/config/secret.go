@@ -1,4 +1,4 @@
-// References to secrets: where a secret is, never the secret; and connection strings, which are shown redacted.
+// References to secrets, which hold only a secret's location, and connection strings, which are redacted when shown.
 
 package config
 
@@ -34,10 +34,10 @@ type SecretRef struct {
 	Name   string
 }
 
-// IsZero reports whether nothing is referred to.
+// IsZero reports whether the reference is empty.
 func (r SecretRef) IsZero() bool { return r.Name == "" }
 
-// String is the reference as RON writes it; it never holds the secret.
+// String returns the reference in RON syntax; it never holds the secret.
 func (r SecretRef) String() string {
 	switch r.Source {
 	case FromFile:
@@ -151,7 +151,7 @@ func (d *DSN) UnmarshalRON(v ron.Value) error {
 // A value ends at a space, unless that is quoted or escaped.
 var keywordPassword = regexp.MustCompile(`(?is)(password|sslpassword|passfile)\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)+)`)
 
-// String is the connection string as RON writes it, with passwords replaced.
+// String returns the connection string in RON syntax, with passwords replaced.
 func (d DSN) String() string {
 	if !d.Ref.IsZero() {
 		return d.Ref.String()
@@ -168,7 +168,7 @@ func (d DSN) GoString() string { return d.String() }
 const hidden = "REDACTED"
 
 func redact(dsn string) string {
-	// As the driver tells them apart: a "://" may also stand in a value.
+	// Distinguish URLs from keyword strings as the driver does, because "://" may also appear in a value.
 	if checkDSN(dsn) != nil {
 		return hidden
 	}
@@ -177,7 +177,7 @@ func redact(dsn string) string {
 	}
 	u, err := url.Parse(dsn)
 	if err != nil || strings.Contains(dsn, "#") {
-		return hidden // unreadable, or not as the driver reads it, to which "#" means nothing: show nothing of it
+		return hidden // Hide a URL that does not parse, or that has a "#", which the driver reads differently.
 	}
 	if _, ok := u.User.Password(); ok {
 		u.User = url.UserPassword(u.User.Username(), hidden)

@@ -52,7 +52,7 @@ func settings(t reflect.Type, prefix string, index []int) []Setting {
 	return out
 }
 
-// isSection tells a group of settings from a value that happens to be a struct.
+// isSection distinguishes a group of settings from a value that happens to be a struct.
 func isSection(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false

@@ -28,7 +28,7 @@ const (
 	GitHubForge ForgeKind = "GitHub"
 )
 
-// UnmarshalText reads the name.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (k *ForgeKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(GitForge), string(GiteaForge), string(GitHubForge))
 }
@@ -43,16 +43,16 @@ type Forge struct {
 	Token  SecretRef     `ron:"token"`
 	AppID  int64         `ron:"app_id"`  // GitHub, with AppKey, in place of Token
 	AppKey SecretRef     `ron:"app_key"` // the App's private key, in PEM
-	Secret SecretRef     `ron:"secret"`  // of webhooks; without it the forge is only polled
-	Poll   time.Duration `ron:"poll"`    // 0: a minute
+	Secret SecretRef     `ron:"secret"`  // the webhook secret; without it the forge is only polled
+	Poll   time.Duration `ron:"poll"`    // defaults to one minute
 }
 
-// minPoll keeps a slip of the unit from flooding a forge.
+// minPoll keeps a mistyped unit from flooding a forge.
 const minPoll = 100 * time.Millisecond
 
 // UnmarshalRON reads one forge and checks it, so that an error points at it.
 func (f *Forge) UnmarshalRON(v ron.Value) error {
-	type fields Forge // without this method
+	type fields Forge // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(f)); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (f Forge) gitProblem() string {
 	return ""
 }
 
-// String is the forge as RON writes it. It holds references to secrets, never the secrets.
+// String returns the forge in RON syntax. It holds references to secrets, never the secrets.
 func (f Forge) String() string {
 	fields := []string{"name: " + quote(f.Name)}
 	for _, x := range []struct{ name, value string }{

@@ -1,4 +1,4 @@
-// Validation: every fault at once, each at its line, with what to do about it.
+// Validation, which reports all problems at once, each with its line and a hint.
 
 package config
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of settings.
+// The limits of settings.
 const (
 	MaxLabel      = 64  // bytes of a node label or cluster name
 	MaxSeeds      = 64  // seed addresses
@@ -29,7 +29,7 @@ const (
 	MaxTimer = 10 * time.Second
 )
 
-// checker collects faults.
+// checker collects validation errors.
 type checker struct {
 	l      *Loaded
 	faults Errors
@@ -91,7 +91,7 @@ func (c *checker) cluster() {
 	}
 }
 
-// label checks a human name: it becomes part of log lines and table cells.
+// label checks a display name, which appears in log lines and table cells.
 func (c *checker) label(path, s string, mayBeEmpty bool) {
 	switch {
 	case s == "" && mayBeEmpty:
@@ -149,7 +149,8 @@ func (c *checker) limits() {
 	bound("limits.connections", int64(l.Connections), 8, 65536)
 	bound("limits.agents", int64(l.Agents), 1, 65536)
 	bound("limits.body", int64(l.Body), 1<<10, 64<<20)
-	// Below, snapshots would cost more than the log they spare; above, a start would read the log for minutes.
+	// With fewer entries, snapshots would cost more than they save. With more, replaying the log at startup would take
+	// minutes.
 	bound("snapshots.entries", int64(s.Entries), 64, 1<<20)
 	bound("snapshots.bytes", int64(s.Bytes), 64<<10, 1<<30)
 	if n := c.l.Postgres.Connections; n < MinConnections || n > MaxConnections {
@@ -175,8 +176,8 @@ func (c *checker) addresses() {
 	}
 }
 
-// Loopback reports whether a host:port can be reached from this machine only. A
-// name other than localhost is not trusted to stay one.
+// Loopback reports whether a host:port can be reached from this machine only. Names other than localhost do not count,
+// because they may later resolve to another address.
 func Loopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -267,8 +268,7 @@ func (c *checker) roles() {
 	}
 }
 
-// warnings are allowed combinations that deserve a word.
-// bytes checks where bytes are kept and how long rows are.
+// bytes checks the settings of the artifact store and of retention.
 func (c *checker) bytes() {
 	if cas := c.l.CAS.URL; cas != "" {
 		u, err := url.Parse(cas)
@@ -293,7 +293,7 @@ func (c *checker) bytes() {
 			c.invalid(d.path, "", "%s is below %s", d.value, d.least)
 		}
 	}
-	if age := c.l.Retention.Releases; age != 0 && age < time.Hour { // a release must outlast its way to a channel
+	if age := c.l.Retention.Releases; age != 0 && age < time.Hour { // A release must be kept long enough to be promoted.
 		c.invalid("retention.releases", "", "%s is below %s; 0s keeps all releases", age, time.Hour)
 	}
 }

@@ -1,4 +1,4 @@
-// What doctor offers to the sender of notifications.
+// The interface between doctor and the sender of notifications.
 
 package diagnosis
 
@@ -8,7 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Alarms are the findings about the fleet itself that people must be told of. A code and a subject identify a finding.
+// Alarms are the findings about the fleet itself that must be reported to users. A code and a subject identify a
+// finding.
 type Alarms struct {
 	Active []health.Finding
 	// Ended reports whether an earlier finding that is not in Active is known to have ended. A finding can also be missing

@@ -12,14 +12,14 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// NodeFacts is what one node says of itself. It travels between daemons as JSON.
+// NodeFacts is what one node reports about itself. It travels between daemons as JSON.
 type NodeFacts struct {
 	Node fsm.NodeID `json:"node"`
 	Name string     `json:"name"`
 
 	Clock  time.Time     `json:"clock"`
 	Skew   time.Duration `json:"skew_ns"` // least difference from the asking node's clock that the round trip allows
-	Leader string        `json:"leader"`  // whom it takes for the leader; "" when nobody
+	Leader string        `json:"leader"`  // the leader that the node knows; "" if none
 	Term   uint64        `json:"term"`
 	Index  uint64        `json:"applied_index"`
 	// CannotReach has the last error for each member that this node's own probes do not reach.
@@ -31,7 +31,7 @@ type NodeFacts struct {
 	Unready        []Unready     `json:"unready,omitempty"`
 	Actors         []ActorFact   `json:"actors,omitempty"` // only those that are stuck or have failed
 	ContentError   string        `json:"content_error,omitempty"`
-	ContentLatency time.Duration `json:"content_latency_ns,omitempty"` // of one request to a bucket, at the last probe
+	ContentLatency time.Duration `json:"content_latency_ns,omitempty"` // the latency of one request to a bucket, at the last probe
 	PostgresError  string        `json:"postgres_error,omitempty"`
 	// Connected has the expiry of the certificate of each agent and host that is connected to the node, by agent/NAME or host/NAME.
 	Connected  map[string]time.Time `json:"connected,omitempty"`
@@ -42,7 +42,7 @@ type NodeFacts struct {
 	FindingsIncomplete bool `json:"findings_incomplete,omitempty"`
 }
 
-// Space is the size of a file system and what is free of it. Inodes is 0 if the file system has no fixed number of them.
+// Space is the total and free space of a file system. Inodes is 0 if the file system has no fixed number of them.
 type Space struct {
 	Size       uint64 `json:"size"` // bytes
 	Free       uint64 `json:"free"` // bytes
@@ -108,7 +108,7 @@ type MachineFacts struct {
 	Fsync     time.Duration `json:"fsync_ns"`
 	DiskError string        `json:"disk_error,omitempty"`
 
-	Snapshot  Snapshot `json:"snapshot,omitzero"` // the newest
+	Snapshot  Snapshot `json:"snapshot,omitzero"` // the newest snapshot
 	UDPBuffer int      `json:"udp_buffer"`        // net.core.rmem_max; 0 when unknown
 }
 
@@ -151,7 +151,7 @@ type Check struct {
 	ID       string           `json:"id"`
 	Category Category         `json:"category"`
 	Result   Result           `json:"result"`
-	Skipped  string           `json:"skipped,omitempty"` // why
+	Skipped  string           `json:"skipped,omitempty"` // why the check was skipped
 	Findings []health.Finding `json:"findings,omitempty"`
 }
 
@@ -172,7 +172,7 @@ func (r Report) Categories() (list []Category) {
 	return list
 }
 
-// Only keeps the checks of some categories; none keeps all.
+// Only returns the report with only the checks of the given categories, or with all checks if none is given.
 func (r Report) Only(categories []Category) Report {
 	if len(categories) > 0 {
 		r.Checks = slices.DeleteFunc(slices.Clone(r.Checks), func(c Check) bool { return !slices.Contains(categories, c.Category) })
@@ -244,7 +244,7 @@ func (w WhatIf) quorumSentences() []string {
 	return out
 }
 
-// LinkState is the state of one link of the chain.
+// LinkState is the state of one link in the chain of conditions that a role needs.
 type LinkState string
 
 // The states of a link.

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Impact is what becomes of one part of the fleet.
+// Impact is how the loss of machines affects one part of the fleet.
 type Impact string
 
 // The impacts.
@@ -36,7 +36,7 @@ type EnvironmentEffect struct {
 type Effects struct {
 	PostgreSQL   Effect              `json:"postgresql"`
 	Store        Effect              `json:"store"`
-	Environments []EnvironmentEffect `json:"environments,omitempty"` // those that are affected
+	Environments []EnvironmentEffect `json:"environments,omitempty"` // the affected environments
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
 	// Replication is absent if PostgreSQL does not answer, or if the daemon is of an earlier release.
 	Replication *Replication `json:"replication,omitempty"`
@@ -65,7 +65,7 @@ func (e *Effects) stopsFleet() bool {
 	return e.PostgreSQL.Impact == ImpactDown || e.Store.Impact == ImpactDown
 }
 
-// Sentences puts the result in words, the worst first.
+// Sentences describes the result in sentences, the worst first.
 func (w WhatIf) Sentences() []string {
 	e := w.Effects
 	if e == nil {

@@ -1,8 +1,5 @@
-// Begins exclusive operations, takes abandoned ones over, and keeps what this process holds.
-
-// Package exclusive is how a process holds one of the five cluster-wide scopes
-// it begins an operation under a new epoch, asks before every step
-// whether it still has the authority, and completes it. See DESIGN.md.
+// Package exclusive lets a process hold one of the five cluster-wide scopes. The process begins an operation under a
+// new epoch, checks before every step that it still has authority, and then completes the operation. See DESIGN.md.
 package exclusive
 
 import (
@@ -23,33 +20,32 @@ type Backend interface {
 	Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error)
 }
 
-// Request says which scope to hold, and by what right.
+// Request names the scope to acquire, and the caller's authority for it.
 type Request struct {
 	Scope fsm.Scope
-	// Guard is of the scope's coordinator role (ClusterMigration,
-	// ReleaseChannelPromotion, DeploymentGlobalSwitch) and ends the operation's
-	// authority with its own. The other scopes need none and ignore it.
+	// Guard is the guard of the scope's coordinator role, for ClusterMigration, ReleaseChannelPromotion and
+	// DeploymentGlobalSwitch. The operation loses its authority when the guard does. Other scopes ignore it.
 	Guard cluster.RoleGuard
 	// Abandoned is the epoch of the abandoned operation to take over, as StateOf
 	// reports it; 0 when the scope must be free.
 	Abandoned fsm.Epoch
 }
 
-// Operations holds what this process has begun. A process has exactly one, which
-// every user of exclusive scopes shares: an operation that the cluster gave to
-// this process and that no Begin returned is known by that to be untouched.
+// Operations tracks the operations that this process has begun. All users in a process must share one Operations. Only
+// then is it certain that an operation which was committed to this process, but which Begin never returned, has had no
+// effects.
 type Operations struct {
 	backend Backend
 	now     func() time.Time
-	scopes  map[fsm.Scope]*slot // fixed: one for each scope
+	scopes  map[fsm.Scope]*slot // one for each scope; the map never changes
 }
 
-// slot is this process's place in one scope. Whoever put the value into turn changes the rest.
+// slot is this process's state for one scope. Sending to turn locks the other fields for writing.
 type slot struct {
 	turn    chan struct{}                // capacity 1
-	current atomic.Pointer[Operation]    // the last one begun here; nil before
-	pending *fsm.StartExclusiveOperation // a beginning whose outcome is unknown
-	request fsm.RequestID                // of pending: repeating it begins nothing twice
+	current atomic.Pointer[Operation]    // the last operation begun by this process, or nil
+	pending *fsm.StartExclusiveOperation // a start command whose outcome is unknown
+	request fsm.RequestID                // the request id of pending, which makes a retry idempotent
 }
 
 // New makes the Operations of a process. now must carry a monotonic reading; nil means time.Now.
@@ -64,15 +60,12 @@ func New(b Backend, now func() time.Time) *Operations {
 	return o
 }
 
-// Begin takes the scope under a new epoch and returns the operation once this
-// node's own view shows and confirms it (when ctx ends before, the operation
-// refuses until then).
+// Begin acquires the scope under a new epoch, and returns the operation once this node's view shows it and is
+// confirmed. If ctx is cancelled during that wait, the operation's Check fails until the view has caught up.
 //
-// ErrHeld while another operation holds the scope, here or on another node;
-// ErrAbandoned while nobody has the authority to complete the one that does,
-// until it is taken over; ErrNeedsRole without the coordinator's guard. An error
-// whose outcome is unknown may have taken the scope: the next Begin of this
-// process finds out first, and nobody else gets the scope meanwhile.
+// Begin returns ErrHeld while another operation holds the scope on any node, ErrAbandoned while an abandoned operation
+// has not been taken over, and ErrNeedsRole without the coordinator's guard. After an error with an unknown outcome,
+// this process may hold the scope, in which case no other process can acquire it. Its next Begin resolves that first.
 func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 	if err := r.check(); err != nil {
 		return nil, err
@@ -97,9 +90,8 @@ func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 	return op, nil
 }
 
-// Current is the operation that this process holds in the scope. A loop that
-// was restarted finds here what it had begun, and must inspect for itself how
-// far it came before it goes on or completes.
+// Current returns the operation that this process holds in the scope. A restarted loop uses it to find its operation,
+// and must check how far that got before it continues or completes it.
 func (o *Operations) Current(scope fsm.Scope) (*Operation, bool) {
 	s, ok := o.scopes[scope]
 	if !ok {
@@ -112,7 +104,7 @@ func (o *Operations) Current(scope fsm.Scope) (*Operation, bool) {
 	return op, true
 }
 
-// check refuses what this process has no right to ask for.
+// check rejects a request that this process is not entitled to make.
 func (r Request) check() error {
 	role, coordinated := r.Scope.Coordinator()
 	switch {
@@ -126,8 +118,8 @@ func (r Request) check() error {
 	return r.Guard.Check()
 }
 
-// take has the scope committed to this process and returns its epoch, and the
-// epoch of the operation that was taken over.
+// take commits this process as the scope's holder. It returns its epoch, and the epoch of the operation that was taken
+// over.
 func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, predecessor fsm.Epoch, err error) {
 	earlier := s.pending != nil
 	if !earlier {

@@ -20,7 +20,7 @@ import (
 type node struct {
 	*local.Backend
 	other fsm.Member
-	// answered, when set, replaces the answer of a proposal that was carried out.
+	// answered, if set, replaces the result of a proposal after it was applied.
 	answered func(cluster.Commit, error) (cluster.Commit, error)
 }
 
@@ -112,9 +112,9 @@ func TestStartComplete(t *testing.T) {
 	require.ErrorIs(t, op.Check(), cluster.ErrFenced)
 }
 
-// TestAbandonedIsUnknown: an operation whose process ended is neither free nor
-// finished; its successor may do nothing before it has inspected it.
-func TestAbandonedIsUnknown(t *testing.T) {
+// An operation whose process has exited is neither free nor finished. Its successor must inspect it before doing
+// anything else.
+func TestAbandonedOperationMustBeInspectedByItsSuccessor(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	scope := fsm.GlobalGcCoordination
@@ -144,7 +144,7 @@ func TestAbandonedIsUnknown(t *testing.T) {
 	require.Equal(t, Free, n.state(scope))
 }
 
-// TestIncarnationVoidsOperation: the process that was replaced can neither go on nor complete.
+// A replaced process can neither continue nor complete its operation.
 func TestIncarnationVoidsOperation(t *testing.T) {
 	n := newNode(t)
 	op, err := New(n, nil).Begin(t.Context(), Request{Scope: fsm.TrustRootRotation})
@@ -179,14 +179,14 @@ func oneAtATime(t *testing.T, scope fsm.Scope) {
 	}
 }
 
-// TestClusterMigrationScope: one migration at a time, held by the owner of
+// One migration at a time, held by the owner of
 // MigrationCoordinator, whose next owner takes it over.
 func TestClusterMigrationScope(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	service := cluster.NewService(cluster.ServiceConfig{Backend: n, Roles: fsm.Roles()})
 	service.Start()
-	defer func() { require.Error(t, service.Close(canceled())) }() // its tree is never told to end here
+	defer func() { require.Error(t, service.Close(canceled())) }() // This test never stops the role instance.
 	guard := func(epoch fsm.Epoch) cluster.RoleGuard {
 		var g cluster.RoleGuard
 		require.Eventually(t, func() bool {
@@ -226,9 +226,9 @@ func canceled() context.Context {
 	return ctx
 }
 
-// TestUnknownBeginning: the reply of a beginning is lost; the next Begin finds
-// the operation instead of beginning another or finding the scope held for ever.
-func TestUnknownBeginning(t *testing.T) {
+// After a lost reply, the next Begin finds the operation. It neither starts another one nor finds the scope held
+// forever.
+func TestBeginRecoversFromALostReply(t *testing.T) {
 	for name, between := range map[string]int{"within the replay window": 0, "after it": fsm.MaxRecent} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
@@ -252,8 +252,8 @@ func TestUnknownBeginning(t *testing.T) {
 	}
 }
 
-// TestOldViewRefuses: while the view cannot be confirmed the operation pauses, and goes on afterwards.
-func TestOldViewRefuses(t *testing.T) {
+// The operation pauses while the view is unconfirmed, and continues afterwards.
+func TestOperationPausesWhileTheViewIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		ahead := time.Duration(0)

@@ -1,4 +1,4 @@
-// An operation that this process holds: asked before every step, completed once.
+// An operation that this process holds, with its authority check and its completion.
 
 package exclusive
 
@@ -12,17 +12,16 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Operation is one held exclusive operation. It has no time-to-live: the
-// scope stays held until Complete, or until the process is replaced, its node is
-// removed or its coordinator role moves on, and is abandoned then. All methods
-// are safe for concurrent use.
+// Operation is one held exclusive operation. It has no time-to-live: the scope stays held until Complete. The operation
+// is abandoned if the process is replaced, its node is removed or its coordinator role moves. All methods are safe for
+// concurrent use.
 type Operation struct {
 	operations  *Operations
 	scope       fsm.Scope
 	epoch       fsm.Epoch
 	guard       cluster.RoleGuard
 	predecessor fsm.Epoch
-	request     fsm.RequestID // of the completion
+	request     fsm.RequestID // the request id of the completion
 
 	inspected atomic.Bool
 	completed atomic.Bool
@@ -34,7 +33,7 @@ func newOperation(o *Operations, r Request, epoch, predecessor fsm.Epoch) *Opera
 	return op
 }
 
-// Scope is what is held.
+// Scope returns the scope that the operation holds.
 func (op *Operation) Scope() fsm.Scope { return op.scope }
 
 // Epoch fences the operation's effects: it is above every epoch handed out before.
@@ -43,10 +42,9 @@ func (op *Operation) Epoch() fsm.Epoch { return op.epoch }
 // Predecessor is the epoch of the abandoned operation that this one took over; 0 when none.
 func (op *Operation) Predecessor() fsm.Epoch { return op.predecessor }
 
-// Inspect runs look, which reads from the database and the outside what the
-// predecessor did, continues or undoes it, and records that. Only its nil makes
-// the operation usable; after an error it may be run again. Not needed, and
-// harmless, without a predecessor.
+// Inspect runs look, which must find out from the database and external systems what the predecessor did, continue or
+// undo that, and record the result. The operation becomes usable only when look returns nil. Inspect may be called
+// again after an error. Without a predecessor it is unnecessary but harmless.
 func (op *Operation) Inspect(ctx context.Context, look func(context.Context) error) error {
 	if op.inspected.Load() {
 		return nil
@@ -61,10 +59,9 @@ func (op *Operation) Inspect(ctx context.Context, look func(context.Context) err
 	return nil
 }
 
-// Check returns nil when the operation may take its next step. It reads atomics
-// and the cached view only, so ask it before each one. FENCED once the operation
-// is over or abandoned; FY-ROLE-002 while this node cannot confirm its view, and
-// the operation may go on when it can again; ErrUninspected before Inspect.
+// Check returns nil if the operation may take its next step. It reads only atomics and the cached view, so call it
+// before each step. It returns FENCED once the operation is completed or abandoned, and ErrUninspected before Inspect.
+// While this node cannot confirm its view it returns FY-ROLE-002, and the operation may continue later.
 func (op *Operation) Check() error {
 	if err := op.authority(); err != nil {
 		return err
@@ -95,11 +92,11 @@ func (op *Operation) authority() error {
 	return nil
 }
 
-// viewPoll is how late a confirmation, or a view whose hint was lost, may be seen.
+// viewPoll is the polling interval that detects a confirmation, or a view change whose notification was lost.
 const viewPoll = 50 * time.Millisecond
 
-// await returns once this node's view gives the scope to the operation and is
-// confirmed, or when that cannot come about any more, or with ctx.
+// await returns once this node's view gives the scope to the operation and is confirmed, or when that has become
+// impossible, or when ctx is cancelled.
 func (op *Operation) await(ctx context.Context) {
 	changed, stop := op.operations.backend.Changes()
 	defer stop()
@@ -126,10 +123,9 @@ func (op *Operation) heldIn(v cluster.View) bool {
 	return v.Epoch < op.epoch || held && x.Epoch == op.epoch && !v.Abandoned(x)
 }
 
-// Complete frees the scope. Call it only when the operation's effects are known;
-// an operation whose effects are unknown stays held until they are. After an
-// error that may be retried it may be called again; FENCED is final: the
-// operation is somebody else's to inspect.
+// Complete frees the scope. Call it only when the operation's effects are known; an operation whose effects are unknown
+// stays held until they are. Complete may be called again after a retryable error. FENCED is final, and leaves the
+// operation for a successor to inspect.
 func (op *Operation) Complete(ctx context.Context) error {
 	switch {
 	case op.completed.Load():

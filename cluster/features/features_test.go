@@ -1,4 +1,4 @@
-// The declared matrix is the one of the manual and of the upgrade test.
+// The declared compatibility matrix must match the manual and the upgrade test.
 
 package features
 

@@ -1,4 +1,4 @@
-// Build: from what one node knows to one status. Pure; it never waits and never asks.
+// Building a status from one node's observations. This code is pure, and does no I/O.
 
 package health
 
@@ -22,8 +22,7 @@ const (
 	KindRoleList = "RoleList"
 )
 
-// Build concludes a status. It answers from the cached view when there is no
-// quorum, and says so.
+// Build computes a status. Without a quorum it uses the cached view, and the status says so.
 func Build(in Input) ClusterStatus {
 	v := in.View
 	s := ClusterStatus{
@@ -180,10 +179,10 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Findin
 	}
 }
 
-// shortcomings are what is wrong although there is a quorum.
+// shortcomings lists the problems of a cluster that has a quorum.
 func (s *ClusterStatus) shortcomings() []string {
 	var out []string
-	for _, n := range s.PostgreSQL.Missing { // before the roles, which stop because of it
+	for _, n := range s.PostgreSQL.Missing { // List PostgreSQL before the roles, which stop because of it.
 		out = append(out, n+" cannot write to PostgreSQL")
 	}
 	for _, r := range s.RoleRows {
@@ -218,7 +217,7 @@ func guardReached(s, least cluster.GuardState) Fact {
 	return fact(s >= least && s != cluster.GuardRevoked)
 }
 
-// maintenance is Normal until a view has arrived: nobody can have set another.
+// maintenance returns the maintenance status, which is Normal until the first view arrives.
 func maintenance(v cluster.View) MaintenanceStatus {
 	m := MaintenanceStatus{State: v.Maintenance, Epoch: v.MaintenanceEpoch}
 	if !m.State.Valid() {

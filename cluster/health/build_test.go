@@ -85,7 +85,7 @@ func fleet(n int, self uint64) Input {
 	return in
 }
 
-// cutOff takes everything from a node that only an intact network gives.
+// cutOff makes the input look as if the node had been partitioned for d.
 func cutOff(in *Input, d time.Duration) {
 	in.View.Confirmed = now.Add(-d)
 	in.View.KnownLeader = fsm.NodeID{}
@@ -190,7 +190,7 @@ func TestQuorumHealth(t *testing.T) {
 		require.Equal(t, 0, s.Quorum.CanLose)
 		require.Equal(t, "no majority: node-a, node-c unreachable since 03:04:00Z", s.Reasons[0])
 
-		// A majority can be reached and still nobody leads.
+		// A majority is reachable, but there is no leader.
 		in = fleet(3, 2)
 		probes := in.Probes
 		cutOff(&in, 5*time.Second)
@@ -202,7 +202,7 @@ func TestQuorumHealth(t *testing.T) {
 		require.Equal(t, QuorumLost, s.Quorum.Health)
 		require.Equal(t, "no leader for 4.5 s, 3 of 3 voters known to be reachable", s.Reasons[0])
 
-		// A leader that is known by name but confirms nothing is no quorum.
+		// A known leader that does not confirm the view does not count as a quorum.
 		in = fleet(3, 1)
 		in.View.Confirmed = now.Add(-5 * time.Second)
 		require.Equal(t, QuorumLost, Build(in).Quorum.Health)
@@ -283,7 +283,7 @@ func TestMemberHealth(t *testing.T) {
 	})
 }
 
-// TestAliveButLagging: three different things that must not look alike.
+// Healthy, lagging and unreachable members must be reported differently.
 func TestAliveButLagging(t *testing.T) {
 	in := fleet(3, 1)
 	in.Facts.Applied += 1000
@@ -348,7 +348,7 @@ func TestRoleFacts(t *testing.T) {
 	}
 }
 
-func TestRoleThatNobodyRegistersIsNoFault(t *testing.T) {
+func TestUnregisteredRoleIsNotAFailure(t *testing.T) {
 	s := Build(fleet(3, 1))
 	require.Equal(t, RoleCounts{Active: 2, Runnable: 2}, s.Roles)
 	require.Equal(t, "no reachable node registers this role", s.RoleRows[3].Why)
@@ -378,7 +378,7 @@ func TestClusterHealthShape(t *testing.T) {
 	require.NotContains(t, strings.ReplaceAll(string(doc), `"last_release":null`, ""), ":null", "empty lists are [], unknown numbers are -1")
 }
 
-// TestIndependentSubsystems: losing the quorum says nothing about PostgreSQL.
+// Losing the quorum says nothing about PostgreSQL.
 func TestIndependentSubsystems(t *testing.T) {
 	in := fleet(3, 1)
 	cutOff(&in, time.Minute)

@@ -1,4 +1,4 @@
-// Elections: counting the recent ones, and saying in the log when the quorum goes and returns.
+// Counting recent elections, and logging when the quorum is lost and restored.
 
 package health
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Bounds of the finding about elections. A rolling restart of five voters stays below the warning.
+// The thresholds of the finding about elections. A rolling restart of five voters stays below the warning.
 const (
 	electionWindow = 5 * time.Minute
 	someElections  = 5
@@ -20,14 +20,14 @@ const (
 	followedWithin = 10 * time.Second
 )
 
-// elections dates the terms that this node has seen begin.
+// elections records when this node saw each term begin.
 type elections struct {
 	term     uint64
 	followed time.Time // when a leader was last known
 	at       []time.Time
 }
 
-// see counts terms and not leaders, because several may come and go between two looks.
+// see records new terms. It does not count leaders, because several may come and go between two observations.
 func (e *elections) see(v cluster.View, now time.Time) {
 	e.at = slices.DeleteFunc(e.at, func(t time.Time) bool { return now.Sub(t) > electionWindow })
 	if v.KnownLeader.IsZero() {
@@ -43,7 +43,7 @@ func (e *elections) see(v cluster.View, now time.Time) {
 	e.term, e.followed = v.RaftTerm, now
 }
 
-// Churn is the finding about the elections that this node has seen; none when they were few.
+// Churn returns a finding if this node has seen many recent elections.
 func (in Input) Churn() []Finding {
 	if in.Elections < someElections {
 		return nil
@@ -58,8 +58,8 @@ func (in Input) Churn() []Finding {
 	return []Finding{f}
 }
 
-// patience is the finding about timers that the fleet has lengthened; none while they are as configured.
-func (in Input) patience() []Finding {
+// lengthenedTimers returns a finding if the fleet has raised its timers above their configured values.
+func (in Input) lengthenedTimers() []Finding {
 	if in.View.Condition.Patience == "" {
 		return nil
 	}

@@ -1,4 +1,4 @@
-// Database and committed epochs: neither may be behind what the other has handed out.
+// Checking that the epochs in the database are consistent with those committed in Raft.
 
 package health
 
@@ -26,10 +26,10 @@ func (s Stamp) String() string {
 	return fmt.Sprintf("epoch %d of generation %d", s.Epoch, s.Generation)
 }
 
-// StoredEpochs is what the database holds of one role. Zero stamps mean nothing.
+// StoredEpochs holds one role's stamps in the database. A zero stamp means that there is none.
 type StoredEpochs struct {
-	Fence Stamp `json:"fence"` // of the role's row in coordination.fence
-	Rows  Stamp `json:"rows"`  // the highest of the rows that the role's holders stamped
+	Fence Stamp `json:"fence"` // the stamp of the role's row in coordination.fence
+	Rows  Stamp `json:"rows"`  // the highest stamp on the rows that the role's owners wrote
 }
 
 // EpochReader reads the stored epochs in one round trip: for each role the row
@@ -46,11 +46,10 @@ type EpochConflict struct {
 	Message string
 }
 
-// CheckEpochs compares what the database holds with the committed view, which
-// must have been read after it. A fence above the committed epoch means lost
-// Raft state or a second fleet on the database; rows above their fence were
-// written around it. Standing below is normal: a new owner raises the fence
-// some time after its grant.
+// CheckEpochs compares what the database holds with the committed view, which must have been read after it. A fence
+// above the committed epoch means lost Raft state or a second fleet on the database. Rows above their fence were
+// written by bypassing it. A fence below the committed epoch is normal, because a new owner raises the fence some time
+// after its grant.
 func CheckEpochs(v fsm.View, stored map[fsm.Role]StoredEpochs) []EpochConflict {
 	var conflicts []EpochConflict
 	for role, s := range stored {
@@ -68,5 +67,5 @@ func CheckEpochs(v fsm.View, stored map[fsm.Role]StoredEpochs) []EpochConflict {
 	return conflicts
 }
 
-// CodeRowsAboveFence is the code of rows with a stamp that no fence ever gave.
+// CodeRowsAboveFence is the code for rows whose stamp is higher than their fence.
 const CodeRowsAboveFence = "FY-DB-015"

@@ -38,11 +38,12 @@ type Finding struct {
 	Expires time.Time `json:"expires,omitzero"`
 	// Down says that an application is down, which people should read before anything else.
 	Down bool `json:"down,omitempty"`
-	// Affected is the number of subjects, such as repositories, that the finding sums up. A rise is announced again.
+	// Affected is the number of subjects, such as repositories, that the finding sums up. An increase causes a new
+	// notification.
 	Affected int `json:"affected,omitempty"`
 }
 
-// The codes of the findings that a status alone shows.
+// The codes of the findings that can be derived from a status alone.
 const (
 	CodeNoQuorum        = "FY-CHECK-001"
 	CodeCannotTell      = "FY-CHECK-002"
@@ -67,7 +68,7 @@ const (
 	CodePatient   = "FY-CHECK-019"
 )
 
-// FromStatus reports whether a status alone shows findings of this kind.
+// FromStatus reports whether findings of this kind can be derived from a status alone.
 func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodePatient }
 
 // SortFindings puts the most urgent findings first and keeps the order among equals.
@@ -77,7 +78,7 @@ func SortFindings(list []Finding) {
 
 // symptoms lists each finding once, although several nodes may report it.
 func (in Input) symptoms() (found []Finding) {
-	all := slices.Concat(in.Churn(), in.patience(), in.Found)
+	all := slices.Concat(in.Churn(), in.lengthenedTimers(), in.Found)
 	SortFindings(all)
 	for _, f := range all {
 		if !slices.ContainsFunc(found, func(g Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }) {
@@ -191,7 +192,7 @@ func transitFix(m MemberRow) string {
 	return "start its daemon with the join token, or give up: forgeyard cluster remove --force " + m.Name
 }
 
-// roleFindings is silent where another finding is the cause: no quorum, or maintenance that stops every role.
+// roleFindings reports nothing if another finding is the cause: no quorum, or maintenance that stops every role.
 func (s ClusterStatus) roleFindings() (found []Finding) {
 	if s.Headline == NoQuorum || s.Headline == Unknown || s.Maintenance.State == fsm.FullMaintenance {
 		return nil

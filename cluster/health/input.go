@@ -1,4 +1,4 @@
-// Input: what one node knows, gathered before anything is concluded.
+// The observations of one node from which a status is built.
 
 package health
 
@@ -9,13 +9,13 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of the verdicts.
+// The thresholds of the health checks.
 const (
 	// ContactLimit is how long a member may be silent before it counts as unreachable.
 	ContactLimit = 2 * time.Second
 	// LagLimit is how many log entries a member may be behind before it counts as lagging.
 	LagLimit = 256
-	// DefaultElection is the election timeout that a Config without one is judged by.
+	// DefaultElection is the election timeout that is assumed if Config sets none.
 	DefaultElection = 500 * time.Millisecond
 )
 
@@ -23,16 +23,17 @@ const (
 type Input struct {
 	Self     cluster.Identity
 	View     cluster.View
-	Own      cluster.HealthReport // this process now
+	Own      cluster.HealthReport // this process's current report
 	Facts    Facts                // what the leader knows; From is zero when no leader answered
 	Probes   []Probe              // this node's own attempts to reach others
 	Election time.Duration        // election timeout
-	// LeaderSince is when this node last saw the known leader change, to one or
-	// to none; zero when it has not looked yet.
+	// LeaderSince is when this node last saw the known leader change, including to no leader. It is zero before the
+	// first observation.
 	LeaderSince time.Time
 	Now         time.Time
-	Elections   int // that this node has seen in the last five minutes
-	// Found is what a view cannot show, such as jobs that no agent takes. A warning or failure ends HEALTHY.
+	Elections   int // the elections that this node has seen in the last five minutes
+	// Found holds findings that a view cannot show, such as jobs that no agent can run. With a warning or a failure,
+	// the status is not HEALTHY.
 	Found []Finding
 	// RoleNames are the names of embedders' roles.
 	RoleNames map[fsm.Role]string
@@ -42,9 +43,9 @@ type Input struct {
 	Installed bool
 }
 
-// Facts are what only the leader knows, in a form that travels: ages, not times.
+// Facts holds what only the leader knows. It is sent to other nodes, so it has ages instead of timestamps.
 type Facts struct {
-	From    fsm.NodeID    `json:"from"`    // the leader that says so
+	From    fsm.NodeID    `json:"from"`    // the leader that reported the facts
 	Applied uint64        `json:"applied"` // its applied index
 	Reports []ReportFact  `json:"reports"`
 	Peers   []PeerFact    `json:"peers"`
@@ -57,14 +58,14 @@ type ReportFact struct {
 	AgeMS int64 `json:"age_ms"`
 }
 
-// PeerFact is how far a member's log is and when it last answered.
+// PeerFact is a member's replication progress and the age of its last response.
 type PeerFact struct {
 	Node       fsm.NodeID `json:"node"`
 	MatchIndex uint64     `json:"match_index"`
-	ContactMS  int64      `json:"contact_ms"` // -1 never
+	ContactMS  int64      `json:"contact_ms"` // -1 if it has never responded
 }
 
-// BackoffFact is a node that does not get a role for a while.
+// BackoffFact names a node that is temporarily excluded from a role.
 type BackoffFact struct {
 	Role     fsm.Role   `json:"role"`
 	Node     fsm.NodeID `json:"node"`
@@ -76,9 +77,9 @@ type BackoffFact struct {
 type Probe struct {
 	Node      fsm.NodeID
 	LastOK    time.Time     // monotonic; zero when never
-	Since     time.Time     // since when the result has been what it is
+	Since     time.Time     // when the result last changed
 	Err       string        // why the last attempt failed; empty when it succeeded
-	RoundTrip time.Duration // of the last attempt; 0 when it failed
+	RoundTrip time.Duration // the duration of the last attempt; 0 if it failed
 }
 
 // report returns the fresh report of a member's committed process.
@@ -137,7 +138,7 @@ func (in Input) current() bool {
 	return ok && age <= in.View.Condition.ConfirmationBound() && !in.View.KnownLeader.IsZero()
 }
 
-// unconfirmedSince reports whether the view's last confirmation was still good at a time, and so has run out since.
+// unconfirmedSince reports whether the view's last confirmation was still valid at t, and so expired after t.
 func (in Input) unconfirmedSince(t time.Time) bool {
 	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= in.View.Condition.ConfirmationBound()
 }

@@ -1,4 +1,5 @@
-// The advice for a fleet of forgeyard init. A command of "forgeyard cluster" would change its members and leave its folder behind.
+// Advice for a fleet that forgeyard init created. The "forgeyard cluster" commands would change its members without
+// updating its folder.
 
 package health
 

@@ -1,5 +1,5 @@
-// Package health says how the cluster is: one status model for the
-// HTTP API and the command line, built by a pure function from what one node knows.
+// Package health reports the state of the cluster. The HTTP API and the command line share one status model, which a
+// pure function builds from one node's observations.
 package health
 
 import (
@@ -42,7 +42,7 @@ const (
 	MemberUnknown     MemberHealth = "unknown"     // this node cannot tell
 )
 
-// Read says what a status rests on.
+// Read is the consistency level of the view on which a status is based.
 type Read string
 
 // The kinds of read.
@@ -51,7 +51,7 @@ const (
 	ReadLocal  Read = "local"  // the cached view of this node; it may be behind
 )
 
-// Provenance says who saw this, when, and how current it was.
+// Provenance records which node produced a document, when, and how current its view was.
 type Provenance struct {
 	ObservedBy   fsm.NodeID `json:"observed_by"`
 	ObservedName string     `json:"observed_by_name"`
@@ -62,7 +62,7 @@ type Provenance struct {
 	Read        Read  `json:"read"`
 }
 
-// Header opens every document of this package.
+// Header holds the fields that are common to all documents of this package.
 type Header struct {
 	APIVersion string `json:"apiVersion"` // forgeyard.dev/v1
 	Kind       string `json:"kind"`
@@ -74,7 +74,7 @@ type ClusterStatus struct {
 	Header
 	Headline Headline     `json:"headline"`
 	Reasons  []string     `json:"reasons"` // why the headline is not HEALTHY; most important first
-	Notes    []string     `json:"notes"`   // what is worth knowing and changes no headline
+	Notes    []string     `json:"notes"`   // information that does not affect the headline
 	Hint     string       `json:"hint,omitempty"`
 	Findings []Finding    `json:"findings"` // the reasons with codes and fixes; most urgent first
 	Quorum   QuorumStatus `json:"quorum"`
@@ -96,7 +96,7 @@ type ClusterStatus struct {
 	BackupAge int64 `json:"backup_age_ms,omitempty"`
 }
 
-// QuorumStatus puts configured and healthy voters, quorum and tolerance side by side.
+// QuorumStatus has the numbers of configured and healthy voters, the quorum size and the failure tolerance.
 type QuorumStatus struct {
 	Health          QuorumHealth `json:"health"`
 	VotersHealthy   int          `json:"voters_healthy"` // -1 when this node cannot tell
@@ -114,10 +114,10 @@ type LeaderStatus struct {
 	Epoch   fsm.LeaderEpoch `json:"leader_epoch"`
 }
 
-// PostgresStatus is how many processes can write to PostgreSQL.
+// PostgresStatus lists which members can write to PostgreSQL.
 type PostgresStatus struct {
 	Writable []string `json:"writable"` // names of members, sorted
-	Missing  []string `json:"missing"`  // members that reported they cannot
+	Missing  []string `json:"missing"`  // members that reported that they cannot write
 }
 
 // RoleCounts counts roles that some process runs.
@@ -143,9 +143,9 @@ type MemberRow struct {
 	State       fsm.MemberState   `json:"state"`
 	Health      MemberHealth      `json:"health"`
 	Reason      string            `json:"reason,omitempty"` // why it is not healthy
-	LagEntries  int64             `json:"lag_entries"`      // -1 unknown
-	ContactMS   int64             `json:"last_contact_ms"`  // -1 never or unknown
-	PGWritable  *bool             `json:"pg_writable"`      // null unknown
+	LagEntries  int64             `json:"lag_entries"`      // -1 if unknown
+	ContactMS   int64             `json:"last_contact_ms"`  // -1 if there was no contact, or if it is unknown
+	PGWritable  *bool             `json:"pg_writable"`      // null if unknown
 	Endpoint    fsm.Endpoint      `json:"endpoint"`
 	Agents      fsm.Endpoint      `json:"agent_endpoint"`
 	Protocol    fsm.VersionRange  `json:"protocol"`
@@ -165,10 +165,10 @@ const (
 	NotKnown Fact = "unknown"
 )
 
-// RoleRow is one role: owned, fenced and active are three facts, not one state.
+// RoleRow describes one role. Whether it is owned, fenced and active are three separate facts.
 type RoleRow struct {
 	Role        fsm.Role          `json:"role"`
-	RoleName    string            `json:"role_name,omitempty"` // of an embedder's role, if the daemon that answers has its module
+	RoleName    string            `json:"role_name,omitempty"` // the name of an embedder's role, if the responding daemon has its module
 	Owner       fsm.NodeID        `json:"owner"`               // zero when vacant
 	OwnerName   string            `json:"owner_name"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
@@ -179,16 +179,16 @@ type RoleRow struct {
 	Why         string            `json:"why"`
 	LastRelease *fsm.Release      `json:"last_release"`
 	Backoff     []BackoffRow      `json:"backoff"`
-	// Unregistered: no node that reports can run it, and it was never granted.
+	// Unregistered is true if no reporting node can run the role and it was never granted.
 	Unregistered bool `json:"unregistered"`
 	// Failure says which work of an active role fails or is stalled, with its last error.
 	Failure string `json:"failure,omitempty"`
 }
 
-// Name is the role's name for people.
+// Name returns the role's display name.
 func (r RoleRow) Name() string { return cmp.Or(r.RoleName, r.Role.String()) }
 
-// BackoffRow is a node that does not get the role for a while.
+// BackoffRow names a node that is temporarily excluded from the role.
 type BackoffRow struct {
 	Node     fsm.NodeID `json:"node"`
 	Name     string     `json:"name"`

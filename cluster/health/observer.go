@@ -14,13 +14,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Bounds of observing.
+// The Observer's intervals and timeouts.
 const (
 	// ProbeInterval is how often Run probes every other member, and how long one probe may take.
 	ProbeInterval = time.Second
 	// AskTimeout is how long a status waits for the leader's facts.
 	AskTimeout = 500 * time.Millisecond
-	// watchInterval is how exactly changes of the leader are dated.
+	// watchInterval is how often Run checks for a change of leader.
 	watchInterval = 500 * time.Millisecond
 )
 
@@ -33,44 +33,44 @@ type Coordination interface {
 	Peers() []cluster.Peer
 }
 
-// Config is what an Observer is made of.
+// Config holds an Observer's dependencies and settings.
 type Config struct {
 	Coordination Coordination
-	Own          func() cluster.HealthReport // this process now; never blocks
+	Own          func() cluster.HealthReport // returns this process's current report without blocking
 	// Backoff returns the planner's running delays while this node leads; may be nil.
 	Backoff func() []placement.Delay
-	// Ask gets the facts of the leader, another node; nil when there is no other node.
+	// Ask fetches the facts from the leader when that is another node. It is nil on a standalone node.
 	Ask func(ctx context.Context, leader fsm.NodeID) (Facts, error)
 	// Probe tries to reach a member; nil when there is no other node.
 	Probe     func(ctx context.Context, n fsm.NodeID) error
 	Election  time.Duration // election timeout; 0 means DefaultElection
 	Now       func() time.Time
-	Logger    *slog.Logger        // hears of a lost quorum; may be nil
-	RoleNames map[fsm.Role]string // of embedders' roles
+	Logger    *slog.Logger        // logs the loss of the quorum; may be nil
+	RoleNames map[fsm.Role]string // the names of embedders' roles
 	Installed bool                // see Input
 }
 
-// Observer is safe for concurrent use.
+// Observer collects one node's observations of the cluster. It is safe for concurrent use.
 type Observer struct {
 	cfg  Config
-	lost time.Time // since when the log says that there is no quorum
+	lost time.Time // when the loss of the quorum was logged
 
-	mu        sync.Mutex
-	leader    fsm.NodeID
-	since     time.Time // of leader; zero before the first look
-	office    office    // the last leadership that was seen
-	turns     uint64    // how many were
-	probes    map[fsm.NodeID]Probe
-	elections elections
+	mu            sync.Mutex
+	leader        fsm.NodeID
+	since         time.Time  // when leader last changed; zero before the first observation
+	leaderTerm    leaderTerm // the last leadership that was seen
+	leaderChanges uint64     // the number of leaderships seen
+	probes        map[fsm.NodeID]Probe
+	elections     elections
 }
 
-// New makes an Observer; it knows more once Run runs.
+// New returns an Observer. Call Run to start probing.
 func New(cfg Config) *Observer {
 	return &Observer{cfg: cfg, probes: map[fsm.NodeID]Probe{}}
 }
 
-// Run dates changes of the leader and probes the other members until ctx ends;
-// it returns after the last probe has ended.
+// Run records changes of leader and probes the other members until ctx is cancelled. It returns after the last probe
+// has finished.
 func (o *Observer) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	probing := tasks.Children{Abort: cancel}
@@ -93,7 +93,7 @@ func (o *Observer) every(ctx context.Context, d time.Duration, do func(context.C
 	}
 }
 
-// look notes the leader that is known now.
+// look records the current leader.
 func (o *Observer) look() cluster.View {
 	v := o.cfg.Coordination.View()
 	o.mu.Lock()
@@ -101,29 +101,28 @@ func (o *Observer) look() cluster.View {
 	if o.since.IsZero() || v.KnownLeader != o.leader {
 		o.leader, o.since = v.KnownLeader, o.cfg.Now()
 	}
-	if now := (office{v.KnownLeader, v.RaftTerm}); !now.leader.IsZero() && now != o.office {
-		o.office = now
-		o.turns++
+	if now := (leaderTerm{v.KnownLeader, v.RaftTerm}); !now.leader.IsZero() && now != o.leaderTerm {
+		o.leaderTerm = now
+		o.leaderChanges++
 	}
 	o.elections.see(v, o.cfg.Now())
 	return v
 }
 
-// office is a leadership: a node that is elected again leads another term.
-type office struct {
+// leaderTerm identifies a leadership. A node that is re-elected has a new one.
+type leaderTerm struct {
 	leader fsm.NodeID
 	term   uint64
 }
 
-// LeaderChanges is how many leaderships this process has seen; the first counts.
+// LeaderChanges returns the number of leaderships that this process has seen, including the first.
 func (o *Observer) LeaderChanges() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.turns
+	return o.leaderChanges
 }
 
-// probeAll probes all other members at once: one dead node must not delay what
-// is known of the rest.
+// probeAll probes all other members at once: one dead node must not delay the results of the others.
 func (o *Observer) probeAll(ctx context.Context) {
 	if o.cfg.Probe == nil {
 		return
@@ -205,8 +204,8 @@ func (o *Observer) Facts() Facts {
 	return f
 }
 
-// Observe gathers the input of a status. It waits for nothing but, on a
-// follower, at most AskTimeout for the leader's facts.
+// Observe gathers the input of a status. It blocks only on a follower, which waits up to AskTimeout for the leader's
+// facts.
 func (o *Observer) Observe(ctx context.Context) Input {
 	in := o.Local()
 	if leader := in.View.KnownLeader; in.Facts.From.IsZero() && !leader.IsZero() && o.cfg.Ask != nil && leader != in.Self.Node {

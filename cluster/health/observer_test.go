@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// stage is a coordination engine that shows what a test puts on it.
+// stage is a fake coordination engine whose state the test sets.
 type stage struct {
 	mu    sync.Mutex
 	view  cluster.View
@@ -119,7 +119,7 @@ func TestFollowerAsksTheLeader(t *testing.T) {
 		require.Zero(t, o.Observe(t.Context()).Facts)
 		require.Equal(t, AskTimeout, time.Since(began))
 
-		// The word of a node that no longer leads counts for nothing.
+		// Facts from a node that no longer leads are ignored.
 		answer = func(context.Context) (Facts, error) { return Facts{From: node(3), Applied: 9}, nil }
 		require.Zero(t, o.Observe(t.Context()).Facts)
 
@@ -135,7 +135,7 @@ func TestFollowerAsksTheLeader(t *testing.T) {
 	})
 }
 
-func TestRunProbesAndDatesTheLeader(t *testing.T) {
+func TestRunProbesMembersAndRecordsLeaderChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		down := map[fsm.NodeID]bool{}

@@ -40,7 +40,7 @@ func count(rows []MemberRow) tally {
 	return t
 }
 
-// quorum judges consensus as this node sees it:
+// quorum assesses consensus as this node sees it:
 //
 //	no cluster yet, or this node has no member entry   Unknown
 //	view confirmed, every voter healthy                Healthy
@@ -95,8 +95,7 @@ func confirmed(q QuorumStatus, t tally) (QuorumStatus, []string) {
 		why = append(why, fmt.Sprintf("%s is %s: %s", m.Name, m.Health, m.Reason))
 	}
 	if t.unknown > 0 {
-		// The leader was just confirmed by a majority, so there is one; which
-		// voters it is made of is all that is not known.
+		// A majority has just confirmed the leader, so there is a quorum. Only its members are unknown.
 		q.Health, q.VotersHealthy, q.CanLose = QuorumDegraded, -1, -1
 		why = append(why, "the leader did not say how the other voters are")
 	}

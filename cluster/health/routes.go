@@ -9,14 +9,14 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Source gathers the input of a status; an Observer is one.
+// Source gathers the input of a status. Observer implements it.
 type Source interface {
 	// Observe answers within AskTimeout, with or without a quorum.
 	Observe(ctx context.Context) Input
 }
 
-// Routes returns the read routes of the cluster. They answer 200 also without a
-// quorum: the headline says how the cluster is, the HTTP status that it was asked.
+// Routes returns the cluster's read-only routes. They respond with 200 even without a quorum, because the headline
+// reports the cluster's health and the HTTP status only the request's success.
 func Routes(src Source) []access.Route {
 	get := func(pattern string, pick func(ClusterStatus) any, doc *access.Doc) access.Route {
 		return access.Route{

@@ -1,4 +1,4 @@
-// Rows: one for every member, one for every role, whatever is known of them.
+// The rows of a status. Every member and every role has one, however little is known about it.
 
 package health
 
@@ -41,9 +41,8 @@ func memberRow(in Input, m fsm.Member) MemberRow {
 	return row
 }
 
-// contact judges a member: itself, by the leader's word, or by this node's own
-// probes. The leader's word counts only while it is fresh, so that an old one
-// cannot show a dead node as healthy.
+// contact determines a member's health. For other members it uses the leader's facts or this node's own probes. The
+// leader's facts count only while they are fresh, so that stale ones cannot show a dead node as healthy.
 func (row *MemberRow) contact(in Input) {
 	peer, known := in.peer(row.Node)
 	switch {
@@ -80,7 +79,7 @@ func (row *MemberRow) lag(in Input, p PeerFact, known bool) {
 	}
 }
 
-// byProbe judges a member without the leader's word.
+// byProbe determines a member's health without the leader's facts.
 func (row *MemberRow) byProbe(in Input) {
 	p, ok := in.probe(row.Node)
 	if !ok || p.Since.IsZero() {
@@ -103,7 +102,7 @@ func (row *MemberRow) byProbe(in Input) {
 	row.probed(in)
 }
 
-// probed adds what this node met when it tried to reach the member itself.
+// probed adds the result of this node's own probe of the member.
 func (row *MemberRow) probed(in Input) {
 	p, ok := in.probe(row.Node)
 	if !ok || p.Err == "" {

@@ -19,31 +19,31 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Config says who runs where.
+// Config holds the identity, directory and dependencies of a standalone node.
 type Config struct {
-	// Dir keeps the state; it is created with mode 0700. Empty: memory only, so
-	// epochs start again with every process.
+	// Dir holds the state, and is created with mode 0700. If it is empty, the state is kept only in memory, so epochs
+	// restart with every process.
 	Dir string
-	// Self is this process. A zero Cluster or Node is taken from Dir, or minted
-	// when Dir is new; a zero Incarnation is minted.
+	// Self identifies this process. A zero Cluster or Node is read from Dir, or generated if Dir is new. A zero
+	// Incarnation is generated.
 	Self cluster.Identity
-	Name string // of a new cluster, a label; empty: "standalone"
+	Name string // the label of a new cluster; defaults to "standalone"
 	// Protocol is what this build supports. A new cluster activates the latest feature version if it is in range.
 	Protocol fsm.VersionRange
-	Logger   *slog.Logger     // nil: nothing is logged
-	Now      func() time.Time // nil: time.Now
+	Logger   *slog.Logger     // if nil, nothing is logged
+	Now      func() time.Time // defaults to time.Now
 }
 
 // Backend is the engine of a standalone node. One goroutine owns the state.
 type Backend struct {
 	self  cluster.Identity
-	term  uint64 // of this process: every start begins a new leadership
+	term  uint64 // this process's term; every start begins a new one
 	log   *slog.Logger
 	now   func() time.Time
-	store *store // nil in memory
+	store *store // nil if the state is only in memory
 
 	view     atomic.Pointer[fsm.View]
-	failed   atomic.Pointer[cluster.Error] // the storage error that ended this engine
+	failed   atomic.Pointer[cluster.Error] // the storage error that stopped this engine
 	reporter atomic.Pointer[func() cluster.HealthReport]
 	hints    cluster.Hints
 
@@ -56,10 +56,10 @@ type Backend struct {
 
 var _ cluster.Backend = (*Backend)(nil)
 
-// request is one proposal on its way to the owner of the state.
+// request carries one proposal to the goroutine that owns the state.
 type request struct {
 	proposal fsm.Proposal
-	answer   chan answer // capacity 1: the owner never waits for a caller that left
+	answer   chan answer // buffered, so that run never blocks on a caller that has given up
 }
 
 type answer struct {
@@ -100,8 +100,8 @@ func Open(cfg Config) (*Backend, error) {
 	return b, nil
 }
 
-// begin makes this process the leader and only voter: it founds the cluster, or
-// replaces the process that ran before, which loses its roles by that.
+// begin makes this process the leader and only voter. It creates the cluster, or replaces the previous process, which
+// thereby loses its roles.
 func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
@@ -138,7 +138,7 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 	return next, nil
 }
 
-// recognise takes missing ids from the state and refuses a foreign one.
+// recognise fills in missing ids from the state, and rejects the state of another node or cluster.
 func (b *Backend) recognise(v fsm.View) (fsm.Member, error) {
 	if b.self.Cluster.IsZero() {
 		b.self.Cluster = v.ClusterID
@@ -186,7 +186,7 @@ func (b *Backend) apply(state *fsm.State, p fsm.Proposal) (*fsm.State, cluster.C
 		return nil, cluster.Commit{}, fmt.Errorf("apply: %w", err)
 	}
 	if err := b.store.save(next); err != nil {
-		// The file may hold either state, so this process must not act on any.
+		// The file may hold the old or the new state, so this process must not act on either.
 		failure := cluster.ErrStoreFailed.Wrap(err, "the coordination state could not be written")
 		failure.OutcomeUnknown = true
 		b.failed.Store(failure)
@@ -208,7 +208,7 @@ func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.C
 	if err := b.usable(ctx); err != nil {
 		return cluster.Commit{}, err
 	}
-	if _, err := fsm.EncodeProposal(p); err != nil { // the same bounds as in a fleet
+	if _, err := fsm.EncodeProposal(p); err != nil { // Enforce the same limits as in a fleet.
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "")
 	}
 	ctx, end := spans.Propose(ctx, p.Command)
@@ -231,7 +231,7 @@ func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.C
 	}
 }
 
-// bounded gives a context without a deadline the default one.
+// bounded adds the default timeout to a context that has no deadline.
 func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -239,7 +239,7 @@ func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
 }
 
-// usable says why the engine cannot serve a call; nil when it can.
+// usable returns an error if the engine cannot serve a call.
 func (b *Backend) usable(ctx context.Context) error {
 	if b.isClosed() {
 		return cluster.ErrEngineClosed
@@ -253,7 +253,7 @@ func (b *Backend) usable(ctx context.Context) error {
 	return nil
 }
 
-// notBegun is the error of a call that ended before anything was done.
+// notBegun returns the error for a call that was cancelled before it had any effect.
 func notBegun(err error) *cluster.Error {
 	e := cluster.ErrTimeout.Wrap(err, "the call ended before it was begun")
 	e.OutcomeUnknown, e.Hint = false, "nothing changed; try again"

@@ -1,4 +1,4 @@
-// The standalone engine: the suite of all engines, and its epochs and files over restarts and torn writes.
+// Tests of the standalone engine: the conformance suite, and its epochs and files across restarts and torn writes.
 
 package local
 
@@ -137,7 +137,7 @@ func TestDirectoryIsRefused(t *testing.T) {
 		"a newer build's": {func(t *testing.T, dir string) cluster.Identity {
 			data, err := os.ReadFile(state(dir))
 			require.NoError(t, err)
-			const versions, header = 9, 9 + sha256.Size // of fsm's snapshot layout
+			const versions, header = 9, 9 + sha256.Size // offsets in fsm's snapshot layout
 			data[4]++                                   // the format version
 			sum := sha256.Sum256(append(slices.Clone(data[:versions]), data[header:]...))
 			copy(data[versions:], sum[:])
@@ -163,7 +163,7 @@ func TestDirectoryIsRefused(t *testing.T) {
 	}
 }
 
-// TestTornWriteKeepsTheOldState: a crash during a write leaves the temporary file behind.
+// A crash during a write leaves the temporary file behind.
 func TestTornWriteKeepsTheOldState(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, Config{Dir: dir})
@@ -196,7 +196,7 @@ func TestStorageFailureStopsAuthority(t *testing.T) {
 	require.Equal(t, cluster.StorageFailure, cluster.KindOf(err))
 }
 
-func TestInABubble(t *testing.T) {
+func TestBackendWorksInVirtualTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := Open(Config{})
 		require.NoError(t, err)

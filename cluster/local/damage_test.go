@@ -1,4 +1,5 @@
-// The files of a standalone node that changed at rest: refused with a code and left alone, or the state is the one from before.
+// Corrupted files of a standalone node must either yield the original state, or be refused with a code and left
+// unchanged.
 
 package local
 

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// The files of the directory. The lock file also marks that a state was written
-// once: an emptied directory must not pass for a new one.
+// The files of the directory. The lock file also marks that a state was written once: an emptied directory must not be
+// mistaken for a new one.
 const (
 	stateFile = "state"
 	lockFile  = "lock"
@@ -45,7 +45,7 @@ func openStore(dir string) (*store, *fsm.State, error) {
 	return s, state, nil
 }
 
-// acquire takes the lock of the directory; the kernel frees it when the process ends.
+// acquire takes the lock of the directory; the kernel frees it when the process exits.
 func (s *store) acquire() error {
 	f, err := os.OpenFile(filepath.Join(s.dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -1,4 +1,4 @@
-// What a standalone node knows of itself: views, leadership, reports. None of these blocks.
+// The views, leadership and health reports of a standalone node. None of these methods blocks.
 
 package local
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Self is this process, with the ids that Open found or minted.
+// Self returns this process's identity, with the ids that Open read or generated.
 func (b *Backend) Self() cluster.Identity { return b.self }
 
 // View returns the committed view.
@@ -21,7 +21,7 @@ func (b *Backend) View() cluster.View {
 	return v
 }
 
-// Changes hints that the view changed; see cluster.Backend.
+// Changes subscribes to notifications of view changes; see cluster.Backend.
 func (b *Backend) Changes() (hint <-chan struct{}, stop func()) { return b.hints.Subscribe() }
 
 // LinearizableView returns the committed view: nobody else can have committed anything.
@@ -32,7 +32,8 @@ func (b *Backend) LinearizableView(ctx context.Context) (cluster.View, error) {
 	return b.View(), nil
 }
 
-// Confirmed is now, as this process alone decides; zero once storage failed or the engine is closed.
+// Confirmed returns the current time, because a standalone node needs no confirmation. It returns zero after a storage
+// failure or Close.
 func (b *Backend) Confirmed() time.Time {
 	if b.isClosed() || b.failed.Load() != nil {
 		return time.Time{}

@@ -43,7 +43,7 @@ type Admission struct {
 
 	mu             sync.Mutex
 	trusted        []fsm.NodeID
-	operatorTrusts fsm.NodeID // until trustEnds
+	operatorTrusts fsm.NodeID // the node that an operator has trusted until trustEnds
 	trustEnds      time.Time
 }
 

@@ -1,4 +1,4 @@
-// Who may talk to this node, case by case, and vouching for a peer it has not heard of.
+// Tests of the admission policy, and of confirming the membership of an unknown peer.
 
 package membership
 
@@ -23,7 +23,7 @@ import (
 type knowledge struct {
 	view     fsm.View
 	suffrage raftnode.Suffrage
-	newest   raftnode.Suffrage // in the log, where it differs from the committed one
+	newest   raftnode.Suffrage // the configuration in the log, if it differs from the committed one
 }
 
 func (k *knowledge) View() cluster.View { return cluster.View{View: k.view} }
@@ -35,7 +35,7 @@ func (k *knowledge) Suffrage() raftnode.Suffrage {
 }
 func (k *knowledge) CommittedSuffrage() raftnode.Suffrage { return k.suffrage }
 
-// voters answers vouch calls: true and false are answers, absence is silence.
+// voters answers membership confirmation calls. A node that is not in the map does not respond.
 type voters map[fsm.NodeID]bool
 
 func (v voters) Call(_ context.Context, to fsm.NodeID, _ transport.Family, _ string, _, resp any) error {
@@ -82,7 +82,7 @@ func TestAdmission(t *testing.T) {
 		node   fsm.NodeID
 		family transport.Family
 		method string
-		code   transport.Code // 0: admitted
+		code   transport.Code // 0 if the peer is admitted
 	}{
 		"a voter, raft":                        {voter, raft, "", 0},
 		"a voter, control":                     {voter, control, "ping", 0},
@@ -174,9 +174,8 @@ func TestUnknownPeerNeedsAMajorityOfKnownVoters(t *testing.T) {
 	}
 }
 
-// A learner slept while a new voter joined, and that voter leads when it comes
-// back: it must follow a leader it has never heard of. (A voter that sleeps
-// stops further changes instead.)
+// A new voter joins and becomes leader while a learner is offline. The learner must then follow a leader that it does
+// not know. An offline voter would block further membership changes instead.
 func TestLaggingMemberFollowsALeaderItDoesNotKnow(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -202,10 +201,10 @@ func TestLaggingMemberFollowsALeaderItDoesNotKnow(t *testing.T) {
 	})
 }
 
-func TestSleepingVoterStopsFurtherChanges(t *testing.T) {
+func TestOfflineVoterBlocksFurtherMembershipChanges(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
-		<-time.After(time.Second) // the leader hears that all three have stored the last change, or it would permit no other
+		<-time.After(time.Second) // The leader permits the next change only once it knows that all three have stored the last.
 		f.other().stop()
 		leader, m := f.leader(), f.add()
 		m.start(false)

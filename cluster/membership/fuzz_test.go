@@ -1,4 +1,4 @@
-// Fuzzing of what strangers may send: join requests and join tokens; and of the answers that a joiner gets.
+// Fuzzing of join requests and tokens, which non-members can send, and of the replies that a joiner receives.
 
 package membership
 
@@ -59,7 +59,8 @@ func FuzzJoinMessages(f *testing.F) {
 		if raftnode.DecodeRequest(b, &req) != nil {
 			return
 		}
-		// What a joiner says of itself becomes a command: it is refused there, or every node can read it.
+		// A joiner's description of itself becomes a command, which must either be rejected or be decodable on every
+		// node.
 		c := fsm.AddLearner{ExpectedConfig: 1, Member: req.Member}
 		c.Member.Role, c.Member.State = fsm.Learner, fsm.Joining
 		if data, err := fsm.EncodeProposal(fsm.Proposal{Request: fsm.RequestID{15: 1}, Command: c}); err == nil {

@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 60 * time.Second // virtual
+const patience = 60 * time.Second // in virtual time
 
 // memTokens is a cluster.TokenStore with the rules of the real one.
 type memTokens struct {
@@ -73,7 +73,7 @@ func (s *memTokens) RedeemToken(_ context.Context, hash [32]byte, c fsm.ClusterI
 type memAudit struct {
 	mu   sync.Mutex
 	rows []cluster.AuditRecord
-	down bool // PostgreSQL is away: no answer comes
+	down bool // simulates a PostgreSQL that does not respond
 }
 
 func (a *memAudit) Record(ctx context.Context, r cluster.AuditRecord) error {
@@ -92,7 +92,7 @@ func (a *memAudit) Record(ctx context.Context, r cluster.AuditRecord) error {
 	return nil
 }
 
-// outcomes of an action, in order.
+// outcomes returns the recorded outcomes of an action, in order.
 func (a *memAudit) outcomes(action string) (out []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -114,7 +114,7 @@ type fleet struct {
 	nodes  []*machine
 }
 
-// machine is one node: everything a daemon makes for membership.
+// machine is one node, with all the membership components that a daemon creates.
 type machine struct {
 	f        *fleet
 	id       fsm.NodeID
@@ -145,7 +145,7 @@ func newFleet(t *testing.T) *fleet {
 	}
 }
 
-// early is before the time at which bubbles begin.
+// early returns a validity that starts before the clock of a synctest bubble does.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func (f *fleet) close() {
@@ -186,7 +186,7 @@ func (m *machine) start(bootstrap bool) {
 	m.open(bootstrap)
 }
 
-// listen is a start up to the endpoint, open the rest of it.
+// listen starts the node only as far as its endpoint. open starts the rest.
 func (m *machine) listen() {
 	t := m.f.t
 	t.Helper()
@@ -246,7 +246,7 @@ func (m *machine) joiner(seeds ...*machine) *Joiner {
 	return j
 }
 
-// join goes through the whole of it, as a starting daemon does.
+// join performs the whole join, as a starting daemon does.
 func (m *machine) join(token string, seeds ...*machine) error {
 	ctx, cancel := context.WithTimeout(m.f.t.Context(), patience)
 	defer cancel()
@@ -268,7 +268,7 @@ func (f *fleet) invite(at, m *machine) string {
 	return added.Token
 }
 
-// active waits until the member is an Active learner in everybody's eyes.
+// active waits until the view of the node at shows m as Active.
 func (f *fleet) active(at, m *machine) {
 	f.t.Helper()
 	f.eventually(func() bool { x, ok := at.node.View().Member(m.id); return ok && x.State == fsm.Active })
@@ -298,7 +298,7 @@ func (f *fleet) leader() *machine {
 	return found
 }
 
-// grow makes a fleet with so many voters.
+// grow makes a fleet with the given number of voters.
 func (f *fleet) grow(voters int) {
 	f.t.Helper()
 	first := f.add()

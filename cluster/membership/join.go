@@ -161,7 +161,7 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 		return nil, ErrAlreadyMember.Because("node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
 	}
 	select {
-	case r.poke <- struct{}{}:
+	case r.wakeRepair <- struct{}{}:
 	default:
 	}
 	return joinReply{View: v.View}, nil
@@ -194,5 +194,5 @@ func tokenError(err error) error {
 	return ErrTokenStore.Wrap(err, "")
 }
 
-// reachBound is the timeout of the leader's reachability check.
-const reachBound = time.Second
+// reachTimeout is the timeout of the leader's reachability check.
+const reachTimeout = time.Second

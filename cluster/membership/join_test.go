@@ -1,4 +1,4 @@
-// Joining and promotion, end to end and refused.
+// End-to-end tests of joining and promotion, and of their refusals.
 
 package membership
 
@@ -98,16 +98,16 @@ func TestRefusedJoins(t *testing.T) {
 		refused(m.join("fyj_short", first), ErrToken.Code)
 		refused(m.join(string(newToken()), first), errTokenRefused.Code)
 
-		// Made for another node.
+		// The token was issued for another node.
 		o := f.add()
 		refused(m.join(f.invite(first, o), first), errTokenRefused.Code)
 
-		// Expired.
+		// The token has expired.
 		late := f.invite(first, m)
 		<-time.After(DefaultTokenTTL + time.Second)
 		refused(m.join(late, first), errTokenRefused.Code)
 
-		// Used by another certificate of the same id: a copied identity does not pass.
+		// Another certificate with the same id cannot use the token.
 		token := f.invite(first, m)
 		twin := f.addAs(m.id)
 		twin.start(false)
@@ -156,7 +156,7 @@ func TestPromoteTooEarlyIsRefusedWithNumbers(t *testing.T) {
 		m.start(false)
 		require.NoError(t, m.join(f.invite(first, m), first))
 		f.active(first, m)
-		// It falls silent: its last answer ages.
+		// The learner stops responding, so its last contact becomes too old.
 		f.net.Isolate(m.addr)
 		<-time.After(2 * MaxSilence)
 		_, err := first.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
@@ -180,7 +180,7 @@ func TestUnreachableJoinerChangesNoQuorum(t *testing.T) {
 		m := f.add()
 		m.start(false)
 		right := m.addr
-		m.addr = "10.9.9.9:7443" // what it says of itself
+		m.addr = "10.9.9.9:7443" // the address that it advertises
 		token := f.invite(first, m)
 		v, err := m.joiner(first).Join(t.Context(), Token(token))
 		require.NoError(t, err)
@@ -190,7 +190,7 @@ func TestUnreachableJoinerChangesNoQuorum(t *testing.T) {
 		require.False(t, first.node.Suffrage().Contains(m.id))
 		require.Len(t, first.node.Suffrage().Voters, 1)
 
-		// Corrected, the same token and certificate go on where they stopped.
+		// With the correct address, the same token and certificate resume the join.
 		m.addr = right
 		require.NoError(t, m.join(token, first))
 		f.active(first, m)
@@ -228,7 +228,7 @@ func TestBootstrapBesideAClusterIsRefused(t *testing.T) {
 		o.start(false)
 		require.NoError(t, m.joiner(o).CheckNoCluster(t.Context()), "a node that belongs to no cluster is no obstacle")
 
-		// Silent seeds, however many, cost one bound, and none when another seed answers.
+		// Any number of silent seeds cost one timeout together, and none if another seed answers.
 		j := m.joiner()
 		for i := range 4 {
 			j.Seeds = append(j.Seeds, fmt.Sprintf("10.0.9.%d:7443", i))
@@ -243,8 +243,8 @@ func TestBootstrapBesideAClusterIsRefused(t *testing.T) {
 	})
 }
 
-// The record of an act neither waits long for PostgreSQL nor ends with the caller.
-func TestAuditIsBoundedAndOutlivesTheCaller(t *testing.T) {
+// An audit write has a short timeout, and is not cancelled with the caller's context.
+func TestAuditWriteHasATimeoutAndSurvivesCancellation(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		r := f.leader().registrar
@@ -261,7 +261,7 @@ func TestAuditIsBoundedAndOutlivesTheCaller(t *testing.T) {
 		begin := time.Now()
 		_, err = r.Promote(t.Context(), PromoteRequest{Node: "nobody"}, "the test")
 		require.ErrorIs(t, err, ErrNoMember)
-		require.LessOrEqual(t, time.Since(begin), auditBound)
+		require.LessOrEqual(t, time.Since(begin), auditTimeout)
 	})
 }
 
@@ -274,7 +274,7 @@ func TestCommittedPromotionIsFinishedByTheNextLeader(t *testing.T) {
 		m.start(false)
 		require.NoError(t, m.join(f.invite(leader, m), leader))
 		f.active(leader, m)
-		leader.registrar.Close() // its repair cannot do it
+		leader.registrar.Close() // Stop its repair loop, which would finish the promotion.
 		_, err := leader.registrar.propose(t.Context(), fsm.PromoteVoter{ExpectedConfig: leader.node.View().Config, Node: m.id})
 		require.NoError(t, err)
 		leader.stop()
@@ -307,7 +307,7 @@ func TestManyJoinAtOnce(t *testing.T) {
 	})
 }
 
-func TestJoinAttemptsAreBounded(t *testing.T) {
+func TestJoinAttemptsAreRateLimited(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		m := f.add()

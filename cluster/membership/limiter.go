@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	joinsPerSource = 10 // a minute
+	joinsPerSource = 10 // per minute
 	joinsInAll     = 120
 	joinWindow     = time.Minute
 	maxSources     = 1024
@@ -24,7 +24,7 @@ type limiter struct {
 	sources map[string]int
 }
 
-// allow counts one attempt of a source; false when a bound is reached.
+// allow counts one attempt from a source, and returns false if a limit is reached.
 func (l *limiter) allow(source string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -28,7 +28,7 @@ type observeRequest struct {
 type observeReply struct {
 	Leader fsm.NodeID    `cbor:"1,keyasint"`           // the node to ask; the rest is set only by the leader itself
 	View   *fsm.View     `cbor:"2,keyasint,omitempty"` // nil when the observer's is current
-	Age    time.Duration `cbor:"3,keyasint"`           // since a majority confirmed the leader
+	Age    time.Duration `cbor:"3,keyasint"`           // the time since a majority confirmed the leader
 	Term   uint64        `cbor:"4,keyasint"`
 }
 

@@ -14,7 +14,7 @@ import (
 // A restarted process counts once its incarnation is committed, which shows that
 // it takes part again. control may be nil when self is the only member.
 func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Reachable {
-	ctx, cancel := context.WithTimeout(ctx, reachBound)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	answered := make([]bool, len(v.Members))
 	var calls tasks.Children

@@ -102,7 +102,7 @@ func TestRoutes(t *testing.T) {
 		w = serve("/v1/cluster/promote", `{"node":"node-1"}`)
 		require.Equal(t, http.StatusOK, w.Code)
 		require.Contains(t, w.Body.String(), `"already":true`)
-		// Every act is on record, with what became of it.
+		// Every request is audited with its outcome.
 		require.Equal(t, []string{"refused", "accepted"}, f.audit.outcomes("cluster.promote"))
 		require.Len(t, f.audit.outcomes("cluster.add"), 4)
 		for _, row := range f.audit.rows {

@@ -22,9 +22,9 @@ const (
 // Progress is what the leader knows of one member at one moment.
 type Progress struct {
 	Member    fsm.Member
-	LastIndex uint64 // of the leader's log
+	LastIndex uint64 // the last index of the leader's log
 	Peer      cluster.Peer
-	Report    cluster.NodeReport // zero when none came
+	Report    cluster.NodeReport // zero if no report has arrived
 	Now       time.Time
 }
 

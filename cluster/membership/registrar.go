@@ -49,7 +49,7 @@ type Config struct {
 	Control  Control
 	Tokens   cluster.TokenStore
 	Audit    cluster.Audit
-	Protocol fsm.VersionRange // what this build speaks
+	Protocol fsm.VersionRange // the protocol versions that this build supports
 	Logger   *slog.Logger
 	Now      func() time.Time
 	Repairs  RepairObserver // may be nil
@@ -63,12 +63,12 @@ type RepairObserver interface {
 
 // Registrar serves membership requests on one node. Every node accepts them, and forwards those that need the leader.
 type Registrar struct {
-	cfg       Config
-	joins     limiter
-	promotion *LeaderCall[PromoteRequest, Promoted]
-	poke      chan struct{} // wakes the repair loop when a joiner requests the log
-	cancel    context.CancelFunc
-	done      sync.WaitGroup
+	cfg        Config
+	joins      limiter
+	promotion  *LeaderCall[PromoteRequest, Promoted]
+	wakeRepair chan struct{} // wakes the repair loop when a joiner requests the log
+	cancel     context.CancelFunc
+	done       sync.WaitGroup
 }
 
 // Start registers the handlers and starts the repair loop, which finishes committed changes while this node leads.
@@ -79,7 +79,7 @@ func Start(cfg Config) *Registrar {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	r := &Registrar{cfg: cfg, joins: limiter{now: cfg.Now}, poke: make(chan struct{}, 1)}
+	r := &Registrar{cfg: cfg, joins: limiter{now: cfg.Now}, wakeRepair: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
 	cfg.Control.HandleUpTo(transport.FamilyControl, methodJoin, maxJoin, r.handleJoin)
@@ -109,7 +109,7 @@ func protect(log *slog.Logger, work string, f func()) error {
 	return err
 }
 
-// Close ends the repair loop and waits for it.
+// Close stops the repair loop and waits for it.
 func (r *Registrar) Close() {
 	r.cancel()
 	r.done.Wait()
@@ -175,8 +175,8 @@ func admissible(v fsm.View, node fsm.NodeID) error {
 	return nil
 }
 
-// auditBound is the timeout of an audit write, and so the extra delay of a reply while PostgreSQL is down.
-const auditBound = time.Second
+// auditTimeout is the timeout of an audit write, and so the extra delay of a reply while PostgreSQL is down.
+const auditTimeout = time.Second
 
 // audit records an administrative request, whether accepted or refused, even if the caller has disconnected. A failed
 // write is only logged, because the fleet must stay administrable while PostgreSQL is down.
@@ -191,7 +191,7 @@ func (r *Registrar) audit(ctx context.Context, actor, action, target, detail str
 			rec.Outcome = "unknown"
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditBound)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
 	if err := r.cfg.Audit.Record(ctx, rec); err != nil {
 		r.cfg.Logger.Warn("audit record not written", "action", action, "target", target, "outcome", rec.Outcome, "error", err)

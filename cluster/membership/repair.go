@@ -46,7 +46,7 @@ func (r *Registrar) repairLoop(ctx context.Context) {
 			return
 		case <-again.C:
 		case <-changed:
-		case <-r.poke:
+		case <-r.wakeRepair:
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.M
 	var calls tasks.Children
 	for i, m := range members {
 		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, reachBound)
+			ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 			defer cancel()
 			var reply hereReply
 			err := r.cfg.Control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
@@ -119,7 +119,7 @@ func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.M
 	return out
 }
 
-// try logs the result of a step, and returns an error if the step has failed. A conflict is no failure.
+// try logs the result of a step, and returns an error if the step has failed. A conflict is not a failure.
 func (r *Registrar) try(m fsm.Member, step string, err error) error {
 	switch {
 	case err == nil:

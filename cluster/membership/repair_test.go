@@ -1,4 +1,4 @@
-// The repair loop reports its failures and their end.
+// The repair loop reports its failures and its recovery.
 
 package membership
 

@@ -1,4 +1,4 @@
-// A configuration that moves under a change makes it be read again, nothing else does.
+// A change is retried after a concurrent configuration change, and after no other error.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Seeds and leaders that are only starting, and refusals of one seed beside the answers of the others.
+// Joining while seeds or leaders are still starting, or while one seed refuses and others answer.
 
 package membership
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// TestStartingSeedIsWaitedFor: the endpoint of a seed listens for a second before
+// The endpoint of a seed listens for a second before
 // there is an engine behind it.
 func TestStartingSeedIsWaitedFor(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
@@ -37,8 +37,8 @@ func TestStartingSeedIsWaitedFor(t *testing.T) {
 	})
 }
 
-// TestStartingSeedHidesNoOther: the first seed stays without an engine, the second one leads.
-func TestStartingSeedHidesNoOther(t *testing.T) {
+// The first seed stays without an engine, the second one leads.
+func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first, starting, m := f.nodes[0], f.add(), f.add()
@@ -49,17 +49,16 @@ func TestStartingSeedHidesNoOther(t *testing.T) {
 	})
 }
 
-// TestStartingLeaderTakesProposalsLater: a leader is back before its followers have
-// noticed, but not its engine. What they propose, or ask, waits or may be asked again;
-// nobody is told that he is no member.
+// A restarted leader listens again before its engine is open, and before its followers have noticed. Their proposals
+// and requests must wait or be retryable. No follower may be rejected as a non-member.
 func TestStartingLeaderTakesProposalsLater(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
 		leader, follower := f.leader(), f.other()
-		<-time.After(time.Second) // the follower knows whom it follows
+		<-time.After(time.Second) // Let the follower learn who leads.
 		leader.stop()
 		leader.listen()
-		<-time.After(20 * time.Millisecond) // what ends the old connection has arrived; whoever still uses it cannot tell the outcome
+		<-time.After(20 * time.Millisecond) // Let the old connection close, because a call on it would have an unknown outcome.
 		require.Equal(t, leader.id, follower.node.View().KnownLeader)
 		answer, promoted := make(chan error, 1), make(chan error, 1)
 		go func() {
@@ -83,8 +82,8 @@ func TestStartingLeaderTakesProposalsLater(t *testing.T) {
 	})
 }
 
-// TestBootstrapWaitsForAStartingSeed: whether a seed belongs to a cluster is known once its engine
-// is open. One that stays without costs the bound, the node's own address nothing.
+// Whether a seed belongs to a cluster is known once its engine is open. A seed that never opens it costs the timeout,
+// and the node's own address causes no delay.
 func TestBootstrapWaitsForAStartingSeed(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -109,7 +108,7 @@ func TestBootstrapWaitsForAStartingSeed(t *testing.T) {
 	})
 }
 
-// script is a Control that answers each seed's calls in order, the last one for ever.
+// script is a Control that answers each seed's calls in order, and then repeats the last answer.
 type script struct {
 	voters
 	answers map[string][]answer
@@ -131,9 +130,9 @@ func (s *script) CallAddr(_ context.Context, addr string, _ transport.Family, _ 
 	return transport.Peer{Subject: pki.Node(cluster.NewClusterID(), a.from)}, a.err
 }
 
-// TestOneRefusalHidesNoOtherSeed: all seeds are asked before a refusal ends the join, and it goes on
-// while one that answers may yet admit the node. The leader's own verdict ends it at once.
-func TestOneRefusalHidesNoOtherSeed(t *testing.T) {
+// All seeds are tried before a refusal fails the join, and the join continues while a responding seed may still admit
+// the node. A refusal by the leader fails it at once.
+func TestJoinTriesOtherSeedsAfterARefusal(t *testing.T) {
 	self, a, b := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	refuse := func(c transport.Code) error { return &transport.Error{Code: c, Remote: true} }
 	verdict := func(e *cluster.Error) error {
@@ -148,7 +147,7 @@ func TestOneRefusalHidesNoOtherSeed(t *testing.T) {
 	admits := answer{from: b}
 	for name, c := range map[string]struct {
 		first, second []answer
-		code          string // "": it joins
+		code          string // "" if the join succeeds
 		asked         [2]int
 	}{
 		"the other admits":                 {[]answer{foreign}, []answer{admits}, "", [2]int{1, 1}},

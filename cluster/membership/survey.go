@@ -14,14 +14,14 @@ import (
 // Presence is the state of the node at an address, as Survey finds it.
 type Presence string
 
-// The presences. Only Silent allows a recovery.
+// The values of Presence. Only Silent allows a recovery.
 const (
 	Silent        Presence = "silent" // nothing, or nothing that holds this cluster's state
 	Running       Presence = "running"
 	RunningQuorum Presence = "running with a quorum"
 )
 
-// Survey probes the node at addr, until ctx ends at most. It changes nothing there, and works from a non-member.
+// Survey probes the node at addr, until ctx is done at most. It changes nothing there, and works from a non-member.
 func Survey(ctx context.Context, control Control, addr string) Presence {
 	var reply joinReply
 	_, err := control.CallAddr(ctx, addr, transport.FamilyControl, methodJoin, joinRequest{Step: stepLook}, &reply)

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of a token's life.
+// The limits of a token's lifetime.
 const (
 	DefaultTokenTTL = 15 * time.Minute
 	MaxTokenTTL     = 24 * time.Hour

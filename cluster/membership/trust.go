@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// trustLasts is long enough to receive the peer's log, after which the peer is a known member.
-const trustLasts = 10 * time.Minute
+// trustDuration is long enough to receive the peer's log, after which the peer is a known member.
+const trustDuration = 10 * time.Minute
 
 // TrustPeer admits one unknown node on the Raft family of this process, for a
 // limited time. Its certificate is still verified, and a removed id is refused.
@@ -31,8 +31,8 @@ func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.operatorTrusts, a.trustEnds = node, a.now().Add(trustLasts)
-	out.Seconds = int64(trustLasts / time.Second)
+	a.operatorTrusts, a.trustEnds = node, a.now().Add(trustDuration)
+	out.Seconds = int64(trustDuration / time.Second)
 	return out, nil
 }
 
@@ -42,7 +42,8 @@ func (a *Admission) trustedByOperator(node fsm.NodeID) bool {
 	return node == a.operatorTrusts && a.now().Before(a.trustEnds)
 }
 
-// TrustRoutes is POST /v1/cluster/trust. It acts on one node, so it belongs on the administration socket alone.
+// TrustRoutes returns POST /v1/cluster/trust. It acts on one node, so it must be served only on the administration
+// socket.
 func TrustRoutes(a *Admission) []access.Route {
 	serve := func(w http.ResponseWriter, r *http.Request) {
 		var in TrustRequest

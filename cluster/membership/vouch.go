@@ -17,11 +17,11 @@ import (
 const (
 	methodVouch = "vouch"
 
-	vouchBound = 2 * time.Second  // timeout of one round of requests
-	vouchLasts = 30 * time.Second // validity of a confirmation; by then the log lists the member, or it is checked again
-	vouchPause = time.Second      // between two rounds about one peer
-	vouchAlarm = 30 * time.Second // log an error if a peer stays unconfirmed this long
-	maxUnknown = 16               // most peers that are checked at a time
+	vouchTimeout = 2 * time.Second  // timeout of one round of requests
+	vouchLasts   = 30 * time.Second // validity of a confirmation; by then the log lists the member, or it is checked again
+	vouchPause   = time.Second      // between two rounds about one peer
+	vouchAlarm   = 30 * time.Second // log an error if a peer stays unconfirmed this long
+	maxUnknown   = 16               // most peers that are checked at a time
 )
 
 type vouchRequest struct {
@@ -124,7 +124,7 @@ func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
 func (a *Admission) poll(e *engine, voters []fsm.NodeID, node fsm.NodeID) (yes int) {
 	answers := make(chan bool, len(voters))
 	var calls tasks.Children
-	ctx, cancel := context.WithTimeout(a.vouched.ctx, vouchBound)
+	ctx, cancel := context.WithTimeout(a.vouched.ctx, vouchTimeout)
 	defer cancel()
 	for _, voter := range voters {
 		if voter == a.self.Node {

@@ -9,26 +9,26 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ActorInfo describes one living actor, loop or worker. It names a guard's state, never the guard.
+// ActorInfo describes one running actor, loop or worker. It has a guard's state, but never the guard itself.
 type ActorInfo struct {
 	Path       string             `json:"path"`
 	Parent     string             `json:"parent,omitempty"`
 	Kind       ActorKind          `json:"kind"`
 	State      string             `json:"state"` // running, stalled, stopping, or waiting to start again after a failure
 	Role       fsm.Role           `json:"role,omitzero"`
-	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // of a role; the term of a coordination leader is in its path
+	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // a role's epoch; the term of a coordination leader is in its path
 	GuardState cluster.GuardState `json:"guard_state,omitzero"`
 	// MailboxDepth counts queued messages, without the one being handled.
 	MailboxDepth int64 `json:"mailbox_depth"`
 	// OldestMessageAge is the age of the oldest message queued or being handled, in nanoseconds.
 	OldestMessageAge time.Duration `json:"oldest_message_age_ns"`
 	Messages         uint64        `json:"messages"`
-	Restarts         int           `json:"restarts"` // of the entry, or for a role supervisor of its trees
+	Restarts         int           `json:"restarts"` // the restarts of the entry or, for a role supervisor, of its role instances
 	LastFailure      string        `json:"last_failure,omitempty"`
 	StartedAt        time.Time     `json:"started_at"`
 	LastScan         ActorScan     `json:"last_scan,omitzero"`
 	Key              string        `json:"key,omitempty"`      // what a worker works on
-	Failures         int           `json:"failures,omitempty"` // in a row, of a loop, a service or a worker
+	Failures         int           `json:"failures,omitempty"` // the consecutive failures of a loop, a service or a worker
 	// KeepsFailing says that there have been at least five failures in a row, over at least a minute, or fewer over half an hour.
 	KeepsFailing bool `json:"keeps_failing,omitempty"`
 	// StalledFor is how long a loop or a worker has made no progress, in nanoseconds. It is 0 until that is longer than its work should take.
@@ -47,7 +47,7 @@ type Forest struct {
 	Kind        string            `json:"kind"`
 	ObservedAt  time.Time         `json:"observed_at"`
 	Node        fsm.NodeID        `json:"node"`
-	NodeName    string            `json:"node_name"` // its id when it has none
+	NodeName    string            `json:"node_name"` // the node's name, or its id if it has none
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Actors      []ActorInfo       `json:"actors"` // the root first, parents before children
 	DeadLetters uint64            `json:"dead_letters"`

@@ -40,11 +40,11 @@ type Certificates struct {
 	Revoked    []fsm.Revocation  `json:"revoked"`
 }
 
-// NodeCertificate is what one member shows and trusts.
+// NodeCertificate describes the certificate that one member presents, and the authorities that it trusts.
 type NodeCertificate struct {
 	Node    fsm.NodeID          `json:"node"`
 	Name    string              `json:"name"`
-	Error   string              `json:"error,omitempty"` // why the rest is unknown
+	Error   string              `json:"error,omitempty"` // why the other fields are unknown
 	Serial  fsm.CertificateID   `json:"serial,omitzero"`
 	Expires fsm.UnixMilli       `json:"expires_ms,omitempty"`
 	Issuer  fsm.CertificateID   `json:"issuer,omitzero"`
@@ -58,7 +58,7 @@ type AgentCertificate struct {
 	Serial  fsm.CertificateID `json:"serial"`
 	Expires fsm.UnixMilli     `json:"expires_ms"`
 	Issuer  fsm.CertificateID `json:"issuer"`
-	Host    bool              `json:"host,omitempty"` // it is a host's
+	Host    bool              `json:"host,omitempty"` // whether the certificate belongs to a host
 }
 
 // Holder returns "agent" or "host".
@@ -91,8 +91,8 @@ type Revoked struct {
 type MemberRequest struct {
 	Node   string `json:"node"` // a name, an id or a unique prefix; a transfer may leave it empty
 	DryRun bool   `json:"dry_run,omitempty"`
-	// ExpectedConfig makes the change fail with ErrConflict when the membership
-	// is no longer the one of a dry run; 0 expects nothing.
+	// ExpectedConfig makes the change fail with ErrConflict if the membership has changed since a dry run; 0 disables
+	// the check.
 	ExpectedConfig fsm.ConfigVersion `json:"expected_config,omitempty"`
 	Reason         string            `json:"reason,omitempty"`  // for the audit record
 	Force          bool              `json:"force,omitempty"`   // remove: the voter is lost and cannot be drained
@@ -107,8 +107,8 @@ type Change struct {
 	Name       string            `json:"name"`
 	Reachable  bool              `json:"reachable"`
 	DryRun     bool              `json:"dry_run"`
-	Already    bool              `json:"already"`        // it had been done before
-	Config     fsm.ConfigVersion `json:"config_version"` // of the membership that was checked
+	Already    bool              `json:"already"`        // the change had already been made
+	Config     fsm.ConfigVersion `json:"config_version"` // the version of the membership that was checked
 	Verdict    Verdict           `json:"verdict"`
 	Before     Placement         `json:"before"`
 	After      Placement         `json:"after,omitzero"` // empty in a dry run
@@ -145,7 +145,7 @@ type Maintenance struct {
 type MaintenanceRequest struct {
 	State  fsm.Maintenance `json:"state"`
 	Reason string          `json:"reason,omitempty"` // required for every state but Normal
-	For    string          `json:"for,omitempty"`    // a Go duration; empty: until somebody ends it
+	For    string          `json:"for,omitempty"`    // a Go duration; if empty, the state does not expire
 	DryRun bool            `json:"dry_run,omitempty"`
 	// ExpectedEpoch makes the change fail with ErrConflict when somebody else changed the state first.
 	ExpectedEpoch *fsm.Epoch `json:"expected_epoch,omitempty"`

@@ -18,7 +18,7 @@ type AuditList struct {
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
-// AuditEntry is one administrative act.
+// AuditEntry is one administrative action.
 type AuditEntry struct {
 	Seq     int64     `json:"seq,omitzero"` // 0 while it waits in a node's local file
 	At      time.Time `json:"at"`

@@ -67,11 +67,11 @@ type LogoutRequest struct {
 
 // SessionRevokeRequest has either an id or a name.
 type SessionRevokeRequest struct {
-	ID   string `json:"id,omitempty"`   // of one session, as the audit log has it
-	Name string `json:"name,omitempty"` // every session that this person has now
+	ID   string `json:"id,omitempty"`   // the id of one session, as shown in the audit log
+	Name string `json:"name,omitempty"` // revokes all current sessions of this person
 }
 
-// SessionRevocation says which sessions have ended.
+// SessionRevocation says which sessions were revoked.
 type SessionRevocation struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`

@@ -11,9 +11,9 @@ type ChannelPointer struct {
 	Project, Name string
 	Publishers    []string
 	Version       string   // "" before the first promotion
-	Promotion     string   // that published Version
+	Promotion     string   // the promotion that published Version
 	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
-	Latest        string   // the newest promotion that has reached the publishers, whatever became of it
+	Latest        string   // the newest promotion that has reached the publishers, whatever its outcome
 	Moving        bool     // a promotion may be moving the pointers now
 }
 
@@ -38,11 +38,12 @@ type DatabaseInspection struct {
 	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
 	// Problem says why the witness refuses the database, or why its events cannot be read; "" when neither holds.
 	Problem string `json:"problem,omitempty"`
-	// UnfinishedJobs are unfinished in this database. Those that finished in the lost time would run again.
+	// UnfinishedJobs counts the jobs that are unfinished in this database. Those whose completion was lost would run
+	// again.
 	UnfinishedJobs int      `json:"unfinished_jobs"`
 	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
 
-	Name       string           `json:"name"` // of the database on its server
+	Name       string           `json:"name"` // the name of the database on its server
 	Channels   []ChannelPointer `json:"-"`
 	SecretKeys []string         `json:"-"` // the ids of the keys that stored secrets need
 }

@@ -12,7 +12,7 @@ type PromoteRequest struct {
 	Node string `json:"node" cbor:"1,keyasint"` // name, id or unique prefix
 }
 
-// Promoted tells the configuration afterwards.
+// Promoted describes the configuration after a promotion.
 type Promoted struct {
 	APIVersion string            `json:"apiVersion" cbor:"-"`
 	Kind       string            `json:"kind" cbor:"-"`
@@ -27,12 +27,12 @@ type Promoted struct {
 type AddRequest struct {
 	Node fsm.NodeID `json:"node"`           // the id that `forgeyard pki issue node` printed
 	Name string     `json:"name,omitempty"` // a label for the answer
-	TTL  string     `json:"ttl,omitempty"`  // a Go duration; empty: DefaultTokenTTL
+	TTL  string     `json:"ttl,omitempty"`  // a Go duration; defaults to DefaultTokenTTL
 	// Observer admits the node without a log or a vote.
 	Observer bool `json:"observer,omitempty"`
 }
 
-// Added is the only place where a token is ever shown.
+// Added is the response to an AddRequest. The token is never shown again.
 type Added struct {
 	APIVersion string        `json:"apiVersion"`
 	Kind       string        `json:"kind"`
@@ -44,11 +44,11 @@ type Added struct {
 	Observer   bool          `json:"observer,omitempty"`
 }
 
-// ErrUnsafe is the error of a change that a safety check refused. Its message has the arithmetic.
+// ErrUnsafe is the error of a change that a safety check refused. Its message gives the voter counts.
 var ErrUnsafe = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-QUORUM-002", Message: "the change is not safe",
 	Hint: "bring the missing voters back, undrain drained ones, or remove lost ones; for the commands, run: forgeyard cluster doctor"}
 
-// Quorum is the arithmetic of one set of voters.
+// Quorum holds the counts that determine whether a set of voters has a majority.
 type Quorum struct {
 	Voters int `json:"voters"`
 	Needed int `json:"needed"`
@@ -70,12 +70,12 @@ func (q Quorum) Safe() bool { return q.Available >= q.Needed }
 // Verdict is the answer of a safety check.
 type Verdict struct {
 	Allowed  bool     `json:"allowed"`
-	Reason   string   `json:"reason,omitempty"` // why not
+	Reason   string   `json:"reason,omitempty"` // why the change is not allowed
 	Hint     string   `json:"hint,omitempty"`   // what to do instead
 	Before   Quorum   `json:"before"`
 	After    Quorum   `json:"after"`
 	Warnings []string `json:"warnings,omitempty"`
-	// LeaderMoves and RolesMove say what the members in question hold now.
+	// LeaderMoves and RolesMove report the leadership and the roles that the affected members hold now.
 	LeaderMoves bool       `json:"leader_moves"`
 	RolesMove   []fsm.Role `json:"roles_move,omitempty"`
 }

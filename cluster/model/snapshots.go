@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Position is how far a node's store has come.
+// Position is the point in the Raft log that a node's store has reached.
 type Position struct {
 	Term  uint64 `json:"term" cbor:"1,keyasint"`
 	Index uint64 `json:"index" cbor:"2,keyasint"`

@@ -8,15 +8,15 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// StoreRecovery says whose the store is, and whether it has become this site's.
+// StoreRecovery reports which site owns the artifact store, and whether this site has taken it over.
 type StoreRecovery struct {
 	APIVersion string        `json:"apiVersion"`
 	Kind       string        `json:"kind"`
 	ClusterID  fsm.ClusterID `json:"cluster_id"`
-	Node       string        `json:"node"` // that looked at the store
-	Site       StoreSite     `json:"site"` // this one
+	Node       string        `json:"node"` // the node that examined the store
+	Site       StoreSite     `json:"site"` // this site
 	Store      StoreSurvey   `json:"store"`
-	Empty      bool          `json:"empty"` // the place has no marker
+	Empty      bool          `json:"empty"` // the store has no marker
 	Needed     bool          `json:"needed"`
 	Done       bool          `json:"done"`
 }
@@ -24,7 +24,7 @@ type StoreRecovery struct {
 // StoreRecoveryRequest is the body of a recovery.
 type StoreRecoveryRequest struct {
 	Confirm   string `json:"confirm"`              // the cluster's id
-	TakeStore bool   `json:"take_store,omitempty"` // although another site uses it
+	TakeStore bool   `json:"take_store,omitempty"` // take the store over even if another site uses it
 }
 
 // StoreSite is a database in one generation.
@@ -38,24 +38,24 @@ func (s StoreSite) String() string {
 	return fmt.Sprintf("database %.64q of PostgreSQL system %d in generation %d", s.Database, s.System, s.Generation)
 }
 
-// StoreChoices are the operator's word in a recovery.
+// StoreChoices holds the operator's decisions for a recovery.
 type StoreChoices struct {
-	Generation fsm.Generation `json:"generation,omitempty"` // 0: the next free one
-	TakeStore  bool           `json:"take_store,omitempty"` // although another site may use it
+	Generation fsm.Generation `json:"generation,omitempty"` // 0 selects the next free generation
+	TakeStore  bool           `json:"take_store,omitempty"` // take the store over even if another site may use it
 }
 
 // StoreSurvey is what a Surveyor found.
 type StoreSurvey struct {
-	Site    StoreSite      `json:"site,omitzero"`       // that the store names
+	Site    StoreSite      `json:"site,omitzero"`       // the site that the store names
 	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site
-	Highest fsm.Generation `json:"highest_generation"`  // in the store and the publishers
+	Highest fsm.Generation `json:"highest_generation"`  // the highest generation found in the store and at the publishers
 	Notes   []string       `json:"notes,omitempty"`
 
-	// Unanswered is why it is not known whether the store is in use, although it is readable.
+	// Unanswered is the error that prevented checking whether a readable store is in use.
 	Unanswered error `json:"-"`
 }
 
-// Detail ends the audit record of a recovery that took a store in use.
+// Detail returns the suffix for the audit record of a recovery that took over a store in use.
 func (s StoreSurvey) Detail() string {
 	if s.InUseBy == "" {
 		return ""

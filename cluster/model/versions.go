@@ -38,7 +38,7 @@ type Versions struct {
 	APIVersion string             `json:"apiVersion"`
 	Kind       string             `json:"kind"`
 	Active     fsm.FeatureVersion `json:"active_feature"`
-	Latest     fsm.FeatureVersion `json:"latest_feature"` // of the answering daemon's build
+	Latest     fsm.FeatureVersion `json:"latest_feature"` // the latest feature version of the responding daemon's build
 	Members    []MemberVersion    `json:"members"`
 	Previous   string             `json:"previous_release"`
 	Matrix     []VersionPair      `json:"matrix"`

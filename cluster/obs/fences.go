@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// FencedOperation is one operation under a fence and how it ended. Kind and
-// Outcome are of closed sets.
+// FencedOperation is one fenced operation and its result. Kind and Outcome each have a fixed set of values.
 type FencedOperation struct {
 	Kind       string // write, assert or raise
 	Role       fsm.Role
@@ -34,9 +33,8 @@ type Fences struct {
 	rejected   *prometheus.CounterVec
 }
 
-// NewFences makes one; nil spans and a nil logger take nothing. What costs a
-// role its epoch is logged by whoever loses it; here every operation is a line
-// of level debug.
+// NewFences returns a Fences. Both spans and log may be nil. It logs every operation at debug level, because a role
+// that loses its epoch logs the cause itself.
 func NewFences(spans Spans, log *slog.Logger) *Fences {
 	if spans == nil {
 		spans = NoSpans
@@ -66,7 +64,7 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 	return f
 }
 
-// Observe notes one operation; whoever performs it calls this once, when its outcome is known.
+// Observe records one operation. Call it once, when the outcome is known.
 func (f *Fences) Observe(ctx context.Context, op FencedOperation) {
 	role := op.Role.String()
 	f.operations.WithLabelValues(role, op.Kind, op.Outcome).Inc()

@@ -22,7 +22,7 @@ type Guards struct {
 	granted map[fsm.Role]trace.Event // the newest grant of each role, until it is active or revoked
 }
 
-// NewGuards makes one in front of another tracer; nil: there is none behind.
+// NewGuards returns a Guards that forwards events to next, which may be nil.
 func NewGuards(next trace.Tracer) *Guards {
 	if next == nil {
 		next = trace.Discard
@@ -65,7 +65,7 @@ func (g *Guards) Trace(e trace.Event) {
 	}
 }
 
-// settle takes the grant that the event is about.
+// settle removes and returns the grant that the event refers to.
 func (g *Guards) settle(e trace.Event) (trace.Event, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

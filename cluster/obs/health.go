@@ -22,8 +22,8 @@ type healthCollector struct {
 	quorum, configured, healthy, tolerance, changes, maintenance, postgres *prometheus.Desc
 }
 
-// NewHealth collects the verdict of this node alone: it asks no other one. So
-// the number of healthy voters is missing where only the leader could tell.
+// NewHealth returns a collector of the cluster's health as this node sees it, without asking other nodes. It omits the
+// number of healthy voters when only the leader could know it.
 func NewHealth(o Observer) prometheus.Collector {
 	return &healthCollector{
 		observer:    o,
@@ -62,11 +62,11 @@ func (c *healthCollector) Collect(out chan<- prometheus.Metric) {
 	s.flag(c.postgres, in.Own.PGWritable)
 }
 
-// ActorSample is what one role's actors are up to; Role is empty for those of no role.
+// ActorSample holds the metrics of one role's actors. Role is empty for actors that belong to no role.
 type ActorSample struct {
 	Role     string
 	Depth    int64 // queued messages
-	Restarts int   // of the actors and loops that live now
+	Restarts int   // the restarts of the actors and loops that exist now
 	Failing  int   // loops, services and workers that keep failing
 }
 

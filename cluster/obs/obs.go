@@ -1,10 +1,9 @@
-// Figures and spans of coordination: what they are called, and the helpers that make them.
+// The names of coordination's metrics and spans, and helpers to create them.
 
-// Package obs turns what coordination already knows into Prometheus figures and
-// trace spans. Collectors read the same calls as everybody else at
-// each scrape and keep no state of their own; what only passes by (fenced
-// operations, revocations, proposals) is counted where it passes. Nothing here
-// registers itself. Labels are closed sets or members' names, never ids.
+// Package obs exposes coordination state as Prometheus metrics and trace spans. Collectors read the current state
+// through the ordinary interfaces at each scrape, and keep no copy. Events (fenced operations, revocations and
+// proposals) are counted as they happen. No collector registers itself. Label values come from fixed sets or are
+// members' names, and are never ids.
 package obs
 
 import (
@@ -25,23 +24,23 @@ const (
 	SpanFence        = "coordination.fence"
 )
 
-// Span is one ended operation. Ids and epochs are attributes, never part of the name.
+// Span is one finished operation. Ids and epochs are attributes, never part of the name.
 type Span struct {
 	Name  string
 	Began time.Time
 	Took  time.Duration
 	Attrs []slog.Attr
-	Err   error // nil: it succeeded
+	Err   error // nil on success
 }
 
-// Spans takes ended spans; an exporter is one. It must not block and is called concurrently.
+// Spans receives finished spans, as an exporter does. It must not block and is called concurrently.
 //
 // The daemon does not use it: its spans go to OpenTelemetry's global tracer provider. Prefer that.
 type Spans interface {
 	Span(ctx context.Context, s Span)
 }
 
-// NoSpans takes none.
+// NoSpans discards all spans.
 var NoSpans Spans = noSpans{}
 
 type noSpans struct{}

@@ -1,4 +1,4 @@
-// Every figure by its name and value, over a real standalone engine where one is needed.
+// Tests of each metric's name and value, with a real standalone engine where one is needed.
 
 package obs
 
@@ -63,7 +63,7 @@ func gather(t *testing.T, all ...prometheus.Collector) map[string]float64 {
 	return out
 }
 
-// spans keeps what it is told.
+// spans records the spans that it receives.
 type spans struct {
 	mu   sync.Mutex
 	list []Span
@@ -83,8 +83,8 @@ func attrs(s Span) map[string]string {
 	return out
 }
 
-// TestFencedObserved: each operation is counted, traced and logged once, with role and epochs.
-func TestFencedObserved(t *testing.T) {
+// Each operation is counted, traced and logged once, with role and epochs.
+func TestFencedOperationIsCountedTracedAndLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
 	told := &spans{}
 	f := NewFences(told, slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
@@ -216,8 +216,8 @@ func TestMetrics(t *testing.T) {
 	require.Error(t, told.list[3].Err)
 }
 
-// TestFollowerFigures: without leadership and without a leader.
-func TestFollowerFigures(t *testing.T) {
+// The metrics of a node that does not lead, and of one that knows no leader.
+func TestFollowerMetrics(t *testing.T) {
 	f := follower{view: cluster.View{RaftTerm: 7, KnownLeader: cluster.NewNodeID()}}
 	got := gather(t, NewRaft(&f, nil))
 	require.Equal(t, 1.0, got["raft_state{follower}"])
@@ -243,8 +243,8 @@ func (f *follower) View() cluster.View                     { return f.view }
 func (f *follower) Leadership() (cluster.Leadership, bool) { return cluster.Leadership{}, false }
 func (f *follower) Peers() []cluster.Peer                  { return nil }
 
-// TestGuardsPassOn: the tracer behind sees every event, and a revoked grant is no transition.
-func TestGuardsPassOn(t *testing.T) {
+// The next tracer sees every event, and a revoked grant does not count as a transition.
+func TestGuardsForwardEveryEvent(t *testing.T) {
 	rec := &trace.Recorder{}
 	g := NewGuards(rec)
 	for _, e := range []trace.Event{

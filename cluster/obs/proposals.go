@@ -22,7 +22,7 @@ type Proposals struct {
 	failed  *prometheus.CounterVec
 }
 
-// NewProposals makes one; nil spans take nothing, a nil clock is time.Now.
+// NewProposals returns a Proposals. spans may be nil, and now defaults to time.Now.
 func NewProposals(spans Spans, now func() time.Time) *Proposals {
 	if spans == nil {
 		spans = NoSpans

@@ -28,7 +28,7 @@ type raftState string
 const (
 	stateNone         raftState = "none"         // no leader is known
 	stateFollower     raftState = "follower"     // another node leads
-	stateEstablishing raftState = "establishing" // it leads, its barrier has not passed
+	stateEstablishing raftState = "establishing" // this node leads, but its barrier has not passed
 	stateLeader       raftState = "leader"
 )
 
@@ -88,7 +88,7 @@ func (c *raftCollector) Collect(out chan<- prometheus.Metric) {
 	for _, p := range c.backend.Peers() {
 		name, ok := nameOf(v, p.Node)
 		if !ok {
-			continue // removed since, or two members share the label: one line each or none
+			continue // Skip a member that was removed or shares its name, to avoid duplicate series.
 		}
 		s.gauge(c.lag, float64(v.Index-min(v.Index, p.MatchIndex)), name)
 		if !p.LastContact.IsZero() {
@@ -97,7 +97,7 @@ func (c *raftCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// nameOf is the label of a member; false unless it names exactly that member.
+// nameOf returns a member's label, and false unless the label identifies that member uniquely.
 func nameOf(v cluster.View, n fsm.NodeID) (string, bool) {
 	m, ok := v.Member(n)
 	for _, o := range v.Members {

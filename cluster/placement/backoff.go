@@ -1,4 +1,4 @@
-// Backoff: what one plan must know of the plans before it.
+// The state that the planner carries from one plan to the next.
 
 package placement
 
@@ -12,11 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of the back-off of one role on one node.
+// The limits of the back-off of one role on one node.
 const (
 	BackoffMin   = time.Second
 	BackoffMax   = 60 * time.Second
-	BackoffReset = 60 * time.Second // without a failure after the back-off ended, it is forgotten
+	BackoffReset = 60 * time.Second // failures are forgotten this long after the back-off expires
 )
 
 // Backoff is the planner's memory within one leadership: after a role was given
@@ -24,7 +24,7 @@ const (
 // doubles with every failure, so a poison row cannot make a role ping-pong.
 // The zero value remembers nothing. A Backoff is immutable.
 type Backoff struct {
-	leadership fsm.Epoch // the memory is void under another one
+	leadership fsm.Epoch // the state is discarded when the leadership changes
 	failures   map[place]failure
 	released   map[fsm.Role]fsm.Epoch // newest release that has been counted
 	activity   map[fsm.Role]activity
@@ -42,15 +42,14 @@ type failure struct {
 	until time.Time
 }
 
-// activity is when a role was last seen active with its owner, or first seen
-// there. A renewed grant does not start it anew: an owner that renews for ever
-// without becoming active loses the role like any other.
+// activity is when a role was last seen active with its owner, or first seen there. A renewed grant does not reset it,
+// so an owner that keeps renewing without becoming active loses the role like any other.
 type activity struct {
 	owner fsm.IncarnationID
 	last  time.Time
 }
 
-// Delay is one back-off that runs: the node does not get the role before Until.
+// Delay is an active back-off: the node does not get the role before Until.
 type Delay struct {
 	Role     fsm.Role
 	Node     fsm.NodeID
@@ -58,7 +57,7 @@ type Delay struct {
 	Until    time.Time
 }
 
-// Delays returns the back-offs that run at now, by role and node.
+// Delays returns the back-offs that are active at now, by role and node.
 func (b Backoff) Delays(now time.Time) []Delay {
 	var out []Delay
 	for p, f := range b.failures {
@@ -90,9 +89,9 @@ func (b Backoff) withoutPostgres(n fsm.NodeID, now time.Time) time.Duration {
 	return now.Sub(since)
 }
 
-// observe returns the memory after the planner's input has been seen.
+// observe returns the state updated with the planner's input.
 func (b Backoff) observe(p *planner) Backoff {
-	// Releases from before this leadership are no failures of anything it decided.
+	// Releases from before this leadership do not count as failures.
 	first := b.leadership != p.View.LeaderEpoch.Epoch
 	if first {
 		b = Backoff{leadership: p.View.LeaderEpoch.Epoch}

@@ -1,4 +1,4 @@
-// The planner as a machine under rapid: rival leaders with old views, reports in any order, and how much may move.
+// Model-based tests of the planner: competing leaders with stale views, reports in any order, and limits on role moves.
 
 package placement
 
@@ -22,14 +22,13 @@ func shuffled(t *rapid.T, in Input) Input {
 	return in
 }
 
-// TestPlanHasNoOrder: the order in which nodes reported decides nothing, and
-// neither does any order of maps, however often the plan is made.
-func TestPlanHasNoOrder(t *testing.T) {
+// A plan depends neither on the order of the reports nor on map iteration order.
+func TestPlanIsIndependentOfReportOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, rapid.IntRange(2, 5).Draw(t, "voters"))
 		s.elect(1)
 		for range rapid.IntRange(1, 15).Draw(t, "steps") {
-			upset(t, s)
+			perturb(t, s)
 			in := s.input()
 			want, memory := Plan(in)
 			for range 3 {
@@ -42,9 +41,8 @@ func TestPlanHasNoOrder(t *testing.T) {
 	})
 }
 
-// TestUpsetOfOthersMovesNothing: whatever becomes of nodes that own nothing and
-// do not lead, no role moves.
-func TestUpsetOfOthersMovesNothing(t *testing.T) {
+// Faults on nodes that neither lead nor own a role move no role.
+func TestFaultsOnIdleFollowersMoveNoRole(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, rapid.IntRange(2, 5).Draw(t, "voters"))
 		s.elect(1)
@@ -72,9 +70,9 @@ func TestUpsetOfOthersMovesNothing(t *testing.T) {
 	})
 }
 
-// TestOneUpsetMovesEachRoleOnce: after one fault a role is assigned at most once,
+// After one fault a role is assigned at most once,
 // unless it is given up again where it went.
-func TestOneUpsetMovesEachRoleOnce(t *testing.T) {
+func TestOneFaultMovesEachRoleAtMostOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, rapid.IntRange(2, 5).Draw(t, "voters"))
 		s.elect(1)
@@ -92,7 +90,7 @@ func TestOneUpsetMovesEachRoleOnce(t *testing.T) {
 			s.node(victim).alive = false
 			s.elect(next)
 		}
-		for range 40 { // twenty seconds, so that every patience has run out
+		for range 40 { // twenty seconds, which exceeds every grace period
 			before := s.state.View().Epoch
 			s.settle()
 			require.LessOrEqual(t, s.state.View().Epoch, before+fsm.Epoch(len(fsm.Roles())))
@@ -106,20 +104,18 @@ func TestOneUpsetMovesEachRoleOnce(t *testing.T) {
 	})
 }
 
-// leadership is one node that plans: on a view that may be old, until it hears of a newer leader.
+// leadership is a node that plans on a possibly stale view, until it learns of a newer leader.
 type leadership struct {
 	self   fsm.NodeID
 	since  time.Time
 	view   fsm.View // the newest it has seen
 	memory Backoff
-	plan   []fsm.Command // on its way
+	plan   []fsm.Command // proposed, but not applied yet
 }
 
-// TestRivalLeaders: a leader that was paused, or cut off, plans on its old view
-// while its successor does. In whatever order their commands arrive, no command of
-// an ended leadership is accepted, no command written for one state is accepted
-// in another, and every accepted assignment is to a process that was well when the
-// plan was made.
+// A leader that was paused, or cut off, plans on its old view while its successor does. In whatever
+// order their commands arrive, no command of a former leadership is accepted, no command written for one state is
+// accepted in another, and every accepted assignment is to a process that was healthy when the plan was made.
 func TestRivalLeaders(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {
@@ -130,7 +126,7 @@ func TestRivalLeaders(t *testing.T) {
 			"upset": func(t *rapid.T) {
 				before := s.leader
 				term := s.term
-				upset(t, s)
+				perturb(t, s)
 				if s.leader != before || s.term != term {
 					leaders = append(leaders, &leadership{self: s.leader, since: s.now, view: s.state.View()})
 				}
@@ -157,7 +153,7 @@ func TestRivalLeaders(t *testing.T) {
 			"a command arrives": func(t *rapid.T) {
 				l := rapid.SampledFrom(leaders).Draw(t, "leader")
 				if len(l.plan) == 0 {
-					return // nothing is on its way
+					return // No command is pending.
 				}
 				i := rapid.IntRange(0, len(l.plan)-1).Draw(t, "which")
 				c := l.plan[i]
@@ -186,7 +182,8 @@ func TestRivalLeaders(t *testing.T) {
 	t.Log(done)
 }
 
-// requireInOrder: an accepted command is of the current leadership, and was written for this very state of its role.
+// requireInOrder checks that an accepted command belongs to the current leadership, and was planned for exactly this
+// state of its role.
 func requireInOrder(t *rapid.T, before, after fsm.View, c fsm.Command, res fsm.Result) {
 	switch c := c.(type) {
 	case fsm.AssignRole:
@@ -204,8 +201,8 @@ func requireInOrder(t *rapid.T, before, after fsm.View, c fsm.Command, res fsm.R
 	}
 }
 
-// TestUnhealthyIsExcluded: a node is given nothing while its newest report is old,
-// of another process, without PostgreSQL or without the role, one by one and together.
+// A node gets no role if its newest report is stale, comes from another process, or lacks PostgreSQL or the role. The
+// conditions are tested separately and together.
 func TestUnhealthyIsExcluded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 2)

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of placement.
+// The time limits of placement.
 const (
 	// ReportFresh is how old a node's report may be for the node to be given a role.
 	ReportFresh = time.Second
@@ -33,13 +33,12 @@ type Input struct {
 	Reports      []cluster.NodeReport // newest report of each node, this one included
 	Now          time.Time            // monotonic
 	LeadingSince time.Time            // when this leadership began
-	Backoff      Backoff              // what the plan before returned; zero at first
-	Condition    cluster.Condition    // of the planning node
+	Backoff      Backoff              // the result of the previous plan; zero at first
+	Condition    cluster.Condition    // the condition as the planning node sees it
 }
 
-// Plan returns at most one command for each role, with exact expected epochs,
-// and what the next plan must be given as Backoff. It changes nothing it was
-// given. A plan that is overtaken by another commit is refused by Apply.
+// Plan returns at most one command for each role, with exact expected epochs, and the Backoff for the next plan. It
+// does not modify its input. A plan that is overtaken by another commit is refused by Apply.
 func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 	if in.View.Leader != in.Self || in.View.LeaderEpoch.Epoch == 0 {
 		return nil, in.Backoff
@@ -72,10 +71,10 @@ func (in Input) roles() []fsm.Role {
 	return roles
 }
 
-// Settled reports whether without a new view only InactiveBound can change the
-// plan: the planning node, itself Active, holds every role that any node can
-// run, and can write to PostgreSQL. It needs no Now. Owners elsewhere may fall
-// silent, and a vacant role waits for reports and back-offs.
+// Settled reports whether only a new view or InactiveBound can change the plan. That is so when the planning node,
+// itself Active, holds every role that any node can run, and can write to PostgreSQL. Settled does not use Now. No
+// other state is settled, because owners on other nodes may fall silent, and a vacant role waits for reports and
+// back-offs.
 func Settled(in Input) bool {
 	self, _ := in.View.Member(in.Self)
 	wanted := map[fsm.Role]bool{}
@@ -103,7 +102,7 @@ type planner struct {
 	reports map[fsm.NodeID]cluster.NodeReport
 }
 
-// decide judges one role. The first line that holds decides:
+// decide returns the command for one role. The first matching line applies:
 //
 //	FullMaintenance                             vacate, and assign nothing
 //	released with the database ahead            nothing, until an operator acts
@@ -163,8 +162,8 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	return nil
 }
 
-// held reports whether the role's last owner found the database fence above its
-// epoch. Each new grant would come closer to that fence and in the end stand above it.
+// held reports whether the role's last owner found the database fence above its epoch. Such a role is not granted
+// again, because repeated grants would eventually pass the fence.
 func (p *planner) held(g fsm.RoleGrant) bool {
 	x, released := p.View.Release(g.Role)
 	return released && g.Vacant() && x.Epoch == g.Epoch && x.Code == cluster.CodeDatabaseAhead
@@ -217,8 +216,8 @@ func (p *planner) impairment(node fsm.NodeID) string {
 	return cmp.Or(p.reports[node].DiskFault, p.Condition.SicknessOf(node))
 }
 
-// eligible: an Active Voter whose present process says, freshly, that it can
-// write to PostgreSQL and run the role, and that is not backed off from it.
+// eligible reports whether m may be given the role. It must be an Active Voter that is not backed off from the role,
+// and a fresh report from its current process must show that it can write to PostgreSQL and run the role.
 func (p *planner) eligible(m fsm.Member, role fsm.Role) bool {
 	r, ok := p.report(m)
 	return ok && m.Role == fsm.Voter && m.State == fsm.Active &&
@@ -241,8 +240,8 @@ func runs(r cluster.NodeReport, role fsm.Role) bool {
 	return false
 }
 
-// silence is how long the owner has not been heard of. A new leader starts to
-// count when it begins to lead; it needs no ping from itself.
+// silence returns the time since the owner's last ping. A new leader starts to count when it begins to lead; it needs
+// no ping from itself.
 func (p *planner) silence(g fsm.RoleGrant) time.Duration {
 	if g.Owner == p.Self {
 		return 0

@@ -70,9 +70,9 @@ func TestBackoffDoublesAndResets(t *testing.T) {
 	require.Equal(t, Delay{Role: fsm.SchedulerLeader, Node: s.order[0], Failures: 1, Until: s.now.Add(time.Second)}, delays[0])
 }
 
-// TestNoGrantClimbsOverTheDatabaseFence: a role whose fence is above the
+// A role whose fence is above the
 // committed epoch gets no further epoch, on no node and under no later leader.
-func TestNoGrantClimbsOverTheDatabaseFence(t *testing.T) {
+func TestRoleIsNotGrantedWhileItsDatabaseFenceIsAhead(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)
 	s.settle()
@@ -85,7 +85,7 @@ func TestNoGrantClimbsOverTheDatabaseFence(t *testing.T) {
 	require.Equal(t, 2, s.owner(fsm.ReleaseCoordinator), "other roles go on")
 }
 
-func TestMemoryIsOfOneLeadership(t *testing.T) {
+func TestBackoffIsResetByANewLeadership(t *testing.T) {
 	s := newSim(t, 1)
 	s.elect(1)
 	s.settle()
@@ -100,9 +100,9 @@ func TestMemoryIsOfOneLeadership(t *testing.T) {
 	require.Equal(t, 1, s.owner(fsm.SchedulerLeader))
 }
 
-// TestFollowersMissNothingAtTheEdges: fresh and silent share their bound with
-// what the owner does on its own: it revokes at cluster.ConfirmationBound.
-func TestFollowersMissNothingAtTheEdges(t *testing.T) {
+// An owner counts as silent only after cluster.OwnerSilence has passed. By then it has revoked its own guard, at
+// cluster.ConfirmationBound.
+func TestRoleIsVacatedOnlyAfterTheOwnerSilenceLimit(t *testing.T) {
 	require.Less(t, cluster.ConfirmationBound, cluster.OwnerSilence, "revocation comes before vacating")
 	s := newSim(t, 2)
 	s.node(1).pg = false
@@ -155,8 +155,8 @@ func TestPlanDoesNotChangeItsInput(t *testing.T) {
 	require.Len(t, next.Delays(in.Now), len(before)+1)
 }
 
-// TestOnlyTheCurrentGrantCountsAsActive: a report of an earlier epoch, or of an
-// earlier process, does not show that the grant of now is active.
+// A report of an earlier epoch, or of an earlier process, does not show that the
+// current grant is active.
 func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
 	for name, spoil := range map[string]func(r *cluster.NodeReport){
 		"epoch": func(r *cluster.NodeReport) {
@@ -185,9 +185,9 @@ func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
 	}
 }
 
-// TestSettled: a fleet where the leader has everything is settled; one fact less, and it is not.
+// A fleet whose leader owns every role is settled. Removing any one condition makes it unsettled.
 func TestSettled(t *testing.T) {
-	for name, upset := range map[string]func(s *sim){
+	for name, perturb := range map[string]func(s *sim){
 		"":                   func(*sim) {},
 		"another leader":     func(s *sim) { s.elect(2) },
 		"a vacant role":      func(s *sim) { s.giveUp(fsm.SchedulerLeader) },
@@ -198,7 +198,7 @@ func TestSettled(t *testing.T) {
 			s := newSim(t, 3)
 			s.elect(1)
 			s.settle()
-			upset(s)
+			perturb(s)
 			require.Equal(t, name == "", Settled(s.input()))
 		})
 	}

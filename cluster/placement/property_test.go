@@ -1,4 +1,4 @@
-// Property tests: whatever happens to a fleet, every plan is legal, exact, repeatable and calm.
+// Property tests: whatever happens to a fleet, every plan is legal, exact, deterministic and stable.
 
 package placement
 
@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// upset changes one thing in the fleet.
-func upset(t *rapid.T, s *sim) {
+// perturb changes one thing in the fleet.
+func perturb(t *rapid.T, s *sim) {
 	n := rapid.IntRange(1, len(s.order)).Draw(t, "node")
 	x := s.node(n)
 	m, member := s.state.View().Member(s.order[n-1])
@@ -46,8 +46,8 @@ func upset(t *rapid.T, s *sim) {
 	}
 }
 
-// judge plans once and checks the plan on its own.
-func judge(t *rapid.T, s *sim) []fsm.Command {
+// checkPlan plans once and checks the plan on its own.
+func checkPlan(t *rapid.T, s *sim) []fsm.Command {
 	in := s.input()
 	cmds, next := Plan(in)
 	again, nextAgain := Plan(in)
@@ -79,8 +79,8 @@ func judge(t *rapid.T, s *sim) []fsm.Command {
 	return cmds
 }
 
-// requireLasting: with the same view, neither time nor what others report changes
-// a settled plan, but for a role that its owner does not make active.
+// requireLasting checks that, with the same view, neither time nor other nodes' reports change a settled plan, unless
+// an owner fails to activate its role.
 func requireLasting(t *rapid.T, in Input) {
 	own := slices.DeleteFunc(slices.Clone(in.Reports), func(r cluster.NodeReport) bool { return r.Node != in.Self })
 	for _, reports := range [][]cluster.NodeReport{in.Reports, own} {
@@ -113,7 +113,7 @@ func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	require.True(t, report.PGWritable)
 	require.Contains(t, report.RunnableRoles, c.Role)
 	if in.Backoff.leadership != in.View.LeaderEpoch.Epoch {
-		return // what happened under another leadership is no failure of anything that this one decided
+		return // Releases under another leadership do not count as failures.
 	}
 	for _, d := range in.Backoff.Delays(in.Now) {
 		require.False(t, d.Role == c.Role && d.Node == c.Owner, "assigned during its back-off")
@@ -125,18 +125,18 @@ func TestEveryPlanIsLegalAndSettles(t *testing.T) {
 		s := newSim(t, rapid.IntRange(1, 5).Draw(t, "voters"))
 		s.elect(1)
 		for range rapid.IntRange(1, 20).Draw(t, "steps") {
-			upset(t, s)
+			perturb(t, s)
 			for range rapid.IntRange(1, 20).Draw(t, "ticks") {
-				// At a fixed input the plan runs out within a vacate and an assignment.
+				// With a fixed input, the plan is empty after at most one vacate and one assignment.
 				for round := 0; ; round++ {
-					cmds := judge(t, s)
+					cmds := checkPlan(t, s)
 					if len(cmds) == 0 {
 						break
 					}
 					require.Less(t, round, 2, "the plan flaps:\n%s", s.history.String())
 					for _, c := range cmds {
 						s.record(c)
-						s.apply(c) // requires acceptance: the expectations are exact
+						s.apply(c) // This must succeed, because the expected epochs are exact.
 					}
 				}
 				s.now = s.now.Add(step)
@@ -145,14 +145,14 @@ func TestEveryPlanIsLegalAndSettles(t *testing.T) {
 	})
 }
 
-// TestEveryRoleIsPlacedInTheEnd: from any mess, a fleet that is well again has
-// every role owned, active and of the current leadership within the longest back-off.
+// From any state, a fleet that is healthy again has every role owned and active under the current leadership within the
+// longest back-off.
 func TestEveryRoleIsPlacedInTheEnd(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 3)
 		s.elect(1)
 		for range rapid.IntRange(1, 20).Draw(t, "steps") {
-			upset(t, s)
+			perturb(t, s)
 			s.run(step)
 		}
 		for n := range s.order {

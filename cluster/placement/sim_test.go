@@ -27,7 +27,7 @@ type simNode struct {
 	runs   []fsm.Role
 	starts bool // a role it is given becomes active at once
 	last   cluster.NodeReport
-	seen   bool // the leader has heard of it
+	seen   bool // the leader has a report from it
 }
 
 // sim steps a fleet of voters; time is virtual and moves in steps of 100 ms.
@@ -85,7 +85,7 @@ func (s *sim) elect(n int) {
 	s.leader, s.since, s.memory = s.order[n-1], s.now, Backoff{}
 	m, _ := s.state.View().Member(s.leader)
 	s.apply(fsm.BumpEpoch{Term: s.term, ExpectedEpoch: s.state.View().LeaderEpoch.Epoch, Node: m.Node, Incarnation: m.Incarnation})
-	// A new leader has heard of nobody.
+	// A new leader has no reports yet.
 	for _, x := range s.nodes {
 		x.seen = false
 	}
@@ -123,7 +123,7 @@ func (s *sim) input() Input {
 	return Input{View: s.state.View(), Self: s.leader, Reports: s.reports(), Now: s.now, Backoff: s.memory, LeadingSince: s.since}
 }
 
-// settle plans and applies until the plan is empty; it must be so soon.
+// settle plans and applies until the plan is empty, which must happen within a few rounds.
 func (s *sim) settle() {
 	for range 4 {
 		cmds, next := Plan(s.input())
@@ -168,7 +168,7 @@ func (s *sim) record(c fsm.Command) {
 	}
 }
 
-// giveUp is a role actor that gives its role up.
+// giveUp simulates a role actor that releases its role.
 func (s *sim) giveUp(r fsm.Role) {
 	g := s.state.View().Role(r)
 	s.log("gives up %s on %s", r, s.name(g.Owner))

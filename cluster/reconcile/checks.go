@@ -1,4 +1,4 @@
-// The checks, pure: committed view and database facts in, findings out.
+// The checks, as pure functions from the committed view and the database's facts to findings.
 
 package reconcile
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Facts is what the database knows of coordination.
+// Facts is the coordination state that the database holds.
 type Facts struct {
 	Epochs map[fsm.Role]health.StoredEpochs
 	// Locks are the granted advisory locks of role fences (class 0x46590001).
@@ -39,8 +39,8 @@ type RecordedMaintenance struct {
 	Epoch fsm.Epoch
 }
 
-// LockGrace is how long a transaction may hold a role's lock before it is
-// looked at: fenced transactions are single round trips.
+// LockGrace is how long a transaction may hold a role's lock before it is checked. A fenced transaction normally takes
+// one round trip.
 const LockGrace = 5 * time.Second
 
 // Compare runs every check once. stored is nil when the database did not answer; the view must have been read after it.
@@ -52,7 +52,7 @@ func Compare(v fsm.View, stored *Facts) []Finding {
 	return found
 }
 
-// checkView finds what the committed view alone tells.
+// checkView runs the checks that need only the committed view.
 func checkView(v fsm.View) []Finding {
 	var found []Finding
 	for _, g := range v.Roles {
@@ -90,7 +90,7 @@ func checkDatabase(v fsm.View, f Facts) []Finding {
 	return found
 }
 
-// raised reports whether the role's fence has come to its committed epoch.
+// raised reports whether the role's fence has reached its committed epoch.
 func (f Facts) raised(v fsm.View, r fsm.Role) bool {
 	return f.Epochs[r].Fence == health.Stamp{Generation: v.Generation, Epoch: v.Role(r).Epoch}
 }

@@ -29,7 +29,7 @@ func fleet() fsm.View {
 	}
 }
 
-// sound is what a database in step with fleet holds.
+// sound returns database facts that are consistent with fleet.
 func sound() Facts {
 	return Facts{Epochs: map[fsm.Role]health.StoredEpochs{
 		fsm.SchedulerLeader:    {Fence: health.Stamp{Generation: 1, Epoch: 17}, Rows: health.Stamp{Generation: 1, Epoch: 17}},
@@ -43,7 +43,7 @@ func Test(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		disturb func(v *fsm.View, f *Facts)
-		check   Check // empty: nothing is found
+		check   Check // empty if no finding is expected
 		subject string
 	}{
 		"in step":            {func(*fsm.View, *Facts) {}, "", ""},
@@ -99,7 +99,7 @@ func Test(t *testing.T) {
 	}
 }
 
-// database answers what a test sets.
+// database is a fake that returns the facts that the test sets.
 type database struct {
 	facts Facts
 	err   error
@@ -107,7 +107,7 @@ type database struct {
 
 func (d *database) CoordinationFacts(context.Context) (Facts, error) { return d.facts, d.err }
 
-// lagging shows an old view until somebody asks for a proved one.
+// lagging returns a stale view, unless a linearizable one is requested.
 type lagging struct {
 	*local.Backend
 	old   cluster.View
@@ -137,9 +137,9 @@ func propose(t *testing.T, b *local.Backend, c fsm.Command) {
 	require.NoError(t, err)
 }
 
-// TestSweepLooksTwice: one sight of a finding says nothing aloud, the second
-// does, its end is told, and a silent database skips its checks.
-func TestSweepLooksTwice(t *testing.T) {
+// A finding is logged only when a second sweep confirms it, and again when it is resolved. The database checks are
+// skipped if the database does not respond.
+func TestFindingIsLoggedOnlyAfterASecondSweep(t *testing.T) {
 	b := engine(t)
 	db := &database{}
 	var log bytes.Buffer
@@ -179,9 +179,8 @@ func TestSweepLooksTwice(t *testing.T) {
 	require.Contains(t, report.String(), "without the database: connection refused")
 }
 
-// TestSweepProvesWhatItFinds: an old cached view makes no finding, and without
-// a proof nothing is reported.
-func TestSweepProvesWhatItFinds(t *testing.T) {
+// A stale cached view causes no finding, and nothing is reported without a linearizable view.
+func TestSweepConfirmsFindingsWithALinearizableView(t *testing.T) {
 	b := engine(t)
 	self := b.Self()
 	l := &lagging{Backend: b, old: b.View()}

@@ -1,10 +1,8 @@
 // What a sweep found.
 
-// Package reconcile runs the consistency checks: where committed coordination state,
-// the database and the fleet disagree. It finds and says; the owner of each
-// thing puts it right: the planner moves roles, the next holder inspects an
-// abandoned operation, raising a fence ends old sessions, a role's own scan
-// repairs its rows.
+// Package reconcile detects disagreements between the committed coordination state, the database and the fleet. It only
+// reports them, and other components repair them: the planner moves roles, the next holder inspects an abandoned
+// operation, raising a fence terminates old sessions, and a role's own scan repairs its rows.
 package reconcile
 
 import (
@@ -17,27 +15,25 @@ type Check string
 
 // The consistency checks.
 const (
-	RoleOwner   Check = "role_owner"  // a role's owner is no process of the cluster
+	RoleOwner   Check = "role_owner"  // a role's owner is not a current process of the cluster
 	Exclusive   Check = "exclusive"   // an exclusive operation was abandoned
 	Lock        Check = "lock"        // a database lock is held without the current epoch
-	Dispatch    Check = "dispatch"    // an undelivered dispatch carries an epoch that is over
+	Dispatch    Check = "dispatch"    // an undelivered dispatch carries a stale epoch
 	Maintenance Check = "maintenance" // the database records another maintenance state
 	Epochs      Check = "epochs"      // the database is ahead of the committed epochs
 )
 
-// Checks returns all of them, in the order in which they run.
+// Checks returns all checks, in the order in which they run.
 func Checks() []Check { return []Check{RoleOwner, Exclusive, Lock, Dispatch, Maintenance, Epochs} }
 
-// Finding is one disagreement. Two sweeps that meet the same one give it the
-// same Check and Subject.
+// Finding is one disagreement. Two sweeps that find the same one give it the same Check and Subject.
 type Finding struct {
 	Check   Check     `json:"check"`
 	Subject string    `json:"subject"` // the role or scope
 	Code    string    `json:"code"`    // FY-…, see `forgeyard explain`
 	Message string    `json:"message"`
-	Since   time.Time `json:"since"` // of the first sweep that met it
-	// Confirmed: two sweeps in a row met it. One sweep alone may have looked
-	// while a role was just moving.
+	Since   time.Time `json:"since"` // the time of the first sweep that found it
+	// Confirmed is true once two consecutive sweeps have found it. A single sweep may have run while a role was moving.
 	Confirmed bool `json:"confirmed"`
 }
 

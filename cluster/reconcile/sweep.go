@@ -1,4 +1,4 @@
-// A sweep: gathers, checks, looks twice, and keeps the newest report.
+// A sweep gathers facts, runs the checks, confirms the findings and stores the report.
 
 package reconcile
 
@@ -30,7 +30,7 @@ type Database interface {
 // errNoDatabase is why the database checks are skipped without a Database.
 var errNoDatabase = errors.New("none is configured")
 
-// Config is what a Reconciler is made of.
+// Config holds a Reconciler's dependencies.
 type Config struct {
 	Coordination Coordination
 	Database     Database     // nil: only the checks on the view run
@@ -56,7 +56,7 @@ func New(cfg Config) *Reconciler {
 	return &Reconciler{cfg: cfg}
 }
 
-// Last is the newest report; false before the first sweep.
+// Last returns the newest report, or false before the first sweep.
 func (r *Reconciler) Last() (Report, bool) {
 	if p := r.last.Load(); p != nil {
 		return *p, true
@@ -64,8 +64,8 @@ func (r *Reconciler) Last() (Report, bool) {
 	return Report{}, false
 }
 
-// Sweep runs every check once under this node's leadership. NotLeader when it
-// leads no more. A database that does not answer skips its checks and fails nothing.
+// Sweep runs every check once under this node's leadership. It returns NotLeader if the node no longer leads. If the
+// database does not respond, its checks are skipped without an error.
 func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 	r.turn.Lock()
 	defer r.turn.Unlock()
@@ -83,7 +83,8 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 	}
 	found := check(r.cfg.Coordination.View())
 	if len(found) > 0 {
-		// The cached view may be older than the facts; the proof costs a round, so only now.
+		// The cached view may be older than the facts. A linearizable read costs a round trip, so it is made only to
+		// confirm findings.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
 			return Report{}, fmt.Errorf("prove the view that the database disagrees with: %w", err)
@@ -105,8 +106,8 @@ func (r *Reconciler) facts(ctx context.Context) (Facts, error) {
 	return r.cfg.Database.CoordinationFacts(ctx)
 }
 
-// keep dates the findings by the sweep before, tells what is new for sure or
-// gone, and makes the report the newest.
+// keep stores the report. It carries over the start times of known findings, and logs those that are newly confirmed or
+// resolved.
 func (r *Reconciler) keep(report *Report) {
 	before, _ := r.Last()
 	same := func(list []Finding, f Finding) int {

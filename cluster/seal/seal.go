@@ -1,5 +1,4 @@
-// Package seal puts a checksum behind the one line of a small file, so that a file that changed at rest is not taken for
-// what was written.
+// Package seal appends a checksum to a one-line file, so that corruption on disk is detected.
 package seal
 
 import (
@@ -9,20 +8,20 @@ import (
 	"hash/crc32"
 )
 
-// ErrBroken is answered for a file whose checksum does not belong to its line.
+// ErrBroken is returned for a file whose checksum does not match its line.
 var ErrBroken = errors.New("checksum mismatch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Sum is the CRC-32C of b: it finds every change within 32 bits.
+// Sum returns the CRC-32C of b, which detects every change that spans at most 32 bits.
 func Sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// Add returns the content of a file that holds this line, which has no line end.
+// Add returns the file content for line, followed by its checksum. line must not contain a newline.
 func Add(line []byte) []byte { return fmt.Appendf(nil, "%s\n%08x\n", line, Sum(line)) }
 
-// Open returns the line of a file. Not sealed, with all that the file holds, is
-// one without a second line: an earlier build wrote it. Its reader decides; a
-// sealed file that was cut to such a one says the same as before.
+// Open verifies a file's content and returns its line. Earlier builds wrote no second line. For such a file, Open
+// returns its only line with sealed set to false, and the caller decides whether to accept it. A sealed file that
+// has lost its second line still has the same value.
 func Open(content []byte) (line []byte, sealed bool, err error) {
 	line, rest, _ := bytes.Cut(content, []byte{'\n'})
 	if len(rest) == 0 {

@@ -1,4 +1,4 @@
-// What was sealed comes back; anything else is refused, or told apart as never sealed.
+// Open returns what was sealed. It rejects anything else, or reports it as unsealed.
 
 package seal
 

@@ -20,7 +20,7 @@ func newAnchor() clockAnchor {
 	var ts unix.Timespec
 	at := time.Now()
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
-		return clockAnchor{at: at} // order inside this process still holds
+		return clockAnchor{at: at} // Events of this process are still ordered correctly.
 	}
 	return clockAnchor{at: at, mono: ts.Nano()}
 }

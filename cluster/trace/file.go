@@ -56,8 +56,8 @@ func (t *File) Close() error {
 	return errors.Join(t.err, t.f.Close())
 }
 
-// Read returns the events of a trace file in file order. A last line without
-// its end (the writer was killed) is left out; any other bad line is an error.
+// Read returns the events of a trace file in file order. A last line without a newline (the writer was killed) is left
+// out; any other bad line is an error.
 func Read(path string) ([]Event, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Fuzzing of the trace's reader: a killed writer leaves any beginning of a file.
+// Fuzzing of the trace reader. A killed writer can leave any prefix of a file.
 
 package trace
 
@@ -42,7 +42,7 @@ func FuzzRead(f *testing.F) {
 			out.Write(append(text, '\n'))
 		}
 		if out.Len() > maxLine/2 {
-			return // text that is not UTF-8 grows
+			return // Invalid UTF-8 grows when it is encoded again.
 		}
 		again, err := read(&out)
 		require.NoError(t, err)

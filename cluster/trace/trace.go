@@ -1,5 +1,5 @@
-// Package trace records what a process did with its authority, in order, so that
-// tests can assert the order from the outside: one JSON object a line.
+// Package trace records how a process gains, uses and loses its roles, in order, so that tests can assert the order
+// from the outside. Each line is one JSON object.
 package trace
 
 import "github.com/forgeyard/forgeyard/fsm"
@@ -7,19 +7,18 @@ import "github.com/forgeyard/forgeyard/fsm"
 // Kind names a traced step.
 type Kind string
 
-// The traced steps. The Service traces grant to release and exit; the actor
-// system traces poison to loop_end. The lines of one writer stand in the order of
-// its steps. A loop sees its context end at the cancel itself, so its loop_end may
-// stand before the Service's three lines of the revocation: Mono tells.
+// The traced steps. The Service traces those from grant to release, and exit. The actor system traces those from poison
+// to loop_end. Each writer's lines are in the order of its steps. A loop sees the cancellation of its context at once,
+// so its loop_end may precede the Service's three revocation lines. Mono gives the true order.
 const (
-	Grant        Kind = "grant"         // a guard was minted
+	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the database fence is raised, so the epoch may write
 	Active       Kind = "active"        // loops may run
 	CheckRefused Kind = "check_refused" // the first refusal of a guard, once per grant
 	Inactive     Kind = "inactive"      // revoking, step 1
 	Cancel       Kind = "cancel"        // revoking, step 2
 	Invalidate   Kind = "invalidate"    // revoking, step 3
-	Spent        Kind = "spent"         // a revocation that the view did not order
+	Spent        Kind = "spent"         // a revocation that was not caused by a view change
 	Bump         Kind = "bump"          // a BumpEpoch for a spent epoch was committed
 	Release      Kind = "release"       // a ReleaseRole for a spent epoch was committed
 	Poison       Kind = "poison"
@@ -27,7 +26,7 @@ const (
 	Terminated   Kind = "terminated"
 	LoopStart    Kind = "loop_start"
 	LoopEnd      Kind = "loop_end"
-	Exit         Kind = "exit"    // the process gives itself up
+	Exit         Kind = "exit"    // the process terminates itself
 	Applied      Kind = "applied" // a committed entry was applied: Index and Hash, and nothing else
 )
 
@@ -43,8 +42,8 @@ type Event struct {
 	Generation  fsm.Generation    `json:"generation,omitzero"`
 	Epoch       fsm.Epoch         `json:"epoch,omitzero"`
 	Detail      string            `json:"detail,omitempty"` // cause, loop name, actor path
-	Index       uint64            `json:"index,omitzero"`   // of the entry
-	Hash        string            `json:"hash,omitempty"`   // of the coordination state after it, in hexadecimal
+	Index       uint64            `json:"index,omitzero"`   // the index of the applied entry
+	Hash        string            `json:"hash,omitempty"`   // the hash of the coordination state after the entry, in hexadecimal
 }
 
 // Tracer records events. Implementations are safe for concurrent use and never fail the caller.

@@ -1,7 +1,5 @@
-// Package token is the API's signed bearer tokens: who grants them, how they are signed, and how a daemon
-// judges one. A token is an EdDSA JWT for one cluster, valid for at most twelve hours; nothing about it is stored.
-//
-// This file: what a token says, and the rules for granting one.
+// Package token grants, signs and verifies the API's signed bearer tokens. A token is an EdDSA JWT for one cluster, and
+// is valid for at most twelve hours. Nothing about it is stored.
 package token
 
 import (
@@ -17,11 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Bounds of tokens.
+// The limits of tokens.
 const (
 	Issuer      = "forgeyard"
 	MaxLifetime = 12 * time.Hour   // from iat to exp; enforced when granting and again when verifying
-	MinLifetime = time.Minute      // a shorter one would end within the leeway
+	MinLifetime = time.Minute      // a shorter token would expire within the leeway
 	Leeway      = 30 * time.Second // how far the clocks of two machines may differ
 	MaxSubject  = 64               // characters
 	MaxSize     = 4096             // bytes of a token
@@ -29,13 +27,13 @@ const (
 	maxPermissions = 2560 // bytes of the claim, so that the token stays within MaxSize
 )
 
-// The beginnings of the other kinds of bearer token. Scanners of leaked secrets can look for them.
+// The prefixes of the other kinds of bearer token. Secret scanners can look for them.
 const (
-	ServicePrefix = "fyt_" // of forgeyard token create
-	LoginPrefix   = "fyl_" // of forgeyard login
+	ServicePrefix = "fyt_" // tokens from forgeyard token create
+	LoginPrefix   = "fyl_" // tokens from forgeyard login
 )
 
-// Claims is what a token says.
+// Claims is the payload of a token.
 type Claims struct {
 	jwt.RegisteredClaims
 	Permissions []access.Permission `json:"perm"`
@@ -49,7 +47,7 @@ type Request struct {
 	TTLSeconds  int64               `json:"ttl_seconds"`
 }
 
-// Grant is what the holder of the private key may sign, word for word.
+// Grant holds the exact claims that the holder of the private key may sign.
 type Grant struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -57,13 +55,13 @@ type Grant struct {
 	Claims     Claims `json:"claims"`
 }
 
-// ErrUnknownSigner (FY-AUTH-008): a token signed with that key would be refused by this daemon.
+// ErrUnknownSigner (FY-AUTH-008) means that this daemon would refuse a token signed with the requested key.
 var ErrUnknownSigner = &access.Fault{
 	Status: http.StatusUnprocessableEntity, Code: "FY-AUTH-008", Message: "this daemon does not hold the public key of that signing key",
 	Hint: "put the .pub file that `forgeyard token keygen` wrote where api.tokens.keys points, on every daemon",
 }
 
-// Check reports what is wrong with a request.
+// Check returns an error if the request is invalid.
 func (r Request) Check() error { return r.CheckWith(nil) }
 
 // CheckWith is Check for a daemon whose modules have these permissions of their own.
@@ -77,7 +75,8 @@ func (r Request) CheckWith(custom []access.Permission) error {
 		return access.ErrBadRequest.Because("the subject must have 1 to %d of letters, digits, '.', '_', '-', '@'", MaxSubject)
 	case len(r.Permissions) == 0:
 		return access.ErrBadRequest.Because("a token without a permission opens nothing; choose from %s", choices)
-	case r.TTLSeconds > int64(MaxLifetime/time.Second) || r.TTLSeconds < int64(MinLifetime/time.Second): // as a duration it may overflow
+	// Compare seconds, because a Duration could overflow.
+	case r.TTLSeconds > int64(MaxLifetime/time.Second) || r.TTLSeconds < int64(MinLifetime/time.Second):
 		return access.ErrBadRequest.Because("the lifetime must be between %s and %s", MinLifetime, MaxLifetime)
 	}
 	size := 0

@@ -1,4 +1,4 @@
-// Key files that changed at rest: the key is the same, or none of what it signed or would sign opens anything.
+// A key file that is corrupted on disk must either yield the same key, or make no token valid.
 
 package token
 

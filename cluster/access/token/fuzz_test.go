@@ -1,4 +1,4 @@
-// Fuzzing of tokens and key files: nothing opens anything but the exact text that was signed.
+// Fuzzing of tokens and key files. Only the exact text that was signed may be accepted.
 
 package token
 
@@ -83,7 +83,8 @@ func FuzzReadPublic(f *testing.F) {
 	})
 }
 
-// A signing key: what is read signs what its public half verifies, and a file that others may read is refused unread.
+// Any signing key that is accepted must produce signatures that its public key verifies. A file that other users can
+// read must be refused.
 func FuzzReadSigner(f *testing.F) {
 	dir := f.TempDir()
 	_, err := Generate(dir)

@@ -1,4 +1,5 @@
-// Granting: a daemon decides what a token may say and records it; it cannot sign, so it cannot be made to mint alone.
+// Granting tokens. A daemon decides on a token's claims and records them. It has no signing key, so it cannot create a
+// token alone.
 
 package token
 
@@ -14,21 +15,21 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// auditBound is how long a grant may take to be recorded.
-const auditBound = 2 * time.Second
+// auditTimeout is the timeout for writing a grant's audit record.
+const auditTimeout = 2 * time.Second
 
 // Granter answers requests for tokens.
 type Granter struct {
 	Cluster fsm.ClusterID
-	Node    fsm.NodeID // this daemon, for the record
+	Node    fsm.NodeID // this daemon, for the audit record
 	Epoch   func() fsm.Epoch
 	Keys    *Keys // nil when api.tokens.keys is not configured
 	Audit   cluster.Audit
 	Now     func() time.Time
-	Custom  []access.Permission // of the daemon's modules
+	Custom  []access.Permission // the permissions of the daemon's modules
 }
 
-// Routes is POST /v1/tokens/grants. It belongs on the administration socket alone.
+// Routes returns POST /v1/tokens/grants, which must be served only on the administration socket.
 func (g Granter) Routes() []access.Route {
 	return []access.Route{{
 		Method: http.MethodPost, Pattern: "/v1/tokens/grants", Permission: access.ClusterManage, Handler: http.HandlerFunc(g.serve),
@@ -49,9 +50,8 @@ func (g Granter) serve(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusCreated, out)
 }
 
-// Grant checks a request, records it, and answers with what may be signed.
-// There is no token without its record: while PostgreSQL is down the socket
-// itself is the way to administer the fleet.
+// Grant checks a request, writes an audit record, and returns the claims to sign. It fails if the record cannot be
+// written. While PostgreSQL is down, operators administer the fleet through the socket instead.
 func (g Granter) Grant(ctx context.Context, in Request) (Grant, error) {
 	if err := in.CheckWith(g.Custom); err != nil {
 		return Grant{}, err
@@ -63,7 +63,7 @@ func (g Granter) Grant(ctx context.Context, in Request) (Grant, error) {
 		return Grant{}, ErrUnknownSigner
 	}
 	claims := in.Claims(g.Cluster, g.Now())
-	ctx, cancel := context.WithTimeout(ctx, auditBound)
+	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
 	if err := g.Audit.Record(ctx, cluster.AuditRecord{
 		Actor: access.CallerOf(ctx).String(), Action: "token", Target: in.Subject, Outcome: "accepted",

@@ -55,7 +55,7 @@ func Generate(dir string) (id string, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", fmt.Errorf("signing key: %w", err)
 	}
-	for _, name := range []string{PrivateFile, PublicFile} { // before anything is written
+	for _, name := range []string{PrivateFile, PublicFile} { // Check both files before writing either.
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
 			return "", fmt.Errorf("signing key: %s: %w and is not replaced", filepath.Join(dir, name), os.ErrExist)
 		}
@@ -78,7 +78,7 @@ func writeNew(path string, mode os.FileMode, block *pem.Block) error {
 	return nil
 }
 
-// Signer is a private key in the hands of its operator.
+// Signer holds an operator's private key.
 type Signer struct{ key ed25519.PrivateKey }
 
 // ReadSigner reads a private key. A file that others may read is refused.
@@ -104,7 +104,7 @@ func ReadSigner(path string) (Signer, error) {
 // KeyID is the id of the public half.
 func (s Signer) KeyID() string { return KeyID(s.key.Public().(ed25519.PublicKey)) }
 
-// Sign makes the token of a grant.
+// Sign returns the signed token for the claims of a grant.
 func (s Signer) Sign(c Claims) (string, error) {
 	t := jwt.NewWithClaims(jwt.SigningMethodEdDSA, c)
 	t.Header["kid"] = s.KeyID()
@@ -115,7 +115,7 @@ func (s Signer) Sign(c Claims) (string, error) {
 	return text, nil
 }
 
-// readPublic reads a public key. A private key in its place is refused: it must not lie on a daemon.
+// readPublic reads a public key. A private key in its place is refused, because it must not be stored on a daemon.
 func readPublic(path string) (ed25519.PublicKey, error) {
 	block, err := readBlock(path, "PUBLIC KEY")
 	if err != nil {

@@ -1,4 +1,4 @@
-// The keys a daemon trusts: what the configured files and directories hold now, looked at again while tokens come in.
+// The public keys that a daemon trusts. The configured files and directories are reloaded as tokens are verified.
 
 package token
 
@@ -14,13 +14,13 @@ import (
 	"time"
 )
 
-// Bounds of a key set.
+// The limits of a key set.
 const (
 	MaxKeys    = 64
-	rereadTime = time.Second // files are read again when the last look is this old
+	rereadTime = time.Second // the age at which the files are read again
 )
 
-// Keys holds public keys only. Safe for concurrent use.
+// Keys is a set of trusted public keys. It is safe for concurrent use.
 type Keys struct {
 	paths []string
 	now   func() time.Time
@@ -29,12 +29,11 @@ type Keys struct {
 	mu     sync.Mutex
 	keys   map[string]ed25519.PublicKey
 	looked time.Time
-	failed string // what was logged last, so that a lasting fault is told once
+	failed string // the last logged error, so that a persistent one is logged only once
 }
 
-// OpenKeys reads the public keys of files, and of directories their *.pub
-// files. At the start every fault is an error; later a file that is gone or
-// spoilt only loses its own key, at the latest a second after it changed.
+// OpenKeys reads the public keys in the given files, and in the *.pub files of the given directories. It fails if any
+// is unreadable. If a file is removed or damaged later, only its key stops being trusted, within a second.
 func OpenKeys(paths []string, now func() time.Time, log *slog.Logger) (*Keys, error) {
 	k := &Keys{paths: paths, now: now, log: log}
 	keys, err := k.read()
@@ -45,7 +44,7 @@ func OpenKeys(paths []string, now func() time.Time, log *slog.Logger) (*Keys, er
 	return k, nil
 }
 
-// Count is how many keys are trusted.
+// Count returns the number of trusted keys.
 func (k *Keys) Count() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -62,8 +61,8 @@ func (k *Keys) Find(id string) (ed25519.PublicKey, bool) {
 	return key, ok
 }
 
-// refresh looks at the files again; the caller holds mu. Reading a few small
-// files once a second, and only while tokens arrive, needs no watcher.
+// refresh reloads the files. The caller must hold mu. Reading a few small files once a second, and only while tokens
+// arrive, needs no watcher.
 func (k *Keys) refresh() {
 	if k.now().Sub(k.looked) < rereadTime {
 		return
@@ -80,7 +79,7 @@ func (k *Keys) refresh() {
 	k.failed = text
 }
 
-// read returns the keys that can be read, and what is wrong with the others.
+// read returns the keys that can be read, and an error for the others.
 func (k *Keys) read() (map[string]ed25519.PublicKey, error) {
 	keys := map[string]ed25519.PublicKey{}
 	var faults []error

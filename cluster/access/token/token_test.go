@@ -1,4 +1,4 @@
-// What a token must be to open anything, who may have one made, and how trust in a key ends.
+// Tests of verifying tokens, granting them, and removing trusted keys.
 
 package token
 
@@ -179,7 +179,7 @@ func TestRefusedTokens(t *testing.T) {
 	}
 }
 
-// A changed byte anywhere makes a token worthless.
+// Changing any byte makes a token invalid.
 func TestTamperedTokens(t *testing.T) {
 	r := newRig(t)
 	text, err := r.signer.Sign(r.claims())
@@ -194,7 +194,7 @@ func TestTamperedTokens(t *testing.T) {
 	})
 }
 
-func TestKeysFollowTheFiles(t *testing.T) {
+func TestKeysAreReloadedWhenTheirFilesChange(t *testing.T) {
 	r := newRig(t)
 	text, err := r.signer.Sign(r.claims())
 	require.NoError(t, err)
@@ -225,7 +225,7 @@ func TestKeysFollowTheFiles(t *testing.T) {
 	requireFault(t, err, ErrUnknownKey)
 }
 
-func TestKeyFaultsAtTheStart(t *testing.T) {
+func TestOpenKeysRejectsBadKeyFiles(t *testing.T) {
 	dir := t.TempDir()
 	_, err := Generate(dir)
 	require.NoError(t, err)
@@ -273,7 +273,7 @@ func TestKeyID(t *testing.T) {
 	require.Equal(t, "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k", KeyID(public))
 }
 
-// ledger records, or fails to.
+// ledger is a fake audit log that can be made to fail.
 type ledger struct {
 	rows []cluster.AuditRecord
 	err  error
@@ -332,7 +332,7 @@ func TestGrant(t *testing.T) {
 		"far too long":         {body(id, "ci", `"run.read"`, "9223372036854775807"), "FY-API-001"},
 		"too short":            {body(id, "ci", `"run.read"`, "59"), "FY-API-001"},
 		"negative":             {body(id, "ci", `"run.read"`, "-3600"), "FY-API-001"},
-		"far below zero":       {body(id, "ci", `"run.read"`, "-9223372037"), "FY-API-001"}, // 292 years as nanoseconds of 64 bits
+		"far below zero":       {body(id, "ci", `"run.read"`, "-9223372037"), "FY-API-001"}, // beyond the 292 years that a Duration holds
 		"unknown key":          {body("x", "ci", `"run.read"`, "3600"), "FY-AUTH-008"},
 		"a field too many":     {`{"key":"x"}`, "FY-API-001"},
 	} {

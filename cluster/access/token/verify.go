@@ -1,4 +1,4 @@
-// Verification: one judgement of a token, each refusal with its own reason, none with the token in it.
+// Token verification. Each refusal has its own error, and no error contains the token.
 
 package token
 
@@ -33,42 +33,41 @@ var (
 		"; when it is new, check the clocks of both machines"}
 )
 
-// Verifier judges tokens for one cluster. Safe for concurrent use.
+// Verifier verifies tokens for one cluster. It is safe for concurrent use.
 type Verifier struct {
 	keys   *Keys
 	parser *jwt.Parser
 	clock  func() time.Time
 }
 
-// NewVerifier makes a verifier.
+// NewVerifier returns a Verifier that accepts tokens for cluster c that are signed with one of the keys.
 func NewVerifier(c fsm.ClusterID, keys *Keys, now func() time.Time) *Verifier {
 	return &Verifier{keys: keys, clock: now, parser: jwt.NewParser(
-		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), // before the key is used: no alg of the token's choice
+		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}), // Checked before the key is used, so that a token cannot choose the algorithm.
 		jwt.WithIssuer(Issuer), jwt.WithAllAudiences(c.String()), jwt.WithLeeway(Leeway), jwt.WithTimeFunc(now),
 		jwt.WithExpirationRequired(), jwt.WithNotBeforeRequired(), jwt.WithIssuedAt(), jwt.WithStrictDecoding(),
 	)}
 }
 
-// Verify returns who a token speaks for. Its errors are *access.Fault.
+// Verify returns the caller that a token authenticates. Its errors are *access.Fault.
 func (v *Verifier) Verify(text string) (access.Caller, error) {
 	if len(text) > MaxSize {
 		return access.Caller{}, ErrMalformed.Because("the token is larger than %d bytes", MaxSize)
 	}
-	if strings.ContainsAny(text, "\r\n") { // base64 passes over them: one signature, many texts
+	if strings.ContainsAny(text, "\r\n") { // Base64 ignores line breaks, so many texts would share one signature.
 		return access.Caller{}, ErrMalformed
 	}
 	var c Claims
 	if _, err := v.parser.ParseWithClaims(text, &c, v.key); err != nil {
 		return access.Caller{}, v.reason(err, c)
 	}
-	if err := whole(c); err != nil {
+	if err := checkClaims(c); err != nil {
 		return access.Caller{}, err
 	}
 	return access.NewCaller(access.ByToken, c.Subject, c.ID, c.Permissions...), nil
 }
 
-// key finds the key that a token names. An extension that the token marks as
-// critical is one that this build does not understand.
+// key returns the key that a token names. It rejects critical extensions, because this build understands none.
 func (v *Verifier) key(t *jwt.Token) (any, error) {
 	if _, critical := t.Header["crit"]; critical {
 		return nil, ErrMalformed.Because("the token demands an extension that this daemon does not have")
@@ -84,9 +83,9 @@ func (v *Verifier) key(t *jwt.Token) (any, error) {
 	return key, nil
 }
 
-// whole checks what the library leaves open: the token has exactly one
-// audience, a subject, an id, and no longer life than this build grants.
-func whole(c Claims) error {
+// checkClaims checks what the library does not: the token has exactly one audience, a subject and an id, and its
+// lifetime does not exceed what this build grants.
+func checkClaims(c Claims) error {
 	switch {
 	case len(c.Audience) != 1:
 		return ErrOtherCluster.Because("the token is for %d clusters; it must be for one", len(c.Audience))
@@ -98,8 +97,7 @@ func whole(c Claims) error {
 	return nil
 }
 
-// reason turns the library's error into ours. What the token claims is told
-// only after its signature was found good.
+// reason converts the library's error to one of this package. It quotes claims only if the signature was valid.
 func (v *Verifier) reason(err error, c Claims) error {
 	var own *access.Fault
 	switch {

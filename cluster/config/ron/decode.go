@@ -20,17 +20,14 @@ type Unmarshaler interface {
 	UnmarshalRON(v Value) error
 }
 
-// Places tells where each field that a document gives was found, by dotted path
-// ("cluster.listen"); elements of a list are "seeds[0]".
+// Places holds the location of each field of a document, by dotted path, such as "cluster.listen" or "seeds[0]".
 type Places map[string]Value
 
-// Decode fills dst, a pointer to a struct, from a value; fields that the value
-// does not give keep what they hold. Fields are named by their `ron` tag, else
-// by their `json` tag. Supported: bool, integers, floats, string,
-// time.Duration (from "10s"), slices, maps with string keys, structs, pointers
-// (None, null or Some(x); Some may be left out), encoding.TextUnmarshaler (from
-// a bare name or a string; a `choices:"A,B"` tag lists its names) and
-// Unmarshaler. Errors are *Error.
+// Decode fills dst, a pointer to a struct, from a value; fields that the value omits are left unchanged. Fields are
+// named by their `ron` tag, else by their `json` tag. Supported: bool, integers, floats, string, time.Duration (from
+// "10s"), slices, maps with string keys, structs, pointers (None, null or Some(x); Some may be left out),
+// encoding.TextUnmarshaler (from a bare name or a string; a `choices:"A,B"` tag lists its names) and Unmarshaler.
+// Errors are *Error.
 func Decode(v Value, dst any) (Places, error) {
 	places := Places{}
 	d := decoder{places: places}
@@ -89,7 +86,7 @@ func (d *decoder) value(v Value, dst reflect.Value, path, choices string) error 
 		d.places[path] = v
 	}
 	if v.Kind == Tuple && v.Name == "Some" && len(v.Items) == 1 && dst.Kind() != reflect.Pointer {
-		v = v.Items[0] // an optional that has a default here
+		v = v.Items[0] // Accept Some(x) for a field that is not a pointer.
 	}
 	if u, ok := dst.Addr().Interface().(Unmarshaler); ok {
 		return u.UnmarshalRON(v)
@@ -304,7 +301,7 @@ func (d *decoder) mismatch(v Value, path, want string) error {
 	return v.Errorf("%sexpected %s, found %s", label(path), want, v.describe())
 }
 
-// label opens a message with the path, where there is one.
+// label returns the path as the prefix of a message, if there is a path.
 func label(path string) string {
 	if path == "" {
 		return ""

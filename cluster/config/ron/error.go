@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Error is a fault at one place of a document.
+// Error is an error at one location in a document.
 type Error struct {
 	File    string // as given to Parse
 	Span    Span
@@ -72,7 +72,7 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 			continue
 		}
 		if unicode.IsControl(shown[i]) || unicode.In(shown[i], unicode.Cf) {
-			shown[i] = '?' // nothing from a file may steer the terminal
+			shown[i] = '?' // Control characters from a file must not reach the terminal.
 		}
 		if i < col-from {
 			pad = append(pad, ' ')
@@ -147,7 +147,7 @@ func distance(a, b string) int {
 }
 
 func clip(s string, n int) string {
-	s = userinput.HidePasswords(s) // first: half of a URL would not be recognised
+	s = userinput.HidePasswords(s) // Hide passwords first, because a clipped URL would not be recognised.
 	r := []rune(s)
 	if len(r) <= n {
 		return s

@@ -143,7 +143,7 @@ func (p *parser) parens(v Value, depth int) (Value, error) {
 		if err := p.advance(); err != nil {
 			return v, err
 		}
-		// `(mode Distributed)` lacks a colon: as a struct, it is told so.
+		// Parse `(mode Distributed)` as a struct, so that the error reports the missing colon.
 		isStruct = p.tok.is(":") || p.tok.kind == tokName || p.tok.kind == tokString || p.tok.kind == tokNumber
 	}
 	p.scanner, p.tok = save, tok
@@ -270,7 +270,7 @@ func (p *parser) separator(open token, closing string) error {
 	return p.doc.errorAt(p.tok.span, "expected \",\" or %q, found %s", closing, p.tok.describe())
 }
 
-// unclosed says which bracket is open when the file ends inside it; any other error passes.
+// unclosed names the open bracket if the file ends inside it. It returns any other error unchanged.
 func (p *parser) unclosed(open token, closing string, err error) error {
 	if atEnd := p.tok.kind == tokEnd && p.tok.off == len(p.src); !atEnd {
 		return err

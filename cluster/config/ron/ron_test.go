@@ -1,4 +1,4 @@
-// The reader's promises: what it accepts, and the exact text of what it refuses.
+// Tests of the syntax that the reader accepts, and of the exact text of its errors.
 
 package ron
 

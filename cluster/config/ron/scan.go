@@ -149,12 +149,12 @@ func (s *scanner) next() (token, error) {
 	return t, s.doc.errorAt(t.span, "unexpected character %q", c)
 }
 
-// isRaw tells r#"…"# from a name followed by #.
+// isRaw distinguishes r#"…"# from a name followed by #.
 func isRaw(rest string) bool { return strings.HasPrefix(strings.TrimLeft(rest, "#"), "\"") }
 
 func isName(r rune) bool { return r == '_' || unicode.IsLetter(r) || unicode.IsDigit(r) }
 
-// word takes characters while ok says so and sets the token's text and length.
+// word consumes characters while ok returns true, and sets the token's text and length.
 func (s *scanner) word(t *token, ok func(r, before rune) bool) {
 	var before rune
 	for s.off < len(s.src) && ok(s.peek(), before) {
@@ -221,7 +221,7 @@ func (s *scanner) char(t token) (token, error) {
 
 func (s *scanner) raw(t token) (token, error) {
 	t.kind = tokString
-	s.step() // r
+	s.step() // Skip the r.
 	hashes := 0
 	for s.peek() == '#' {
 		s.step()

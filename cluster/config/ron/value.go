@@ -49,8 +49,8 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Span is a place in the source: 1-based line and column (in characters) and
-// the number of characters it covers. The zero Span is no place.
+// Span is a place in the source: 1-based line and column (in characters) and the number of characters it covers. The
+// zero Span means no location.
 type Span struct {
 	Line, Col, Len int
 }
@@ -59,10 +59,10 @@ type Span struct {
 type Value struct {
 	Kind   Kind
 	Span   Span
-	Name   string  // of a struct, tuple or variant; may be empty
-	Text   string  // of a string, number or boolean
-	Items  []Value // of a list or tuple
-	Fields []Field // of a struct or map
+	Name   string  // the name of a struct, tuple or variant; may be empty
+	Text   string  // the text of a string, number or boolean
+	Items  []Value // the elements of a list or tuple
+	Fields []Field // the entries of a struct or map
 	doc    *Document
 }
 

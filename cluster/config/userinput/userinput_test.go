@@ -1,4 +1,4 @@
-// Each form gives the value of its clean twin.
+// Each variant of an input must give the same value as its plain form.
 
 package userinput_test
 

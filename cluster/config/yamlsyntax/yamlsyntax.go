@@ -1,4 +1,4 @@
-// Package yamlsyntax is what every YAML file that people write shares: what is said if it cannot be read, and its version.
+// Package yamlsyntax explains syntax errors in YAML files that users write, and handles their version directive.
 package yamlsyntax
 
 import (
@@ -19,7 +19,7 @@ const QuoteAdvice = "put the whole command in single quotes, or write it below r
 
 var (
 	errorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
-	// A value that YAML takes for something other than text, and that goes on behind it.
+	// This matches a value that starts with YAML syntax and continues with more text.
 	startsAsSyntax = regexp.MustCompile("^\\s*(- +)?([\\w-]+: +)?([@`%]|[>|] *[^\\s#+0-9-]|(\"[^\"]*\"|'[^']*'|\\[.*\\]|\\{.*\\}) *[^\\s#:,\\]}])")
 	// A query, a variable or a port without a host, which needs quotes only inside brackets.
 	syntaxInBrackets = regexp.MustCompile(`\?|\$\{|[\[, ]:\S`)
@@ -27,7 +27,7 @@ var (
 
 var version12 = regexp.MustCompile(`\A((?:[ \t]*(?:#.*|%TAG.*)?\r?\n)*%YAML[ \t]+1\.)2\b`)
 
-// Readable returns the text as the library takes it. That reads YAML 1.2, but refuses a directive which says so.
+// Readable rewrites a %YAML 1.2 directive, which the library rejects although it can read YAML 1.2.
 func Readable(text []byte) []byte { return version12.ReplaceAll(text, []byte("${1}1")) }
 
 // Explain adds the likely cause to the library's message, which rarely names it.
@@ -37,7 +37,7 @@ func Explain(path string, text []byte, err error) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	message, lines := err.Error()[len(m[0]):], bytes.SplitAfter(text, []byte("\n"))
-	named, _ := strconv.Atoi(m[1]) // 0 without a line
+	named, _ := strconv.Atoi(m[1]) // 0 if the message names no line
 	at := firstBadLine(lines, named, message)
 	switch line := lines[at-1]; {
 	case strings.Contains(message, "unknown escape"):

@@ -31,7 +31,8 @@ func start(ctx context.Context, name string, attrs ...attribute.KeyValue) (conte
 	}
 }
 
-// Propose starts coordination.propose, under coordination.membership or coordination.leader_change where the command is one.
+// Propose starts coordination.propose, under coordination.membership or coordination.leader_change if the command is of
+// that kind.
 func Propose(ctx context.Context, c fsm.Command) (context.Context, End) {
 	kind, endParent := attribute.String("forgeyard.command", c.Kind().String()), End(func(cluster.Commit, error) {})
 	switch c := c.(type) {
