@@ -16,8 +16,8 @@ type WhyDocument struct {
 	Run        string    `json:"run"`
 	At         time.Time `json:"at"` // database time
 	Scheduler  RoleState `json:"scheduler"`
-	Jobs       []JobWhy  `json:"jobs"` // those that have not ended, in the run's order; none: the run has ended
-	More       int       `json:"more"` // jobs that have not ended beyond those listed
+	Jobs       []JobWhy  `json:"jobs"` // the unfinished jobs, in the run's order; empty if the run has finished
+	More       int       `json:"more"` // the number of further unfinished jobs that are not listed
 }
 
 // QueuesDocument is the answer of GET /v1/queues.
@@ -27,42 +27,42 @@ type QueuesDocument struct {
 	Survey
 }
 
-// Survey is what waits for an agent, and how many leases are active. The
-// signals for an autoscaler are Labels: jobs that any agent with those labels could take.
+// Survey holds the queue statistics: the jobs that wait for an agent, and the number of active leases. An autoscaler
+// should use Labels, which counts the jobs that any agent with those labels could take.
 type Survey struct {
 	Depth      int                  `json:"depth"`       // jobs that wait
-	OldestWait runnermodel.Duration `json:"oldest_wait"` // of the job that has waited longest; by the database's clock
+	OldestWait runnermodel.Duration `json:"oldest_wait"` // the longest wait of any job, by the database's clock
 	Active     int                  `json:"active_leases"`
 	Queues     []QueueDepth         `json:"queues"`                // the deepest first, at most Listed
-	MoreQueues *Rest                `json:"more_queues,omitempty"` // those beyond
+	MoreQueues *Rest                `json:"more_queues,omitempty"` // the sum of the queues that are not listed
 	Labels     []LabelDepth         `json:"labels"`                // the deepest first, at most Listed
-	MoreLabels *Rest                `json:"more_labels,omitempty"` // the sets of labels beyond
+	MoreLabels *Rest                `json:"more_labels,omitempty"` // the sum of the label sets that are not listed
 }
 
-// Rest is what a list leaves out.
+// Rest sums up the entries that a list leaves out.
 type Rest struct {
 	Count      int                  `json:"count"` // queues, or sets of labels
 	Depth      int                  `json:"depth"` // jobs that wait in them
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 }
 
-// QueueDepth is what waits in one queue.
+// QueueDepth counts the jobs that wait in one queue.
 type QueueDepth struct {
 	Queue      string               `json:"queue"`
 	Depth      int                  `json:"depth"`
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 }
 
-// LabelDepth is what waits, over all queues, for an agent that carries exactly these labels or more.
+// LabelDepth counts the jobs of all queues that wait for an agent with at least these labels.
 type LabelDepth struct {
 	Labels     []string             `json:"labels"`
 	Depth      int                  `json:"depth"`
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
-	Agents     int                  `json:"agents"` // linked agents that carry them and take work
+	Agents     int                  `json:"agents"` // connected agents that have the labels and accept work
 	Free       int                  `json:"free"`   // their free slots
 }
 
-// RoleState is whether somebody schedules now, as the daemon that is asked knows it.
+// RoleState reports whether a scheduler is active, as far as the responding daemon knows.
 type RoleState struct {
 	Active bool   `json:"active"`
 	Owner  string `json:"owner,omitempty"`  // node name or id; "" when nobody is assigned
@@ -74,18 +74,18 @@ type ReasonCode string
 
 // The reasons.
 const (
-	WaitsForScheduler ReasonCode = "scheduler" // nobody leases; Scheduler of the answer tells why
-	WaitsForCancel    ReasonCode = "cancel"    // its end was asked for and is not complete
-	WaitsForNeeds     ReasonCode = "needs"     // jobs that it needs have not succeeded: Needs
+	WaitsForScheduler ReasonCode = "scheduler" // no scheduler is leasing jobs; the document's Scheduler says why
+	WaitsForCancel    ReasonCode = "cancel"    // its cancellation was requested and is not complete
+	WaitsForNeeds     ReasonCode = "needs"     // the jobs listed in Needs have not succeeded
 	WaitsForBackoff   ReasonCode = "backoff"   // its last attempt failed; it is repeated at Until
 	WaitsForLabels    ReasonCode = "labels"    // no agent carries its labels: Agents are the closest, with what each lacks
-	WaitsForCapacity  ReasonCode = "capacity"  // the agents that carry its labels take nothing now: Agents, with why
-	WaitsForTurn      ReasonCode = "turn"      // an agent is free; Ahead jobs of its queue come first, Queues others take turns
-	WaitsForGroup     ReasonCode = "group"     // an earlier run of its concurrency group has not ended
+	WaitsForCapacity  ReasonCode = "capacity"  // no agent with its labels accepts work now; Agents says why
+	WaitsForTurn      ReasonCode = "turn"      // an agent is free, but other jobs (Ahead) or queues (Queues) come first
+	WaitsForGroup     ReasonCode = "group"     // an earlier run of its concurrency group has not finished
 	WaitsForAgent     ReasonCode = "agent"     // leased to Agents[0], which has not accepted it yet
 )
 
-// Reason is one cause of waiting, with what a person would ask next.
+// Reason is one cause for which a job waits, with its details.
 type Reason struct {
 	Code    ReasonCode  `json:"code"`
 	Message string      `json:"message"`
@@ -103,7 +103,7 @@ type NeedState struct {
 	State string `json:"state"`
 }
 
-// AgentFit says how far an agent is from taking a job.
+// AgentFit describes what keeps an agent from taking a job.
 type AgentFit struct {
 	Agent   string   `json:"agent"`
 	State   string   `json:"state"`             // free, busy, draining, quarantined, away
@@ -113,15 +113,15 @@ type AgentFit struct {
 	Held    int      `json:"held"` // active leases
 }
 
-// JobWhy is one job of a run that has not ended, and why it does not run.
+// JobWhy explains why one unfinished job of a run is not running.
 type JobWhy struct {
 	Job     string   `json:"job"`
 	State   string   `json:"state"`
 	Labels  []string `json:"labels,omitempty"`
-	Reasons []Reason `json:"reasons"` // the first is what to look at first; none: it runs
+	Reasons []Reason `json:"reasons"` // most relevant first; empty if the job is running
 }
 
-// Summary returns the reason to look at first; "" if no job waits. noAgent tells that no agent can take that job now.
+// Summary returns the most relevant reason, or "" if no job waits. noAgent reports that no agent can take that job now.
 func (d WhyDocument) Summary() (reason string, noAgent bool) {
 	for _, j := range d.Jobs {
 		for _, r := range j.Reasons {
