@@ -1,4 +1,4 @@
-// The jobs module: what stands in for two foreign keys, and how it is applied beside running daemons.
+// Tests of the jobs module: its replacement for two foreign keys, and applying it while daemons run.
 
 package migrations_test
 
@@ -35,8 +35,9 @@ const undoJobsSQL = `
 	ALTER TABLE forge.leases ADD FOREIGN KEY (job_id) REFERENCES forge.jobs;
 	DELETE FROM coordination.schema_version_jobs WHERE version_id > 0`
 
-// A transaction holds jobs and then wants leases, which the migration has taken first. The migration must give way.
-func TestJobsMigrationGivesWay(t *testing.T) {
+// A transaction locks the table jobs and then needs leases, which the migration has locked first. The migration must
+// release its lock.
+func TestJobsMigrationYieldsItsLockInsteadOfDeadlocking(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)
 	_, err := super.Exec(t.Context(), undoJobsSQL)
@@ -81,7 +82,7 @@ func TestJobsMigrationCancelsAnAutovacuum(t *testing.T) {
 		ALTER TABLE forge.runs SET (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
 		INSERT INTO forge.runs (id, name, request_digest) SELECT lpad(n::text, 26, '0'), 'run', sha256('x') FROM generate_series(1, 100000) n`)
 	require.NoError(t, err)
-	require.NoError(t, super.Close(ctx)) // which reports the inserts to autovacuum at once
+	require.NoError(t, super.Close(ctx)) // Closing the session reports the inserts to autovacuum at once.
 	require.NoError(t, srv.Await(ctx, db, `SELECT EXISTS (SELECT FROM pg_stat_progress_vacuum WHERE relid = 'forge.runs'::regclass)`))
 
 	_, err = migrations.Up(ctx, cfg)

@@ -1,6 +1,7 @@
-// Package migrations owns the database schema: the SQL, the two database roles, and the way a binary brings a database up to its own version.
+// Package migrations owns the database schema: the SQL, the two database roles, and the way a binary brings a database
+// up to its own version.
 //
-// DESIGN.md has the table of which column belongs to whom.
+// DESIGN.md lists who may write each column.
 package migrations
 
 import (
@@ -39,9 +40,9 @@ func Sources() fs.FS { return sources }
 // Config names the two connections a migration needs.
 type Config struct {
 	Owner  string        // DSN of forgeyard_owner
-	Direct string        // DSN without a pooler between: the lock is held by its session
-	Name   string        // who migrates, shown to a waiter
-	Wait   time.Duration // how long to wait for another migrator; 0 = DefaultWait
+	Direct string        // a DSN without a pooler, because its session holds the lock
+	Name   string        // identifies this migrator to others that wait for the lock
+	Wait   time.Duration // how long to wait for another migrator; defaults to DefaultWait
 }
 
 // DefaultWait is how long a migrator waits for another one before it gives up.
@@ -56,9 +57,8 @@ func (e *NewerSchemaError) Error() string {
 	return fmt.Sprintf("the database has schema version %d, this binary knows up to %d", e.Database, e.Binary)
 }
 
-// Up brings the database to this binary's version, under a lock that one
-// migrator holds at a time. It returns how many migrations ran.
-// *LockedError when another migrator keeps the lock, *NewerSchemaError or
+// Up brings the database to this binary's version, under a lock that one migrator holds at a time. It returns how many
+// migrations ran. It returns a *LockedError when another migrator keeps the lock, and a *NewerSchemaError or
 // *TooOldError when this binary may not run on the database.
 func Up(ctx context.Context, c Config) (ran int, err error) { return UpWith(ctx, c) }
 

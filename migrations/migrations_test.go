@@ -1,4 +1,4 @@
-// Migrations as the owner runs them: repeatable, locked, never downwards; and what the app role cannot do.
+// Tests that migrations are repeatable, locked and never reversed, and tests of the app role's limited privileges.
 
 package migrations_test
 
@@ -86,8 +86,8 @@ func TestPgLocksTxWaiterGivesUpAndNamesTheHolder(t *testing.T) {
 	require.LessOrEqual(t, migrations.DefaultWait, 10*time.Second)
 }
 
-// A way down would drop what the previous binary, running beside this one, still uses.
-func TestNoMigrationHasAWayDown(t *testing.T) {
+// A down migration would drop what the previous binary, running beside this one, still uses.
+func TestThereAreNoDownMigrations(t *testing.T) {
 	files, err := fs.Glob(migrations.Sources(), "*.sql")
 	require.NoError(t, err)
 	for _, name := range files {
@@ -107,8 +107,8 @@ func TestNewerSchemaIsRefused(t *testing.T) {
 	require.EqualValues(t, 9999, newer.Database)
 }
 
-// The app role owns nothing: it can neither switch a guard off nor go round it.
-func TestAppRoleIsPowerless(t *testing.T) {
+// The app role owns nothing, so it can neither disable nor bypass a guard.
+func TestAppRoleCannotDisableOrBypassGuards(t *testing.T) {
 	db := pgtest.New(t)
 	c := session(t, db.App)
 	var owned int
@@ -136,9 +136,9 @@ func TestAppRoleIsPowerless(t *testing.T) {
 	}
 }
 
-// The functions that carry authority run as their owner, on a search path that no caller can bend.
-// Those of the write path run as their caller and name every object with its schema.
-func TestFunctionsArePinned(t *testing.T) {
+// Privileged functions run as their owner, on a search path that no caller can change. Those of the write path run as
+// their caller and name every object with its schema.
+func TestPrivilegedFunctionsHaveAFixedSearchPath(t *testing.T) {
 	db := pgtest.New(t)
 	rows, err := session(t, db.Super).Query(t.Context(), `SELECT proname, prosecdef, provolatile::text, coalesce(array_to_string(proconfig, ','), '')
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE nspname = 'coordination' AND lanname = 'plpgsql'`)
@@ -165,7 +165,7 @@ func TestFunctionsArePinned(t *testing.T) {
 	require.Zero(t, public, "nobody but the app role calls them")
 }
 
-// Whatever stands first on a caller's search path, the functions of the write path find what they mean.
+// The functions of the write path resolve the same objects whatever the caller's search path is.
 func TestWritePathIgnoresTheSearchPath(t *testing.T) {
 	db := pgtest.New(t)
 	super := session(t, db.Super)

@@ -1,4 +1,4 @@
-// Migrations of modules: they stay out of the released version table, and only a floor keeps a build away.
+// Migrations of modules: they stay out of the released version table, and only a floor locks an older build out.
 
 package migrations_test
 

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// owned is a line of DESIGN.md: who writes a column, or the making of a row.
+// owned is a line of DESIGN.md: who writes a column, or inserts a row.
 type owned struct{ table, column, writer string }
 
 // move is a line of its second table.
@@ -53,7 +53,7 @@ func ownership(t *testing.T, file string) (columns []owned, moves []move) {
 	return columns, moves
 }
 
-// filled is a database with one row in each table, put there past the triggers.
+// filled returns a database with one row in each table, inserted with the triggers bypassed.
 func filled(t *testing.T) *pgtest.Database {
 	t.Helper()
 	db := pgtest.New(t)
@@ -90,14 +90,15 @@ func TestEveryColumnHasAWriter(t *testing.T) {
 	require.NoError(t, err)
 	actual, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	require.NoError(t, err)
-	actual = slices.DeleteFunc(actual, func(c string) bool { return strings.HasPrefix(c, "coordination.schema_version_") }) // goose's own
+	// Ignore goose's own tables.
+	actual = slices.DeleteFunc(actual, func(c string) bool { return strings.HasPrefix(c, "coordination.schema_version_") })
 	slices.Sort(actual)
 	slices.Sort(listed)
 	require.Equal(t, actual, listed, "DESIGN.md with the modules' OWNERSHIP.md, and the schema, list different columns")
 }
 
-// refusal tells which refusal the app role gets outside a fence: FY002 from a
-// trigger, 42501 where it has no privilege, "" for none of the two.
+// refusal returns the SQLSTATE that the app role gets outside a fence: FY002 from a trigger, 42501 where it has no
+// privilege, "" for neither.
 func refusal(err error) string {
 	if s := sqlstate(err); s == "FY002" || s == "42501" {
 		return s
@@ -129,7 +130,7 @@ func TestColumnsRefuseTheWrongWriter(t *testing.T) {
 	}
 }
 
-// A completion passes without a fence, a leader's move does not.
+// Completing a job needs no fence, whereas a leader's state transition does.
 func TestStateMovesRefuseTheWrongWriter(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
@@ -139,7 +140,8 @@ func TestStateMovesRefuseTheWrongWriter(t *testing.T) {
 	covered := map[string]bool{}
 	for _, m := range moves {
 		covered[m.table] = true
-		// The row gets its old state past triggers and, as the move itself, without the columns that a check ties to it.
+		// Set the row's old state with the triggers disabled. Like the transition itself, this leaves out the columns
+		// that a check constraint ties to the state.
 		_, err := super.Exec(t.Context(), "ALTER TABLE "+m.table+" DISABLE TRIGGER ALL")
 		require.NoError(t, err)
 		dropChecks(t, super, m.table)
@@ -171,7 +173,7 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 	}
 }
 
-// Under its fence a leader may do all of it, and rows take the fence's own epoch.
+// Under its fence a leader may make all these writes, and rows get the fence's epoch.
 func TestLeaderWritesUnderItsFence(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)

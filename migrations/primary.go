@@ -24,7 +24,7 @@ func HasSeveralHosts(cfg *pgconn.Config) bool {
 	return slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
 }
 
-// parsePrimary reads a DSN. Of several hosts it passes over standbys and those that do not answer.
+// parsePrimary parses a DSN. If it lists several hosts, the result skips standbys and hosts that do not respond.
 func parsePrimary(dsn string) (*pgx.ConnConfig, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil || !HasSeveralHosts(&cfg.Config) {
@@ -37,7 +37,7 @@ func parsePrimary(dsn string) (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// Connect opens a session as a migration does: of several hosts in the DSN, on the first writable one.
+// Connect opens a session as a migration does. If the DSN lists several hosts, it uses the first writable one.
 func Connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	cfg, err := parsePrimary(dsn)
 	if err != nil {

@@ -9,12 +9,12 @@ type Name string
 // The faults.
 const (
 	PlainReadFence        Name = "plain-read-fence"           // the fence row is read without the lock
-	KeyShareFence         Name = "key-share-fence"            // a FOR KEY SHARE row lock stands for the advisory lock
+	KeyShareFence         Name = "key-share-fence"            // a FOR KEY SHARE row lock replaces the advisory lock
 	FenceInsideStatement  Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
-	NoBarrier             Name = "no-barrier-before-leading"  // a leader counts before it applied what was committed
+	NoBarrier             Name = "no-barrier-before-leading"  // a leader acts before it has applied all committed entries
 	GuardOutlivesLease    Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
 	LoopNotJoined         Name = "loop-not-joined"            // the next epoch does not wait for the loops of the one before
-	AgentIgnoresEpochs    Name = "agent-ignores-epochs"       // an agent takes orders of an overtaken scheduler
+	AgentIgnoresEpochs    Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
 	AckBeforeCommit       Name = "ack-before-commit"          // a batch is acknowledged before BatchResults.Close
 	HeaderUnchecked       Name = "header-id-unchecked"        // a Raft header may name another node than the certificate
 	CommittedTokenExpires Name = "committed-token-expires"    // a node rolls back by itself after it has committed its token

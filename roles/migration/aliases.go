@@ -1,4 +1,5 @@
-// The names of this package's documents, which roles/migration/model declares so that a client can use them alone.
+// Aliases of this package's API types. They are declared in package model, so that a client need not import this
+// package.
 
 package migration
 

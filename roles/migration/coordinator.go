@@ -149,8 +149,8 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 	})
 }
 
-// contract needs the owner role, so it fences a transaction on a connection of its own. After an unknown
-// outcome the step's row tells the truth, and its lock makes a repetition wait.
+// contract needs the owner role, so it fences a transaction on a connection of its own. After an unknown outcome the
+// step's row shows whether it committed, and the row's lock makes a retry wait.
 func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
 		return errors.New("the coordinator's daemon has no postgres.owner, which a contract step needs")

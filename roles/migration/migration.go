@@ -1,7 +1,5 @@
-// Package migration is the MigrationCoordinator. A daemon's start only expands the schema. This role does the rest
-// of a schema change, once every member can live with it: it backfills rows in fenced batches, and drops what is unused.
-//
-// This file: the steps, and the subsystem as the daemon assembles it.
+// Package migration is the MigrationCoordinator. A daemon's start only expands the schema. This role does the rest of a
+// schema change, once every member supports it: it backfills rows in fenced batches, and drops what is unused.
 package migration
 
 import (
@@ -33,7 +31,7 @@ type Step struct {
 	//
 	// SQL of a contract is any number of statements, run as the owner role in one transaction.
 	SQL       string
-	BatchSize int // of a backfill; 0 means 1,000
+	BatchSize int // the rows in one batch of a backfill; defaults to 1,000
 
 	// Feature, if set, must be active first. Activation keeps older builds out of the cluster.
 	Feature fsm.FeatureVersion
@@ -44,7 +42,7 @@ type Step struct {
 // Floor is the oldest build that can run after a contract.
 type Floor struct {
 	Module  string // one of migrations.Modules
-	Version int64  // of that module
+	Version int64  // the minimum version of that module
 	Build   string // the first build that has this version, for the error message
 }
 
@@ -63,7 +61,7 @@ func (s Step) check() error {
 	return nil
 }
 
-// Config is everything that the subsystem uses of the daemon.
+// Config holds the subsystem's steps and dependencies.
 type Config struct {
 	Steps        []Step
 	Store        *store.Store

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// ModuleConfig is what the module uses besides its host.
+// ModuleConfig holds the module's settings.
 type ModuleConfig struct {
 	Steps []Step
 	Owner config.DSN // the owner role's connection string; zero when this daemon may not change the schema

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ErrBlocked (FY-MIGRATE-001): a step may not run yet, so nothing was requested.
+// ErrBlocked (FY-MIGRATE-001) means that a step may not run yet, so nothing was requested.
 var ErrBlocked = &access.Fault{Status: http.StatusConflict, Code: "FY-MIGRATE-001", Message: "a migration step is blocked", Hint: "see: forgeyard migrate plan"}
 
 // CodeFailing is the code of a step whose last try failed.
@@ -106,7 +106,8 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 	return list, nil
 }
 
-// up requests every unfinished step, or none: a request that stayed behind would drop data at a moment that nobody chose.
+// up requests every unfinished step, or none if one is blocked. A request that stayed pending could later drop data at
+// an unexpected time.
 func (s *System) up(ctx context.Context) (Status, error) {
 	status, err := s.status(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ const (
 	Contract Kind = "contract"
 )
 
-// State is where a step stands.
+// State is the state of a step.
 type State string
 
 // The states of a step.
@@ -54,7 +54,7 @@ type StepStatus struct {
 type Schema struct {
 	Module      string `json:"module"`
 	Database    int64  `json:"database"`
-	Build       int64  `json:"build"`                  // what the answering daemon has
+	Build       int64  `json:"build"`                  // the version in the responding daemon's build
 	OldestBuild string `json:"oldest_build,omitempty"` // set once a contract has raised the floor
 }
 
