@@ -1,4 +1,4 @@
-// A file is replaced whole or stays as it was, and nothing is left beside it.
+// A file is replaced completely or not at all, and no temporary file is left behind.
 
 package atomicfile
 

@@ -1,4 +1,4 @@
-// Package backoff spaces out retries: a pause that doubles with each failure, and a sleep that a context can end.
+// Package backoff spaces out retries: a pause that doubles with each failure, and a sleep that a context can cancel.
 package backoff
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Delay is first doubled once for each earlier failure, and at most limit.
+// Delay returns first, doubled once for each earlier failure and capped at limit.
 func Delay(failures int, first, limit time.Duration) time.Duration {
 	d := first
 	for ; failures > 0 && d > 0 && d < limit; failures-- {
@@ -18,7 +18,7 @@ func Delay(failures int, first, limit time.Duration) time.Duration {
 	return min(d, limit)
 }
 
-// Sleep waits for d. It returns the context's error if that has ended by then.
+// Sleep waits for d. It returns the context's error if ctx is done by then.
 func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

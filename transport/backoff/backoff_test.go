@@ -1,4 +1,4 @@
-// Pauses double, stop at their limit, and end with their context.
+// Pauses double, stop at their limit, and are cancelled with their context.
 
 package backoff
 

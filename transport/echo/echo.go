@@ -1,7 +1,8 @@
-// Package echo asks who holds a datagram port: the answer names a process, a refusal means that there is none.
+// Package echo probes which process holds a UDP port. A reply identifies the process, and a refusal (ICMP port
+// unreachable) suggests that there is none.
 //
-// This file: the two packets. They share the port of a QUIC endpoint, whose
-// packets all have one of the two highest bits of their first byte.
+// Probes and replies share the port of a QUIC endpoint. They can be told apart from QUIC packets, which always have one
+// of the two highest bits of their first byte set.
 package echo
 
 import (
@@ -11,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Both packets have the same size, so the port is of no use to amplify a flood.
+// Probes and replies have the same size, so the port cannot be used to amplify a flood.
 const (
 	magic   = "\x1eForgeyard echo 1"
 	askKind = 1
@@ -24,15 +25,13 @@ const (
 	size          = incarnationAt + len(fsm.IncarnationID{})
 )
 
-// Dial opens a connected datagram socket to a host:port. Only such a socket
-// hears that a port is closed.
+// Dial opens a connected datagram socket to a host:port. Only such a socket gets an error when a port is closed.
 type Dial func(addr string) (net.Conn, error)
 
 // DialUDP is the Dial of a real network.
 func DialUDP(addr string) (net.Conn, error) { return net.Dial("udp", addr) }
 
-// Answer is the answer of the process with this incarnation to a packet; false
-// for anything but a question.
+// Answer returns the reply of the process with this incarnation to a packet, or false if the packet is not a probe.
 func Answer(packet []byte, of fsm.IncarnationID) ([]byte, bool) {
 	if len(packet) != size || string(packet[:kindAt]) != magic || packet[kindAt] != askKind {
 		return nil, false
@@ -51,8 +50,8 @@ func question(nonce [nonceSize]byte) []byte {
 	return out
 }
 
-// told reads the answer to the question with this nonce.
-func told(packet []byte, nonce [nonceSize]byte) (fsm.IncarnationID, bool) {
+// parseReply returns the incarnation in the reply to the probe with this nonce.
+func parseReply(packet []byte, nonce [nonceSize]byte) (fsm.IncarnationID, bool) {
 	var of fsm.IncarnationID
 	if len(packet) != size || string(packet[:kindAt]) != magic || packet[kindAt] != telKind || !bytes.Equal(packet[nonceAt:incarnationAt], nonce[:]) {
 		return of, false

@@ -27,14 +27,14 @@ func FuzzPacket(f *testing.F) {
 		out, asked := Answer(b, of)
 		if asked {
 			require.Len(t, out, len(b), "no larger than the question, or the port would amplify a flood")
-			back, ok := told(out, [nonceSize]byte(b[nonceAt:incarnationAt]))
+			back, ok := parseReply(out, [nonceSize]byte(b[nonceAt:incarnationAt]))
 			require.True(t, ok)
 			require.Equal(t, of, back)
 			_, again := Answer(out, of)
 			require.False(t, again, "two ports must not answer each other for ever")
 			require.Zero(t, b[0]&0xc0, "QUIC's packets are not taken away from it")
 		}
-		if _, ok := told(b, nonce); ok {
+		if _, ok := parseReply(b, nonce); ok {
 			require.False(t, asked)
 			require.Equal(t, nonce[:], b[nonceAt:incarnationAt], "an answer to another question")
 		}

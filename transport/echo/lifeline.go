@@ -1,4 +1,4 @@
-// Lifelines: TCP connections that carry nothing, so that the kernel tells at once when the process at one end has died.
+// Lifelines are idle TCP connections. The kernel closes one as soon as the process at either end dies.
 
 package echo
 
@@ -18,13 +18,14 @@ import (
 const (
 	// greeting and the incarnation are all that is ever sent on a lifeline.
 	greeting = "Forgeyard lifeline 1"
-	// maxLifelines is far above the number of voters. One more resets the oldest.
+	// maxLifelines is far above the number of voters. A connection beyond it resets the oldest.
 	maxLifelines = 64
 	greetWait    = 2 * time.Second
 	acceptPause  = 100 * time.Millisecond // after an error, such as a lack of file descriptors
 )
 
-// keepAlive keeps a firewall's state, and breaks a lifeline that no longer passes. It wakes only the kernel.
+// keepAlive keeps a firewall's connection state alive, and detects a lifeline that is blocked. It wakes only the
+// kernel.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 3}
 
 // DialLifeline opens a TCP connection to a host:port.
@@ -35,8 +36,8 @@ func DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: greetWait, KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 }
 
-// ServeLifelines accepts lifelines to the process with this incarnation until the listener is closed.
-// It resets every connection that it ends itself: an orderly close means that the process has died.
+// ServeLifelines accepts lifelines to the process with this incarnation until the listener is closed. It resets every
+// connection that it drops itself, because an orderly close means that the process has died.
 func ServeLifelines(l net.Listener, of fsm.IncarnationID) {
 	var open lifelines
 	var readers sync.WaitGroup

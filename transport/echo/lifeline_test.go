@@ -1,4 +1,4 @@
-// Lifelines on real TCP: only an orderly close passes for a death.
+// Tests with real TCP that only an orderly close counts as the death of a process.
 
 package echo
 
@@ -56,7 +56,7 @@ func TestOnlyACloseAfterTheGreetingIsADeath(t *testing.T) {
 	}
 }
 
-func TestALivingProcessNeverClosesInOrder(t *testing.T) {
+func TestLiveProcessResetsLifelinesInsteadOfClosingThem(t *testing.T) {
 	l := serveLifelines(t)
 	oldest := hold(t.Context(), t, l)
 	var others []<-chan error
@@ -73,7 +73,7 @@ func TestALivingProcessNeverClosesInOrder(t *testing.T) {
 	}
 }
 
-func TestLettingGoIsNoDeath(t *testing.T) {
+func TestReleasingALifelineDoesNotCountAsADeath(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := hold(ctx, t, serveLifelines(t))
 	cancel()

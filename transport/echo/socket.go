@@ -1,4 +1,4 @@
-// Socket: one question at a time to one port.
+// A Socket sends one probe at a time to one port.
 
 package echo
 
@@ -13,40 +13,39 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Outcome is what became of a question.
+// Outcome is the result of a probe.
 type Outcome uint8
 
 // Silence proves nothing: the packet or its answer may be lost, or filtered.
 const (
 	Silent Outcome = iota
 	Echoed
-	Refused // nobody holds the port, or a filter says so
+	Refused // no process holds the port, or a firewall rejected the probe
 )
 
-// Reply is the outcome of one question.
+// Reply is the outcome of one probe.
 type Reply struct {
 	Outcome
-	Incarnation fsm.IncarnationID // of the process that answered; zero unless Echoed
-	// Sent is when the question left. An answer that lay in a buffer while this
-	// process was paused proves nothing newer.
+	Incarnation fsm.IncarnationID // the process that replied; zero unless Echoed
+	// Sent is when the probe was sent. The reply proves nothing about later times, because it may have been buffered
+	// while this process was paused.
 	Sent time.Time
 }
 
-// Socket asks one port. It is not safe for concurrent use.
+// Socket probes one port. It is not safe for concurrent use.
 type Socket struct {
 	conn net.Conn
 	now  func() time.Time
 	buf  [size + 1]byte
 }
 
-// NewSocket takes a connected datagram socket over.
+// NewSocket takes ownership of a connected datagram socket.
 func NewSocket(conn net.Conn, now func() time.Time) *Socket { return &Socket{conn: conn, now: now} }
 
 // Close closes the socket.
 func (s *Socket) Close() error { return s.conn.Close() }
 
-// Ask asks who is there and waits for the answer, at most for the bound. An
-// error means that the socket is of no use any more.
+// Ask sends a probe and waits up to wait for the reply. An error means that the socket can no longer be used.
 func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 	var nonce [nonceSize]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
@@ -63,22 +62,22 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 		n, err := s.conn.Read(s.buf[:])
 		switch {
 		case err != nil && s.now().Sub(reply.Sent) > 2*wait:
-			return reply, ignoreLoss(err) // this process slept: when the refusal came is not known
+			return reply, ignoreLoss(err) // This process was paused, so the time of the refusal is unknown.
 		case errors.Is(err, syscall.ECONNREFUSED):
 			reply.Outcome = Refused
 			return reply, nil
 		case err != nil:
 			return reply, ignoreLoss(err)
 		}
-		if of, ok := told(s.buf[:n], nonce); ok {
+		if of, ok := parseReply(s.buf[:n], nonce); ok {
 			reply.Outcome, reply.Incarnation = Echoed, of
 			return reply, nil
 		}
 	}
 }
 
-// send sends a packet. What the kernel still had to tell of an earlier one comes
-// out of the next write, which then has sent nothing.
+// send sends a packet. The kernel reports a pending error for an earlier packet on the next write, which then sends
+// nothing.
 func (s *Socket) send(packet []byte) error {
 	_, err := s.conn.Write(packet)
 	if errors.Is(err, syscall.ECONNREFUSED) {
@@ -87,8 +86,8 @@ func (s *Socket) send(packet []byte) error {
 	return err
 }
 
-// ignoreLoss turns what happens on a network, an unreachable host or a full
-// queue, into silence; only a closed socket is an error.
+// ignoreLoss treats network failures, such as an unreachable host or a full queue, as silence. Only a closed socket is
+// an error.
 func ignoreLoss(err error) error {
 	if errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("echo: %w", err)

@@ -1,4 +1,4 @@
-// Questions and answers over real sockets: a port that is held, one that is not, one that says nothing.
+// Tests with real sockets of an open port, a closed port and a silent port.
 
 package echo
 
@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// patience bounds the wait for what certainly comes.
-const patience = 10 * time.Second
+// testTimeout is the timeout for a reply that is certain to arrive.
+const testTimeout = 10 * time.Second
 
 func TestHeldAndClosedPort(t *testing.T) {
 	of := fsm.IncarnationID(ulid.Make())
@@ -40,7 +40,7 @@ func TestHeldAndClosedPort(t *testing.T) {
 	require.NoError(t, err)
 	s := NewSocket(conn, time.Now)
 	before := time.Now()
-	r, err := s.Ask(patience)
+	r, err := s.Ask(testTimeout)
 	require.NoError(t, err)
 	require.Equal(t, Echoed, r.Outcome)
 	require.Equal(t, of, r.Incarnation)
@@ -48,8 +48,8 @@ func TestHeldAndClosedPort(t *testing.T) {
 
 	require.NoError(t, held.Close())
 	<-answered
-	for range 3 { // a refusal is told once and does not colour the next question
-		r, err = s.Ask(patience)
+	for range 3 { // A refusal is reported once, and does not affect the next probe.
+		r, err = s.Ask(testTimeout)
 		require.NoError(t, err)
 		require.Equal(t, Refused, r.Outcome)
 		require.Zero(t, r.Incarnation)
@@ -65,7 +65,7 @@ func TestHeldAndClosedPort(t *testing.T) {
 	require.ErrorIs(t, err, net.ErrClosed)
 }
 
-// A refusal that is read long after its question was sent says nothing about now.
+// A refusal that is read long after its probe was sent is stale, and counts as silence.
 func TestRefusalReadLateIsSilence(t *testing.T) {
 	held, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -74,13 +74,13 @@ func TestRefusalReadLateIsSilence(t *testing.T) {
 	require.NoError(t, err)
 	clock := time.Now()
 	s := NewSocket(conn, func() time.Time { clock = clock.Add(21 * time.Second); return clock })
-	r, err := s.Ask(patience)
+	r, err := s.Ask(testTimeout)
 	require.NoError(t, err)
 	require.Equal(t, Silent, r.Outcome)
 	require.NoError(t, s.Close())
 }
 
-func TestOnlyQuestionsAreAnswered(t *testing.T) {
+func TestOnlyProbePacketsAreAnswered(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var nonce [nonceSize]byte
 		copy(nonce[:], rapid.SliceOfN(rapid.Byte(), nonceSize, nonceSize).Draw(t, "nonce"))
@@ -90,13 +90,13 @@ func TestOnlyQuestionsAreAnswered(t *testing.T) {
 		out, ok := Answer(asked, of)
 		require.True(t, ok)
 		require.Len(t, out, len(asked), "an answer must not be longer than its question")
-		got, ok := told(out, nonce)
+		got, ok := parseReply(out, nonce)
 		require.True(t, ok)
 		require.Equal(t, of, got)
 		_, ok = Answer(out, of)
 		require.False(t, ok, "two endpoints must not answer each other for ever")
 		nonce[0]++
-		_, ok = told(out, nonce)
+		_, ok = parseReply(out, nonce)
 		require.False(t, ok, "the answer to another question")
 		i := rapid.IntRange(0, nonceAt-1).Draw(t, "byte")
 		asked[i] ^= 0x80

@@ -1,4 +1,4 @@
-// Answers: Raft's responses as bytes.
+// The encoding of Raft's responses.
 
 package rafttransport
 
@@ -62,7 +62,7 @@ type remoteError struct{ text string }
 
 func (e *remoteError) Error() string { return e.text }
 
-// openAnswer gives the rest of a good answer or the peer's error.
+// openAnswer returns a reader for the body of a successful response, or the peer's error.
 func openAnswer(b []byte) (*reader, error) {
 	r := &reader{b: b}
 	switch r.byte() {

@@ -1,4 +1,4 @@
-// Fuzzing of the answers: what a peer's raft says to a request of ours.
+// Fuzzing of the responses that a peer's Raft sends.
 
 package rafttransport
 

@@ -1,4 +1,5 @@
-// Raft over QUIC beside the library's own transport over TLS and TCP: the same three nodes, bolt with fsync, interleaved rounds.
+// Raft over QUIC compared with the library's own transport over TLS and TCP: the same three nodes, bolt with fsync,
+// interleaved rounds.
 
 package rafttransport_test
 
@@ -34,11 +35,11 @@ const (
 func BenchmarkRaftAgainstTCP(b *testing.B) {
 	for range b.N {
 		quic, tcp := quicTrio(b), tcpTrio(b)
-		var latency, throughput [2][]float64 // of QUIC, of TCP
+		var latency, throughput [2][]float64 // for QUIC and for TCP
 		for round := range benchRounds + 1 {
 			trios := []int{0, 1}
 			if round%2 == 1 {
-				slices.Reverse(trios) // neither is always first
+				slices.Reverse(trios) // Alternate which transport runs first.
 			}
 			for _, i := range trios {
 				lead := benchLeader(b, []*benchTrio{quic, tcp}[i])
@@ -133,13 +134,13 @@ func listenTLS(b *testing.B, identity *pki.Identity) *tlsLayer {
 	require.NoError(b, err)
 	layer := &tlsLayer{Listener: l, client: &tls.Config{
 		MinVersion: tls.VersionTLS13, GetClientCertificate: identity.GetClientCertificate,
-		InsecureSkipVerify: true, VerifyConnection: verify(pki.AsServer), // names are not what our certificates carry
+		InsecureSkipVerify: true, VerifyConnection: verify(pki.AsServer), // Our certificates have no host names.
 	}}
 	b.Cleanup(func() {
 		layer.mu.Lock()
 		defer layer.mu.Unlock()
 		for _, c := range layer.conns {
-			_ = c.Close() // most are closed
+			_ = c.Close() // Most are already closed.
 		}
 	})
 	return layer

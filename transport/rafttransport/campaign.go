@@ -31,14 +31,12 @@ func (h *heard) last(n fsm.NodeID) time.Time {
 	return h.at[n]
 }
 
-// Heard is when the newest append of a node, or part of its snapshot, was read
-// here, whatever became of it; zero when there was none. It says that the node
-// lives before Raft's main loop, which may wait for a disk, has seen the append.
+// Heard returns when an append or a snapshot chunk last arrived from a node, whether or not it was accepted, or zero if
+// none has. It shows that the node is alive even while Raft's main loop is waiting for the disk.
 func (t *Transport) Heard(n fsm.NodeID) time.Time { return t.heard.last(n) }
 
-// Campaign makes this node stand for election at once, as if its leader had told
-// it to. It returns when Raft has taken the order; when it is busy until ctx
-// ends, nothing happens.
+// Campaign makes this node stand for election at once, as if its leader had told it to. It returns when Raft has
+// accepted the request. If Raft stays busy until ctx is done, nothing happens.
 func (t *Transport) Campaign(ctx context.Context) error {
 	if !t.work.Begin() {
 		return errClosed

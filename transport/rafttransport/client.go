@@ -48,7 +48,7 @@ type peerStream struct {
 	stream *transport.Stream // nil when it must be opened; owned by the holder of turn
 }
 
-// drop ends the stream; the next request opens another.
+// drop closes the stream; the next request opens another.
 func (l *peerStream) drop() {
 	if l.stream != nil {
 		l.stream.Close()
@@ -108,7 +108,7 @@ func (t *Transport) roundTrip(
 		if err == nil || isRemote(err) {
 			return sent, err
 		}
-		// Half an answer may be on its way: the stream is of no use any more.
+		// Part of a response may still arrive, so the stream cannot be reused.
 		l.drop()
 		if fresh || ctx.Err() != nil {
 			return sent, err
@@ -139,15 +139,14 @@ func (t *Transport) exchange(
 		return sent, err
 	}
 	if err := checkHeader(h, l.stream.Peer()); err != nil {
-		rejectLiar(l.stream, err)
+		rejectImpersonator(l.stream, err)
 		return sent, err
 	}
 	return sent, nil
 }
 
-// checkHeader requires that a message speaks for the certificate's holder and
-// for nobody else. The older fields in which Raft repeats the sender do
-// not travel at all.
+// checkHeader checks that a message's sender is the holder of the peer's certificate. The legacy fields in which Raft
+// repeats the sender are not transmitted.
 func checkHeader(h raft.RPCHeader, p transport.Peer) error {
 	for _, id := range [][]byte{h.ID, h.Addr} {
 		if string(id) != p.Subject.ID {
@@ -157,8 +156,8 @@ func checkHeader(h raft.RPCHeader, p transport.Peer) error {
 	return nil
 }
 
-// rejectLiar closes the connection of a peer that spoke for another node.
-func rejectLiar(s *transport.Stream, err error) {
+// rejectImpersonator closes the connection of a peer that claimed to be another node.
+func rejectImpersonator(s *transport.Stream, err error) {
 	var e *transport.Error
 	if errors.As(err, &e) {
 		s.Reject(e)

@@ -1,4 +1,4 @@
-// Codec: Raft's messages as bytes. The first byte tells the message; every count is checked before it is used.
+// The encoding of Raft's requests. The first byte is the message type, and every count is checked before it is used.
 
 package rafttransport
 
@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// message numbers the requests on the wire: never reuse one.
+// message is the type of a request on the wire. The numbers must never be reused.
 type message byte
 
 const (
@@ -28,7 +28,7 @@ const (
 	answerError byte = 1 // the text of raft's error follows
 )
 
-// Bounds of a message.
+// The limits of a message.
 const (
 	maxEntries = 1024    // the library's own maximum of MaxAppendEntries
 	maxID      = 64      // bytes of a server id or address
@@ -37,7 +37,7 @@ const (
 
 var errMalformed = errors.New("malformed raft message")
 
-// writer appends; it cannot fail.
+// writer encodes values by appending to a buffer. It cannot fail.
 type writer struct{ b []byte }
 
 func (w *writer) byte(v byte)    { w.b = append(w.b, v) }
@@ -50,7 +50,7 @@ func (w *writer) header(h raft.RPCHeader) {
 	w.bytes(h.Addr)
 }
 
-// reader consumes; after the first error it yields zero values.
+// reader decodes values from a buffer. After the first error it returns zero values.
 type reader struct {
 	b   []byte
 	err error
@@ -83,7 +83,7 @@ func (r *reader) uint() uint64 {
 	return v
 }
 
-// bytes returns a part of the frame; the frame is the message's own and is not reused.
+// bytes returns a slice of the frame without copying, which is safe because frames are not reused.
 func (r *reader) bytes(most int) []byte {
 	n := r.uint()
 	if n > uint64(most) || n > uint64(len(r.b)) {
@@ -114,7 +114,7 @@ func (r *reader) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(v), ID: r.bytes(maxID), Addr: r.bytes(maxID)}
 }
 
-// end reports the first error; bytes left over are one.
+// end returns the first error. Trailing bytes count as an error.
 func (r *reader) end() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail("bytes left over")
@@ -262,8 +262,8 @@ func decodeSnapshot(r *reader) (*raft.InstallSnapshotRequest, error) {
 	return q, r.end()
 }
 
-// readable reports whether raft can read an encoded configuration. On one that
-// it cannot it panics, on a goroutine of its own: the peer would end this process.
+// readable reports whether raft can decode a configuration. Raft panics on an invalid one, on its own goroutine, so a
+// peer could otherwise crash this process.
 func readable(configuration []byte) (ok bool) {
 	defer func() { ok = recover() == nil }()
 	raft.DecodeConfiguration(configuration)
@@ -296,8 +296,8 @@ func result[T raft.WithRPCHeader](q T, err error) (raft.WithRPCHeader, error) {
 	return q, nil
 }
 
-// isHeartbeat recognises the appends that only tell "I lead": the library sends
-// them with nothing but a term and an address.
+// isHeartbeat recognises the appends that only assert leadership. The library sends them with nothing but a term and an
+// address.
 func isHeartbeat(q *raft.AppendEntriesRequest) bool {
 	return q.Term != 0 && q.PrevLogEntry == 0 && q.PrevLogTerm == 0 && len(q.Entries) == 0 && q.LeaderCommitIndex == 0
 }

@@ -1,4 +1,4 @@
-// Raft's messages survive their encoding, and a stranger's bytes never panic.
+// Tests that Raft's messages survive encoding, and that arbitrary input never causes a panic.
 
 package rafttransport
 

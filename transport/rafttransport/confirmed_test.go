@@ -1,4 +1,4 @@
-// What proves leadership, and since when: the send time of an append that a majority acknowledged.
+// Tests that leadership is confirmed as of the send time of an append that a majority acknowledged.
 
 package rafttransport_test
 
@@ -127,14 +127,14 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 		require.Equal(t, 2*time.Millisecond, time.Since(before))
 		require.True(t, before.Equal(l.trans.Confirmed(1, three)), "the send time, not the time of the answer")
 
-		// Of five voters one answer is no majority.
+		// With five voters, one response is not a majority.
 		require.True(t, l.trans.Confirmed(1, append(three, newID(), newID())).IsZero())
 		// Votes of nodes outside the voters do not count.
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, paused.id, newID()}).IsZero())
-		// A node that is no voter does not count itself.
+		// A node that is not a voter does not count itself.
 		require.True(t, before.Equal(l.trans.Confirmed(1, []fsm.NodeID{quick.id})))
 
-		// A paused follower answers ten seconds late: its answer proves the past only.
+		// A paused follower answers ten seconds late: that confirms leadership only as of the send time.
 		sent := time.Now()
 		late := make(chan error, 1)
 		go func() { late <- l.append(paused.id, 1, 0, 0) }()
@@ -152,7 +152,7 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, denies.id}).IsZero())
 		require.True(t, l.trans.Confirmed(2, two).IsZero())
 
-		// Entries prove as well, and move the match index; a later heartbeat does not move it back.
+		// Entries confirm leadership too, and move the match index; a later heartbeat does not move it back.
 		require.NoError(t, l.append(quick.id, 1, 7, 3))
 		require.NoError(t, l.append(quick.id, 1, 0, 0))
 		peers := l.trans.Peers()
@@ -175,9 +175,9 @@ func TestFencingClockConfirmedCountsFromTheSendTime(t *testing.T) {
 	})
 }
 
-// TestWhatIsNotStoredIsNoConflict: of all refusals only that of a disk is an error, which
-// leaves the leader's idea of the follower's log as it was.
-func TestWhatIsNotStoredIsNoConflict(t *testing.T) {
+// Only a refusal caused by the follower's disk becomes an error, so that the leader does not rewind its position in the
+// follower's log.
+func TestFollowerDiskFailureIsNotTreatedAsALogConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(5)
 		ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
@@ -200,7 +200,7 @@ func TestWhatIsNotStoredIsNoConflict(t *testing.T) {
 	})
 }
 
-// TestDeadlines: no request waits for a peer longer than its kind may.
+// Each kind of request times out at its own deadline.
 func TestDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(6)
@@ -238,7 +238,7 @@ func TestDeadlines(t *testing.T) {
 			require.Equal(t, c.bound, time.Since(began), name)
 		}
 
-		// Close ends what waits.
+		// Close cancels the calls that are waiting.
 		got := make(chan error, 1)
 		go func() { got <- l.append(p.id, 1, 1, 1) }()
 		synctest.Wait()
@@ -250,8 +250,7 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// TestHungHandoverDoesNotStopTheLeader: the node that should take over never
-// hears of it; the leader goes on within two election timeouts.
+// The transfer target never receives the request. The leader must resume within two election timeouts.
 func TestHungHandoverDoesNotStopTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(7)

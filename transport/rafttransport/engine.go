@@ -27,7 +27,7 @@ func (t *Transport) SetTimeouts(heartbeat, election time.Duration) {
 	t.timeouts.Store(&timeouts{heartbeat, election})
 }
 
-// needsMainLoop reports whether a heartbeat would make Raft store its term. Beside the main loop, that write could
+// needsMainLoop reports whether a heartbeat would make Raft store its term. Outside the main loop, that write could
 // overwrite a higher term that the main loop is storing.
 func (t *Transport) needsMainLoop(heartbeatTerm uint64) bool {
 	e := t.engine.Load()

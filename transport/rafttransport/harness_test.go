@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// early is before the time at which synctest bubbles begin.
+// early returns a validity that starts before the clock of a synctest bubble does.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func newID() fsm.NodeID { return fsm.NodeID(ulid.Make()) }
@@ -113,7 +113,7 @@ type memory struct {
 	mu      sync.Mutex
 	applied [][]byte
 	padding int
-	bytes   int // of the snapshot restored last
+	bytes   int // the size of the last restored snapshot
 }
 
 func (m *memory) Apply(l *raft.Log) any {
@@ -148,7 +148,7 @@ func (m *memory) Restore(r io.ReadCloser) error {
 	return r.Close()
 }
 
-// padded is a snapshot of so many bytes.
+// padded is a snapshot of the given number of bytes.
 type padded int
 
 func (p padded) Persist(s raft.SnapshotSink) error {
@@ -168,7 +168,7 @@ type member struct {
 	fsm   *memory
 }
 
-// Raft's timers: in a bubble nothing is ever late; on a busy machine much is.
+// Raft's timers. They can be short in virtual time, but must allow for delays on a busy machine.
 const (
 	bubbleTimer = 300 * time.Millisecond
 	realTimer   = 2 * time.Second
@@ -198,7 +198,7 @@ func start(t *testing.T, p *peer, cfg *raft.Configuration, padding int, timer ti
 	return m
 }
 
-// stop ends raft, which closes its transport, and then the endpoint.
+// stop shuts down raft, which closes its transport, and then the endpoint.
 func (m *member) stop(t *testing.T) {
 	t.Helper()
 	require.NoError(t, m.raft.Shutdown().Error())

@@ -1,4 +1,4 @@
-// A node's certificate speaks for that node only, in every message and in every answer.
+// Tests that a node cannot claim another node's id, in any request or response.
 
 package rafttransport_test
 
@@ -96,7 +96,7 @@ func TestSenderImpersonation(t *testing.T) {
 	}
 }
 
-// TestAnswerImpersonation: also whoever answers speaks for itself only.
+// A responder cannot claim another node's id either.
 func TestAnswerImpersonation(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 10*time.Second)

@@ -1,4 +1,4 @@
-// Progress: what the followers acknowledged in the current term, and since when that proves leadership.
+// Tracking the followers' acknowledgements in the current term, and the time as of which they confirm leadership.
 
 package rafttransport
 

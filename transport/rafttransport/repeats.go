@@ -1,4 +1,5 @@
-// Repeats: an empty append that tells a follower nothing new waits, so that an idle leader sends only heartbeats.
+// Delaying repeats, which are empty appends with no new information for a follower, so that an idle leader sends only
+// heartbeats.
 
 package rafttransport
 
@@ -40,7 +41,7 @@ func (t *Transport) Appending(index uint64) {
 	}
 }
 
-// settles is the point that a request declares committed, if it carries no entries and leaves none uncommitted.
+// settles returns the point that a request declares committed, if it carries no entries and leaves none uncommitted.
 func settles(req *raft.AppendEntriesRequest) point {
 	if len(req.Entries) > 0 || req.PrevLogEntry != req.LeaderCommitIndex {
 		return point{}

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyRepeatsWait(t *testing.T) {
+func TestOnlyRedundantEmptyAppendsAreDelayed(t *testing.T) {
 	type request = raft.AppendEntriesRequest
 	const soon = 300 * time.Millisecond
 	later := func(tr *Transport, index uint64) { time.AfterFunc(soon, func() { tr.Appending(index) }) }

@@ -44,7 +44,7 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 		return err
 	}
 	if err := checkHeader(q.GetRPCHeader(), from); err != nil {
-		rejectLiar(s, err)
+		rejectImpersonator(s, err)
 		return err
 	}
 	answers := make(chan raft.RPCResponse, 1)
@@ -89,7 +89,7 @@ func (t *Transport) beat(ctx context.Context, term uint64, rpc raft.RPC, answers
 	select {
 	case a := <-answers:
 		return a
-	case <-ctx.Done(): // raft that shuts down answers nothing
+	case <-ctx.Done(): // Raft does not respond while it shuts down.
 		return raft.RPCResponse{Error: errClosed}
 	}
 }

@@ -96,7 +96,7 @@ type chunks struct {
 
 var errTooMuch = errors.New("the snapshot is longer than announced")
 
-// Read implements io.Reader; each chunk must arrive within the idle bound.
+// Read implements io.Reader; each chunk must arrive within the idle timeout.
 func (c *chunks) Read(p []byte) (int, error) {
 	for len(c.buf) == 0 && c.err == nil {
 		c.fill()

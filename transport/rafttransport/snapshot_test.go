@@ -1,4 +1,4 @@
-// Snapshots: they take as long as they need, stop when they stall, and delay nobody.
+// Tests that snapshot transfers have no total timeout, fail when they stall, and do not delay other traffic.
 
 package rafttransport_test
 
@@ -50,7 +50,7 @@ func TestSnapshotOverLoopback(t *testing.T) {
 	joinBySnapshot(t, 1<<20, realTimer, func(int) net.PacketConn { return loopback(t) }, func() {}, func(*member, uint64, []fsm.NodeID) {})
 }
 
-// TestSnapshotDoesNotStallHeartbeat: on a link that the snapshot fills for
+// On a link that the snapshot fills for
 // seconds, the node that receives it still hears its leader in time.
 func TestSnapshotDoesNotStallHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -184,8 +184,7 @@ func TestReplicationSnapshotIsBoundedByProgress(t *testing.T) {
 	})
 }
 
-// TestRestartedFollowerIsServedAtOnce: the leader's streams lead to a dead
-// process; the new one on the same port takes over within the bound.
+// The leader's streams lead to a dead process. A new process on the same port must be reached within the time limit.
 func TestRestartedFollowerIsServedAtOnce(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 5*time.Second)
@@ -208,7 +207,7 @@ func TestRestartedFollowerIsServedAtOnce(t *testing.T) {
 	f.stop(t)
 }
 
-// killable hides that its socket was closed before, so that the endpoint can still end in peace.
+// killable is a socket that may be closed twice, so that the endpoint can still be closed without an error.
 type killable struct{ net.PacketConn }
 
 func (k killable) Close() error {

@@ -26,10 +26,9 @@ type Endpoint interface {
 type Config struct {
 	Endpoint Endpoint
 	Self     fsm.NodeID
-	// HeartbeatTimeout and ElectionTimeout are Raft's own (500 ms each). One
-	// heartbeat waits at most the first for its answer, a vote the second, and
-	// TimeoutNow half the second: a handover that hangs for longer than an
-	// election would leave the leader refusing every write.
+	// HeartbeatTimeout and ElectionTimeout are Raft's timeouts, and default to 500 ms each. A heartbeat waits up to
+	// HeartbeatTimeout for its response, and a vote up to ElectionTimeout. TimeoutNow waits half of ElectionTimeout,
+	// because the leader refuses all writes while a transfer hangs.
 	HeartbeatTimeout time.Duration
 	ElectionTimeout  time.Duration
 	// AppendTimeout bounds one AppendEntries (5 s); it must outlast a slow fsync of the follower.
@@ -50,7 +49,7 @@ type Transport struct {
 	self raft.ServerAddress
 	log  *slog.Logger
 
-	ctx    context.Context // ends when Close begins
+	ctx    context.Context // cancelled when Close begins
 	cancel context.CancelFunc
 	rpcs   chan raft.RPC
 	work   tasks.Group // calls and handlers under way
@@ -103,7 +102,7 @@ func def(v *time.Duration, d time.Duration) {
 	}
 }
 
-// Consumer gives the requests of other nodes.
+// Consumer returns the channel of requests from other nodes.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // LocalAddr is this node's id.
@@ -160,10 +159,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 	return nil
 }
 
-// errNotStored is what becomes of a refusal that is no conflict of logs: the follower
-// fits, but its disk did not take the entries. To the library that is the same. It would
-// go back by an entry each time, in the end to a snapshot of what the follower has, and
-// that would cost the follower all that it has beyond.
+// errNotStored replaces a refusal from a follower whose log matches but whose disk failed to store the entries. The
+// library would treat that refusal as a log conflict, and step back one entry each time. It would finally send a
+// snapshot, which would make the follower discard all its later entries.
 var errNotStored = errors.New("the follower could not store the entries: its log has the reason")
 
 // RequestVote asks for a vote.
@@ -207,8 +205,8 @@ type Peer struct {
 // Peers reports the nodes that acknowledged an append in the newest term in which this node sent one.
 func (t *Transport) Peers() []Peer { return t.progress.peers() }
 
-// Close ends every call under way and waits for the handlers of incoming
-// streams. The endpoint stays open. Calling it again does nothing.
+// Close cancels every call in progress and waits for the handlers of incoming streams. The endpoint stays open. Calling
+// it again does nothing.
 func (t *Transport) Close() error {
 	t.cancel()
 	t.mu.Lock()

@@ -1,4 +1,4 @@
-// Goroutines whose panic reaches the goroutine that waits for them, instead of ending the process.
+// Goroutines whose panic reaches the goroutine that waits for them, instead of crashing the process.
 
 package tasks
 
@@ -12,7 +12,7 @@ import (
 // Panic is a recovered panic.
 type Panic struct {
 	Value any
-	Stack []byte // of the goroutine that panicked first
+	Stack []byte // the stack of the goroutine that panicked first
 
 	logged atomic.Bool
 }
@@ -56,7 +56,7 @@ func (c *Children) Go(f func()) {
 	})
 }
 
-// Wait returns when all children have ended. If one has panicked, Wait panics with its *Panic.
+// Wait returns when all children have returned. If one has panicked, Wait panics with its *Panic.
 func (c *Children) Wait() {
 	c.wg.Wait()
 	if p := c.first.Swap(nil); p != nil {

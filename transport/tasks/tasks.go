@@ -1,16 +1,16 @@
-// Package tasks lets what closes wait for everything that it began.
+// Package tasks tracks goroutines, so that their owner can wait for them when it closes and can receive their panics.
 package tasks
 
 import "sync"
 
-// Group is a wait group that begins nothing new once it is to end. The zero value is ready.
+// Group is a wait group that rejects new tasks once Refuse or Wait has been called. The zero value is ready to use.
 type Group struct {
 	mu     sync.Mutex
 	ending bool
 	wg     sync.WaitGroup
 }
 
-// Begin counts one task; false when the group is to end. Each true needs one End.
+// Begin registers a task, or returns false if the group is stopping. After it returns true, call End exactly once.
 func (g *Group) Begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -21,10 +21,10 @@ func (g *Group) Begin() bool {
 	return true
 }
 
-// End counts the end of a task.
+// End marks a task as finished.
 func (g *Group) End() { g.wg.Done() }
 
-// Go runs f as a task on a goroutine of its own; false when the group is to end.
+// Go runs f as a task on a new goroutine, or returns false if the group is stopping.
 func (g *Group) Go(f func()) bool {
 	if !g.Begin() {
 		return false
@@ -36,14 +36,14 @@ func (g *Group) Go(f func()) bool {
 	return true
 }
 
-// Refuse lets no new task begin.
+// Refuse makes the group reject new tasks.
 func (g *Group) Refuse() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ending = true
 }
 
-// Wait lets no new task begin and returns when all have ended.
+// Wait makes the group reject new tasks, and waits until the running ones have finished.
 func (g *Group) Wait() {
 	g.Refuse()
 	g.wg.Wait()

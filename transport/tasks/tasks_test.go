@@ -1,4 +1,4 @@
-// What a group promises: all that began is waited for, nothing begins afterwards.
+// Tests that a Group waits for all started tasks, and starts none afterwards.
 
 package tasks_test
 

@@ -46,7 +46,7 @@ func NewTicker(period time.Duration) *Ticker {
 	return t
 }
 
-// Stop ends the ticks.
+// Stop turns off the ticker.
 func (t *Ticker) Stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
