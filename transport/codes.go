@@ -113,7 +113,7 @@ func (c Code) fact() codeFact {
 	case CodeRefused:
 		return codeFact{"FY-NET-014", "the peer refused", "", kindJoinRejected, true}
 	case CodeStarting:
-		return codeFact{"FY-NET-015", "the node is starting", "nothing to do: it is asked again by itself; if it stays so, see that node's log", tf, false}
+		return codeFact{"FY-NET-015", "the node is starting", "the request is retried automatically; if this persists, see that node's log", tf, false}
 	case CodeDuplicate:
 		return codeFact{
 			"FY-NET-016", "another process already runs under this node id",
@@ -124,7 +124,7 @@ func (c Code) fact() codeFact {
 	case CodeMalformed:
 		return codeFact{"FY-NET-021", "a malformed message", "", kindIncompatibleVersion, true}
 	case CodeTooLarge:
-		return codeFact{"FY-NET-022", "a message above the bound of its family", "", kindIncompatibleVersion, true}
+		return codeFact{"FY-NET-022", "a message exceeds the size limit of its family", "", kindIncompatibleVersion, true}
 	case CodeUnknownFamily:
 		return codeFact{"FY-NET-023", "an unknown message family", "upgrade the older build", kindIncompatibleVersion, true}
 	case CodeVersion:

@@ -225,7 +225,7 @@ func (e *Endpoint) run(c *conn) {
 	e.log.Debug("connected", "peer", c.peer.Subject, "remote", c.peer.Remote, "incarnation", c.peer.Hello.Incarnation)
 	select {
 	case <-expiry.C:
-		err := CodeExpired.Because("the certificate of %s ended at %s", c.peer.Subject.ID, c.notAfter.UTC().Format(time.RFC3339))
+		err := CodeExpired.Because("the certificate of %s expired at %s", c.peer.Subject.ID, c.notAfter.UTC().Format(time.RFC3339))
 		e.reject(c.qc, c.peer.Subject, err)
 	case <-e.ctx.Done():
 		c.close(&Error{Code: CodeShutdown})

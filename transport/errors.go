@@ -44,7 +44,7 @@ func (e *Error) Error() string {
 		s += ": " + e.Message
 	}
 	if e.Remote {
-		s += " (told by the peer)"
+		s += " (reported by the peer)"
 	}
 	if e.Err != nil {
 		s += ": " + e.Err.Error()

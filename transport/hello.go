@@ -33,13 +33,13 @@ type greeting struct {
 func checkHello(own, theirs Hello, peer pki.Subject) *Error {
 	switch {
 	case theirs.Cluster != own.Cluster || theirs.Cluster != peer.Cluster:
-		return CodeWrongCluster.Because("the peer speaks for cluster %s, this is cluster %s", theirs.Cluster, own.Cluster)
+		return CodeWrongCluster.Because("the peer belongs to cluster %s, but this is cluster %s", theirs.Cluster, own.Cluster)
 	case theirs.ID != peer.ID:
 		return CodeIDMismatch.Because("the peer says it is %q, its certificate is of %q", clip(theirs.ID), peer.ID)
 	case theirs.ProtocolMin > theirs.ProtocolMax || len(theirs.Endpoint) > fsm.MaxEndpoint:
 		return CodeMalformed.Because("hello out of bounds")
 	case theirs.ProtocolMax < own.ProtocolMin || theirs.ProtocolMin > own.ProtocolMax:
-		return CodeProtocol.Because("the peer speaks %d to %d, this side %d to %d",
+		return CodeProtocol.Because("the peer supports %d to %d, and this side %d to %d",
 			theirs.ProtocolMin, theirs.ProtocolMax, own.ProtocolMin, own.ProtocolMax)
 	case theirs.Generation != own.Generation && theirs.Generation != 0 && own.Generation != 0:
 		return CodeGeneration.Because("the peer is of generation %d, this side of %d", theirs.Generation, own.Generation)

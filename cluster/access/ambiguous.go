@@ -43,7 +43,7 @@ func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (n
 			return false, err
 		}
 		if null && into.Kind() != reflect.Struct && value.Kind() != reflect.Interface {
-			return false, fmt.Errorf("it has null in %.100q, where a value must stand", under)
+			return false, fmt.Errorf("it has null in %.100q, where a value is required", under)
 		}
 	}
 	_, err = d.Token() // Consume the closing delimiter.

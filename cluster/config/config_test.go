@@ -299,7 +299,7 @@ func TestSize(t *testing.T) {
 
 func TestCASAndRetention(t *testing.T) {
 	for _, bad := range []struct{ text, want string }{
-		{`(cas: (url: "/srv/cas"))`, "is no URL of an artifact store"},
+		{`(cas: (url: "/srv/cas"))`, "is not an artifact store URL"},
 		{`(cas: (url: "file://srv/cas"))`, "names no absolute directory"},
 		{`(cas: (url: "s3://key:secret@bucket"))`, "holds credentials"},
 		{`(cas: (grace: "1h"))`, "is below 2h0m0s"},

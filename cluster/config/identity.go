@@ -42,7 +42,7 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if want.Node.IsZero() || want.Cluster.IsZero() {
-			return NodeState{}, errors.New("persist the node's identity: the zero id names nothing")
+			return NodeState{}, errors.New("persist the node's identity: the id must not be zero")
 		}
 		return want, writeNodeState(dir, path, want)
 	case err != nil:

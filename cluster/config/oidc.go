@@ -66,7 +66,7 @@ func (c *checker) oidc() {
 	case !webURL(o.Issuer) || strings.ContainsAny(o.Issuer, "?#") || strings.Contains(o.Issuer, "/.well-known/"):
 		c.invalid("api.oidc.issuer", `write it like "https://git.example.org", without /.well-known/…`, "%q is not the URL of a provider", o.Issuer)
 	case plainAndRemote(o.Issuer):
-		c.invalid("api.oidc.issuer", "use https://; api.oidc.ca names a private authority", "whoever is on the way to %s could sign in as anybody", o.Issuer)
+		c.invalid("api.oidc.issuer", "use https://; api.oidc.ca names a private authority", "an attacker on the path to %s could sign in as anybody", o.Issuer)
 	}
 	if o.ClientID == "" {
 		c.invalid("api.oidc.client_id", "register the fleet at the provider, which then shows it", "sign-in needs it")

@@ -70,7 +70,7 @@ func (r SecretRef) Read() ([]byte, error) {
 		}
 		return nil, fmt.Errorf("read secret: environment variable %s is not set", r.Name)
 	}
-	return nil, errors.New("read secret: nothing is referred to")
+	return nil, errors.New("read secret: the reference is empty")
 }
 
 // UnmarshalRON reads a reference and refuses key material (FY-CONFIG-005).
@@ -81,7 +81,7 @@ func (r *SecretRef) UnmarshalRON(v ron.Value) error {
 		return nil
 	}
 	if v.Kind == ron.String && strings.Contains(v.Text, "-----BEGIN") {
-		return refuse(CodeInlineSecret, v, "key material does not belong into a configuration; write File(\"path\") or Env(\"NAME\")")
+		return refuse(CodeInlineSecret, v, "key material does not belong in a configuration; write File(\"path\") or Env(\"NAME\")")
 	}
 	return v.Errorf("expected a reference: File(\"path\") or Env(\"NAME\")")
 }

@@ -274,7 +274,7 @@ func (c *checker) bytes() {
 		u, err := url.Parse(cas)
 		switch {
 		case err != nil || u.Scheme != "file" && u.Scheme != "s3":
-			c.invalid("cas.url", "write file:///directory or s3://bucket/prefix?endpoint=host:port", "%q is no URL of an artifact store", cas)
+			c.invalid("cas.url", "write file:///directory or s3://bucket/prefix?endpoint=host:port", "%q is not an artifact store URL", cas)
 		case u.User != nil:
 			c.invalid("cas.url", "credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "holds credentials")
 		case u.Scheme == "file" && (u.Host != "" || !filepath.IsAbs(u.Path)):

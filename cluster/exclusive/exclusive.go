@@ -75,7 +75,7 @@ func (o *Operations) Begin(ctx context.Context, r Request) (*Operation, error) {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
-		return nil, ErrHeld.Wrap(ctx.Err(), "%s is being begun by this process", r.Scope)
+		return nil, ErrHeld.Wrap(ctx.Err(), "%s is already being acquired by this process", r.Scope)
 	}
 	if op, held := o.Current(r.Scope); held {
 		return nil, ErrHeld.Because("%s is held by this process under epoch %d", r.Scope, op.epoch)

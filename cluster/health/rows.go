@@ -59,7 +59,7 @@ func (row *MemberRow) contact(in Input) {
 		row.Reason = fmt.Sprintf("no answer to the leader for %s", span(time.Duration(peer.ContactMS)*time.Millisecond))
 		row.probed(in)
 	case known:
-		row.Health, row.Reason = MemberUnreachable, "never heard of since the leader began to lead"
+		row.Health, row.Reason = MemberUnreachable, "no contact since the leader was elected"
 		row.probed(in)
 	default:
 		row.byProbe(in)

@@ -255,7 +255,7 @@ func (b *Backend) usable(ctx context.Context) error {
 
 // notBegun returns the error for a call that was cancelled before it had any effect.
 func notBegun(err error) *cluster.Error {
-	e := cluster.ErrTimeout.Wrap(err, "the call ended before it was begun")
+	e := cluster.ErrTimeout.Wrap(err, "the call was cancelled or timed out before it started")
 	e.OutcomeUnknown, e.Hint = false, "nothing changed; try again"
 	return e
 }

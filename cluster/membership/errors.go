@@ -29,7 +29,7 @@ var (
 		Hint: "bootstrap one node first"}
 	// ErrTokenStore means that the token could not be checked; joining needs PostgreSQL.
 	ErrTokenStore = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-JOIN-008", Message: "the join token could not be checked",
-		Hint: "joining needs PostgreSQL; it is tried again by itself"}
+		Hint: "joining needs PostgreSQL; it is retried automatically"}
 
 	// ErrNoMember means that a name matches no member, or more than one.
 	ErrNoMember = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-001", Message: "no such member",

@@ -59,7 +59,7 @@ func checkView(v fsm.View) []Finding {
 		m, member := v.Member(g.Owner)
 		if !g.Vacant() && (!member || m.Incarnation != g.Incarnation || m.State == fsm.Leaving) {
 			found = append(found, Finding{Check: RoleOwner, Subject: g.Role.String(), Code: CodeRoleOwner,
-				Message: fmt.Sprintf("%s epoch %d is owned by node %s, incarnation %s, which leaves or is no member", g.Role, g.Epoch, g.Owner, g.Incarnation)})
+				Message: fmt.Sprintf("%s epoch %d is owned by node %s, incarnation %s, which is leaving or has left", g.Role, g.Epoch, g.Owner, g.Incarnation)})
 		}
 	}
 	for _, s := range fsm.Scopes() {

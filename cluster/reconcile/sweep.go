@@ -87,7 +87,7 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 		// confirm findings.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
-			return Report{}, fmt.Errorf("prove the view that the database disagrees with: %w", err)
+			return Report{}, fmt.Errorf("confirm the view that the database disagrees with: %w", err)
 		}
 		found = check(v)
 	}

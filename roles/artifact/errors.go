@@ -18,7 +18,7 @@ var (
 	// can be retried.
 	ErrUnavailable = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-CAS-001", Message: "the artifact store cannot be reached",
-		Hint: "check the store and the way to it; jobs that need it wait, coordination goes on",
+		Hint: "check the store and the network path to it; jobs that need it wait, and coordination continues",
 	}
 	// ErrCorrupt (FY-CAS-002) means that stored bytes do not have the digest that names them.
 	ErrCorrupt = &cluster.Error{
@@ -45,7 +45,7 @@ var (
 	// ErrFull (FY-CAS-007) means that no space is left. It is retryable, although only an operator or the collector can
 	// free space.
 	ErrFull = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-CAS-007", Message: "the artifact store is full", Hint: "free or add space; what waits is stored then",
+		Kind: cluster.StorageFailure, Code: "FY-CAS-007", Message: "the artifact store is full", Hint: "free or add space; pending uploads are then stored",
 	}
 )
 

@@ -98,7 +98,7 @@ func open(rawURL string, cluster fsm.ClusterID, opts Options) (Store, error) {
 	case "s3":
 		return openS3(u, cluster, opts)
 	}
-	return nil, ErrURL.Because("the artifact store's URL is of neither kind: file:///directory or s3://bucket")
+	return nil, ErrURL.Because("the artifact store's URL must be file:///directory or s3://bucket")
 }
 
 // admission checks before each call that the store belongs to this cluster, until one check has succeeded.

@@ -47,7 +47,7 @@ func openS3(u *url.URL, owner fsm.ClusterID, opts Options) (*s3Store, error) {
 		MaxRetries: s3Retries, BucketLookup: minio.BucketLookupAuto,
 	})
 	if err != nil {
-		return nil, ErrURL.Because("the endpoint of the s3 store's URL is no host:port") // The library's error would quote the endpoint.
+		return nil, ErrURL.Because("the endpoint of the s3 store's URL is not host:port") // The library's error would quote the endpoint.
 	}
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
@@ -135,7 +135,7 @@ func (s *s3Store) checkMarker(ctx context.Context) error {
 		return explainS3(err)
 	}
 	if other := strings.TrimSpace(string(b)); other != s.owner.String() {
-		return ErrOtherCluster.Because("bucket %s belongs under %q to cluster %.40q", s.bucket, s.prefix, other)
+		return ErrOtherCluster.Because("bucket %s with prefix %q belongs to cluster %.40q", s.bucket, s.prefix, other)
 	}
 	return nil
 }

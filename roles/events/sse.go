@@ -245,7 +245,7 @@ func (s stream) events(page Page) error {
 }
 
 func (s stream) resync(c Cursor) error {
-	err := s.event(c, kindResync, map[string]string{"kind": kindResync, "reason": "events that should follow are no longer there; read the state again"})
+	err := s.event(c, kindResync, map[string]string{"kind": kindResync, "reason": "the events after this cursor are no longer available; read the state again"})
 	return errors.Join(err, s.flush.Flush())
 }
 

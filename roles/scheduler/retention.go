@@ -271,7 +271,7 @@ func (s *Scheduler) recordPruned(ctx context.Context, g cluster.RoleGuard, sum, 
 		b.Queue(`UPDATE forge.retention SET removed = $1::jsonb, passed_at = CASE WHEN $2 THEN coordination.clock() ELSE passed_at END`, sum, done)
 	})
 	if err != nil {
-		return fmt.Errorf("note what was pruned: %w", err)
+		return fmt.Errorf("record what was pruned: %w", err)
 	}
 	return nil
 }

@@ -68,13 +68,13 @@ func (s *Scheduler) upkeepStep(ctx context.Context, g cluster.RoleGuard) (time.D
 	k.clock.warn(log)
 	if n := k.expired.leases; n > 0 {
 		s.meter.expired(n)
-		log.Info("ended leases whose time was over", "leases", n)
+		log.Info("expired overdue leases", "leases", n)
 	}
 	for _, id := range k.expired.quarantined {
 		log.Warn("an agent that accepts no leases was quarantined", "agent", id)
 	}
 	if k.cancelled+k.skipped > 0 {
-		log.Debug("jobs that nobody had leased ended", "cancelled", k.cancelled, "skipped", k.skipped)
+		log.Debug("jobs without a lease were cancelled or skipped", "cancelled", k.cancelled, "skipped", k.skipped)
 	}
 	if k.restamped > 0 {
 		s.cfg.Dispatched()

@@ -94,7 +94,7 @@ func (s situation) reasons(j waiting) []Reason {
 		reasons = append(reasons, r)
 	}
 	if j.cancel {
-		add(Reason{Code: WaitsForCancel}, "its end was asked for")
+		add(Reason{Code: WaitsForCancel}, "its cancellation was requested")
 	}
 	switch j.state {
 	case "leased":
@@ -156,7 +156,7 @@ func (s situation) needsMessage(j waiting) string {
 	case j.reuses != "":
 		return "the scheduler is about to give it its result of run " + j.reuses
 	case j.unmet < 0:
-		return "it will be skipped, for it needs " + strings.Join(names, ", ")
+		return "it will be skipped, because it needs " + strings.Join(names, ", ")
 	case len(names) == 0:
 		return "its needs have succeeded, and the scheduler is about to queue it"
 	}
@@ -263,7 +263,7 @@ func (h agentRow) fit(labels []string) AgentFit {
 	case h.quarantined:
 		f.State, f.Detail = agentQuarantined, h.reason
 	case h.away:
-		f.State, f.Detail = agentAway, "no daemon has heard of it lately"
+		f.State, f.Detail = agentAway, "no daemon has heard from it recently"
 	case h.draining:
 		f.State, f.Detail = agentDraining, "it takes nothing new"
 	case h.doubted && h.held > 0:

@@ -150,7 +150,7 @@ func (t *Transport) exchange(
 func checkHeader(h raft.RPCHeader, p transport.Peer) error {
 	for _, id := range [][]byte{h.ID, h.Addr} {
 		if string(id) != p.Subject.ID {
-			return transport.CodeIDMismatch.Because("a raft header of %q on a connection of %q", id, p.Subject.ID)
+			return transport.CodeIDMismatch.Because("a raft header names the sender %q, but the connection belongs to %q", id, p.Subject.ID)
 		}
 	}
 	return nil

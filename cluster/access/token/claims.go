@@ -74,7 +74,7 @@ func (r Request) CheckWith(custom []access.Permission) error {
 	case !validSubject(r.Subject):
 		return access.ErrBadRequest.Because("the subject must have 1 to %d of letters, digits, '.', '_', '-', '@'", MaxSubject)
 	case len(r.Permissions) == 0:
-		return access.ErrBadRequest.Because("a token without a permission opens nothing; choose from %s", choices)
+		return access.ErrBadRequest.Because("a token needs at least one permission; choose from %s", choices)
 	// Compare seconds, because a Duration could overflow.
 	case r.TTLSeconds > int64(MaxLifetime/time.Second) || r.TTLSeconds < int64(MinLifetime/time.Second):
 		return access.ErrBadRequest.Because("the lifetime must be between %s and %s", MinLifetime, MaxLifetime)

@@ -92,7 +92,7 @@ func checkClaims(c Claims) error {
 	case !validSubject(c.Subject) || c.ID == "" || len(c.ID) > MaxSubject || c.IssuedAt == nil:
 		return ErrMalformed.Because("the token lacks a subject, an id or the time of its issue")
 	case c.ExpiresAt.Sub(c.IssuedAt.Time) > MaxLifetime:
-		return ErrTime.Because("the token lives longer than %s", MaxLifetime)
+		return ErrTime.Because("the token's lifetime exceeds %s", MaxLifetime)
 	}
 	return nil
 }

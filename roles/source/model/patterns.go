@@ -145,7 +145,7 @@ func (f Filter) validate() error {
 	for field, patterns := range map[string]Patterns{"branches": f.Branches, "tags": f.Tags, "paths": f.Paths} {
 		for i, p := range patterns {
 			if p = strings.TrimPrefix(p, "!"); p == "" || len(p) > runs.MaxOutputPath || !doublestar.ValidatePattern(p) {
-				return fmt.Errorf("%s[%d]: %.80q is no pattern; write it like main, release/* or docs/**", field, i, p)
+				return fmt.Errorf("%s[%d]: %.80q is not a valid pattern; write it like main, release/* or docs/**", field, i, p)
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func checkGroup(c *runs.Concurrency) (err error) {
 	known := Build{}.variables("")
 	os.Expand(c.Group, func(v string) string {
 		if _, ok := known[v]; !ok {
-			err = fmt.Errorf("concurrency.group: %.40q is no variable of a build; write it like ci-$FORGEYARD_REF", v)
+			err = fmt.Errorf("concurrency.group: %.40q is not a build variable; write it like ci-$FORGEYARD_REF", v)
 		}
 		return ""
 	})

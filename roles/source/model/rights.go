@@ -106,7 +106,7 @@ func (p RefPattern) check() error {
 	if p == DefaultBranch || (kind == "branch" || kind == "tag") && printable && doublestar.ValidatePattern(pattern) {
 		return nil
 	}
-	return ErrInvalid.Because("%.80q is no pattern of refs", string(p)).Hinted("write branch:main, branch:release/*, tag:v* or %s", DefaultBranch)
+	return ErrInvalid.Because("%.80q is not a valid ref pattern", string(p)).Hinted("write branch:main, branch:release/*, tag:v* or %s", DefaultBranch)
 }
 
 // SecretsOf returns whether builds of the ref have a right to secrets, and a function that reports whether they may use

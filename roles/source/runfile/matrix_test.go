@@ -85,7 +85,7 @@ func TestYAMLMistakesAreNamed(t *testing.T) {
 		job + "    matrix: {a: [1]}\n    image: x${{ matrix.b }}":     `f.yaml:6:12: the matrix has no key "b"`,
 		job + "    matrix: {a: [1], exclude: [{a: 1}]}":               "it makes 0 jobs",
 		job + "    matrix: {a: [1, 1]}":                               `makes the job "a (1)" twice`,
-		job + "concurrency: ci-$BRANCH":                               "no variable of a build",
+		job + "concurrency: ci-$BRANCH":                               "not a build variable",
 		"on: [push]\njobs:\n  b:\n    runs-on: x\n    steps: [make]":  "a file of GitHub Actions",
 		"build:\n  script: [!reference [.setup, script]]":             "a file of GitLab CI",
 		"steps:\n  build:\n    image: gcc\n    commands: [make]":      "a file of Woodpecker",

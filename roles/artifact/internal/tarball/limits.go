@@ -114,7 +114,7 @@ func (r *rules) admit(h *tar.Header) (e entry, skip bool, err error) {
 	}
 	if e.path == "." {
 		if e.kind != directory {
-			return entry{}, false, ErrTypeSwitch.Because("entry %q is the archive's root and no directory", shown(h.Name))
+			return entry{}, false, ErrTypeSwitch.Because("entry %q is the archive's root but is not a directory", shown(h.Name))
 		}
 		return entry{}, true, r.count(h.Name, 0)
 	}
@@ -171,7 +171,7 @@ func (r *rules) classify(h *tar.Header, e *entry) error {
 	case tar.TypeLink:
 		target, err := r.cleanPath(h.Linkname)
 		if err != nil || r.seen[target] != file {
-			return ErrLink.Because("hard link %q to %q: that is no earlier file of the archive", shown(h.Name), shown(h.Linkname))
+			return ErrLink.Because("hard link %q to %q: the target is not an earlier file of the archive", shown(h.Name), shown(h.Linkname))
 		}
 		e.kind, e.target, e.hard = file, target, true
 	default:

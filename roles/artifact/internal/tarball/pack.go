@@ -157,7 +157,7 @@ func (p *packer) add(top string) error {
 				return err
 			}
 			if !info.IsDir() {
-				return ErrEscape.Because("%q passes through %q, which is no directory", shown(top), shown(above))
+				return ErrEscape.Because("%q passes through %q, which is not a directory", shown(top), shown(above))
 			}
 			if err := p.entry(above, info); err != nil {
 				return err

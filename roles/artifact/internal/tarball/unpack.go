@@ -137,7 +137,7 @@ func scan(ctx context.Context, r io.Reader, limits Limits, fn func(entry, io.Rea
 		return Contents{}, in.explain(err)
 	}
 	if in.left == rules.limits.raw() {
-		return Contents{}, ErrArchive.Because("the archive cannot be read: it is empty, without even an end")
+		return Contents{}, ErrArchive.Because("the archive cannot be read: it is empty, and has no end-of-archive marker")
 	}
 	return rules.contents, nil
 }

@@ -107,7 +107,7 @@ func (r *Refs) parse(listing string) error {
 			r.DefaultBranch = model.Ref(target).Branch()
 		case symbolic || ref.Branch() == "" && ref.Tag() == "":
 		case !objectID.MatchString(id):
-			return fmt.Errorf("%.70q is no SHA-1 id of a commit; repositories in other object formats are not supported", id)
+			return fmt.Errorf("%.70q is not a SHA-1 commit id; repositories in other object formats are not supported", id)
 		default:
 			r.Commits[ref] = id
 		}
