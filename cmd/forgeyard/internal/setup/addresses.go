@@ -18,13 +18,14 @@ import (
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// localAddress stands in private_addresses for an address that only the machine and its containers reach.
+// localAddress is the value in private_addresses that selects an address reachable only by the machine and its
+// containers.
 const localAddress = "local"
 
 // privateAddress returns the host's entry in private_addresses, or else the address by which the fleet knows the machine if that is
 // a private IP address. Otherwise it returns "", so that a database never listens on a public address by accident.
 func (f Fleet) privateAddress(host string) string {
-	sharedRange := netip.MustParsePrefix("100.64.0.0/10") // VPNs use it
+	sharedRange := netip.MustParsePrefix("100.64.0.0/10") // VPNs use this range.
 	switch address, err := netip.ParseAddr(host); {
 	case f.privateAddresses[host] == localAddress:
 		return services.LocalAddress

@@ -34,7 +34,7 @@ func TestPrivateAddressesInTheKeepersUnit(t *testing.T) {
 	}
 }
 
-func TestOnlyHostGetsALocalAddressUntilItIsRemoved(t *testing.T) {
+func TestSingleHostGetsALocalAddressUntilItIsRemoved(t *testing.T) {
 	f := Fleet{Dir: t.TempDir(), Hosts: []string{"a"}, DeployHosts: []string{"203.0.113.7"}}
 	require.NoError(t, errors.Join(f.Add(), f.readDescription()))
 	require.True(t, f.HostFiles().page("203.0.113.7").HasLocalAddress())

@@ -1,4 +1,4 @@
-// What an agent's flags mean for its host: which of the operator's files it gets, and whether it runs Podman.
+// This file derives from an agent's flags which of the operator's files its host gets, and whether it runs Podman.
 
 package setup
 
@@ -42,7 +42,7 @@ func lastFlag(args []string, name string) (value string, given bool) {
 	return value, given
 }
 
-// secretsFolder is the folder of files/agent that a host's --secrets-dir names; "" if it names none of those.
+// secretsFolder returns the subfolder of files/agent that a host's --secrets-dir names, or "" if it names none.
 func (h HostFiles) secretsFolder(host string) string {
 	dir, _ := h.agentFlag(host, "--secrets-dir")
 	if rel, err := filepath.Rel("/etc/"+Agent.user(), dir); err == nil && filepath.IsLocal(rel) {
@@ -51,8 +51,8 @@ func (h HostFiles) secretsFolder(host string) string {
 	return ""
 }
 
-// withholdSecrets keeps from a host the folder secrets, and any that holds another agent's secrets, unless it is its own.
-// Builds without a right to secrets run on the agents without --secrets-dir, and can read every file there.
+// withholdSecrets removes the folder "secrets" and other agents' secret folders from a host's files, keeping only the
+// host's own. Builds that may not use secrets run on the agents without --secrets-dir, and can read every file there.
 func (h HostFiles) withholdSecrets(host string, files map[string][]byte) {
 	secret := map[string]bool{"secrets": true}
 	for _, other := range h.fleet.Agents {

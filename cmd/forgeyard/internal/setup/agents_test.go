@@ -1,4 +1,4 @@
-// What a folder gives each agent's host, and what is said about a fleet.yaml that cannot be read.
+// This file tests which files each agent's host gets, and the errors for an unreadable fleet.yaml.
 
 package setup
 
@@ -29,7 +29,7 @@ func TestOnlyItsOwnSecretsReachAnAgent(t *testing.T) {
 	}
 }
 
-func TestCauseOfAnUnreadableDescriptionIsNamed(t *testing.T) {
+func TestErrorForUnreadableFleetYAMLNamesTheCause(t *testing.T) {
 	f := Fleet{Dir: t.TempDir()}
 	read := func(text string) error {
 		require.NoError(t, os.WriteFile(descriptionFile(f.Dir), []byte(text), 0o600))

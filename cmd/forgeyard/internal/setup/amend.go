@@ -23,7 +23,7 @@ func (f Init) ACME() string {
 	return "(email: " + strconv.Quote(f.ACMEEmail) + ", directory: " + strconv.Quote(cmp.Or(f.ACMEDirectory, LetsEncrypt)) + ")"
 }
 
-// notifyFields has the field of the setting notify that names each file of urlFiles.
+// notifyFields maps each file of urlFiles to the field of the notify setting that refers to it.
 var notifyFields = []struct{ file, name, value string }{
 	{"chat.url", "receivers", `[Slack(name: "chat", url_from: File("/etc/forgeyard/chat.url"))]`},
 	{"heartbeat.url", "heartbeat", `File("/etc/forgeyard/heartbeat.url")`},

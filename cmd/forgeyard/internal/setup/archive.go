@@ -22,16 +22,17 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 )
 
-// Backup is a folder's part in the fleet's backup: its archive, the recovery file, and the progress of a restore.
+// Backup manages the folder's backup files: its archive, the recovery file, and the progress of a restore.
 type Backup struct{ fleet Fleet }
 
-// Backup returns that part of the folder.
+// Backup returns the manager of the folder's backup files.
 func (f Fleet) Backup() Backup { return Backup{fleet: f} }
 
-// historyName has the digest of each archive that was made of this folder, or of the one from which it was copied.
+// historyName is the file that lists the digest of each archive that was made of this folder, or of the one from which
+// it was copied.
 const historyName = "backup.sums"
 
-// maxArchive fits into one request to a daemon.
+// maxArchive limits the archive's size, so that it fits into one request to a daemon.
 const maxArchive = 10 << 20
 
 // archived reports whether a path belongs into the archive. The folder of a former standalone daemon also has that daemon's data.
@@ -39,7 +40,7 @@ func archived(name string, info fs.FileInfo) bool {
 	if path.Dir(name) == "." && info.IsDir() {
 		return slices.Contains([]string{"admin", "files", "hosts", "pki", "postgres", "token"}, name)
 	}
-	if path.Dir(name) == "." && info.Size() > 1<<20 { // such as a binary that somebody has left here
+	if path.Dir(name) == "." && info.Size() > 1<<20 { // Skip large stray files, such as a binary.
 		return false
 	}
 	omitted := []string{"env", recoveryName, historyName, progressName, rebootName, "hosts/*/forgeyard", "hosts/*/daemon/" + firststart.File}
@@ -52,7 +53,7 @@ func archivedFiles(folder fs.FS, dir string) (names []string, err error) {
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
 		switch info, err := fs.Stat(folder, name); {
-		case errors.Is(err, fs.ErrNotExist): // such as an editor's lock; Open has read the files that the fleet needs
+		case errors.Is(err, fs.ErrNotExist): // Skip dangling links, such as an editor's lock. Open has already read the required files.
 		case err != nil:
 			return nil, err
 		case !archived(name, info):
@@ -122,7 +123,8 @@ func modeOf(name string) int64 {
 	return 0o600
 }
 
-// Descends reports whether the folder has once had the files with this digest. If not, it may be an outdated copy.
+// Descends reports whether the digest matches a present or earlier state of the folder. If not, the folder may be an
+// outdated copy.
 func (b Backup) Descends(digest string) bool {
 	return readDigests(filepath.Join(b.fleet.Dir, historyName))[digest] != ""
 }

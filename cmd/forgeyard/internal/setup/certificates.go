@@ -19,7 +19,7 @@ import (
 // Certificates issues, renews and reads the certificates in a folder.
 type Certificates struct{ fleet Fleet }
 
-// Certificates returns that part of the folder.
+// Certificates returns the manager of the folder's certificates.
 func (f Fleet) Certificates() Certificates { return Certificates{fleet: f} }
 
 const day = 24 * time.Hour
@@ -37,11 +37,11 @@ const authorityNotice = 180 * day
 
 // Certificate is a certificate in the folder that one of the folder's authorities has issued.
 type Certificate struct {
-	File     string // in the folder
-	Path     string // on the machine; "" for the admin's certificate
+	File     string // File is the path in the folder.
+	Path     string // Path is the path on the machine. It is empty for the admin's certificate.
 	Expires  time.Time
-	Due      bool // it is past half of its life, and a new one would last longer
-	Retired  bool // a rotation has retired its authority, so it is also due
+	Due      bool // Due is set if half of the lifetime has passed and a new certificate would last longer.
+	Retired  bool // Retired is set if a rotation has retired the issuing authority. It implies Due.
 	validity pki.Validity
 }
 
@@ -149,7 +149,7 @@ func (certs Certificates) Record(file string) error {
 	return issued.Record(pkiDir(certs.fleet.Dir))
 }
 
-// AuthorityNotes returns advice if the authority is near its end, because no renewal lasts beyond that.
+// AuthorityNotes returns advice if the authority expires soon, because a renewed certificate cannot outlast it.
 func (certs Certificates) AuthorityNotes() []string {
 	ca, err := pki.LoadAuthority(pkiDir(certs.fleet.Dir))
 	if err != nil || time.Until(ca.Expires()) > authorityNotice { // Open has reported the error
@@ -182,7 +182,7 @@ func (certs Certificates) File(host string, r Role) string {
 	return filepath.Join(certs.fleet.HostDir(host), r.folder(), string(r.Kind())+".crt")
 }
 
-// Subject is whom a host's certificate for a role names.
+// Subject returns the subject of a host's certificate for a role.
 func (certs Certificates) Subject(host string, r Role) (pki.Subject, error) {
 	cert, err := pki.ReadCertificate(certs.File(host, r))
 	if err != nil {

@@ -63,7 +63,7 @@ func TestCertificateIsDueAfterHalfOfItsLife(t *testing.T) {
 
 func TestEveryRenewedCertificateCanBeRevokedByItsHolder(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
-	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // as earlier releases renewed
+	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{}) // Renew without a record, as earlier releases did.
 	require.NoError(t, err)
 	certificates, err := f.Certificates().Of("b")
 	require.NoError(t, err)

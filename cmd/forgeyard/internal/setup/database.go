@@ -1,4 +1,4 @@
-// The two roles and the database, made by an administrator who need not be a superuser.
+// This file creates the two PostgreSQL roles and the database. The administrator need not be a superuser.
 
 package setup
 
@@ -28,7 +28,7 @@ type Database struct {
 	Name       string
 	Owner, App string // connection strings of roles that exist
 
-	tenant string // what a pooler needs after the name of each role, such as .PROJECT
+	tenant string // tenant is the suffix that a pooler requires after each role name, such as .PROJECT.
 }
 
 // withTenant finds out whether the administrator's user is ROLE.PROJECT, as for Supabase's pooler, or a role with a dot in its name.
@@ -46,7 +46,7 @@ func (d Database) withTenant(ctx context.Context) Database {
 	return d
 }
 
-// tenantOf goes by the server's name if the role is unknown.
+// tenantOf returns the pooler's suffix of the login's user. If the role is unknown, it decides by the server's name.
 func tenantOf(login *pgconn.Config, role string) string {
 	dot := strings.LastIndex(login.User, ".")
 	if dot > 0 && (login.User[:dot] == role || role == "" && strings.HasSuffix(login.Host, ".pooler.supabase.com")) {
@@ -62,7 +62,7 @@ var ErrNoDatabase = errors.New("no database is given")
 type database struct {
 	owner, app string
 	conn       *pgx.Conn
-	store      *store.Store // once it is migrated
+	store      *store.Store // store is set after the migrations have run.
 }
 
 func ownerFile(dir string) string { return filepath.Join(dir, "postgres", "owner.url") }
@@ -72,7 +72,7 @@ func readDSN(file string) (string, error) {
 	return config.DSN{Ref: config.SecretRef{Source: config.FromFile, Name: file}}.Read()
 }
 
-// logins returns the roles' connection strings. New passwords are saved before the server hears of them.
+// logins returns the roles' connection strings. New passwords are saved before they are sent to the server.
 func (d Database) logins(dir string) (db *database, err error) {
 	db = &database{}
 	for _, role := range []struct {
@@ -139,10 +139,10 @@ func passwordOf(dsn string) string {
 	return cfg.Password
 }
 
-// statement is run unless its query says that it is done.
+// statement is an SQL statement with a query that tells whether it can be skipped.
 type statement struct {
 	sql, done string
-	plain     string // sql with the password in place of its hash; "" if it has none
+	plain     string // plain is sql with the password in place of its hash. It is empty if sql has no password.
 }
 
 func (db *database) statements() ([]statement, error) {
@@ -294,7 +294,7 @@ func sqlState(err error) string {
 	return ""
 }
 
-// claimedBy is the cluster that the database belongs to; zero for a new one.
+// claimedBy returns the cluster that the database belongs to, or zero for a new database.
 func (db *database) claimedBy(ctx context.Context) (id fsm.ClusterID, err error) {
 	var text string
 	err = db.conn.QueryRow(ctx, "SELECT cluster_id FROM coordination.cluster").Scan(&text)
@@ -320,5 +320,5 @@ func (db *database) close(ctx context.Context) {
 	if db.store != nil {
 		db.store.Close()
 	}
-	_ = db.conn.Close(context.WithoutCancel(ctx)) // nothing is open on it
+	_ = db.conn.Close(context.WithoutCancel(ctx)) // No transaction is open.
 }

@@ -15,7 +15,8 @@ func TestRolesKeepTheSuffixThatAPoolerNeeds(t *testing.T) {
 		require.Equal(t, want, tenantOf(&pgconn.Config{Host: "db", User: "postgres.project"}, role))
 	}
 	dir := t.TempDir()
-	statements, err := Database{Admin: "postgres://postgres.project@eu.pooler.supabase.com/postgres", Name: "shop"}.SQL(dir) // it connects to nothing
+	// SQL does not connect to the server.
+	statements, err := Database{Admin: "postgres://postgres.project@eu.pooler.supabase.com/postgres", Name: "shop"}.SQL(dir)
 	require.NoError(t, err)
 	require.Contains(t, statements, "CREATE ROLE forgeyard_app LOGIN")
 	login, err := readDSN(appFile(dir))
@@ -23,6 +24,6 @@ func TestRolesKeepTheSuffixThatAPoolerNeeds(t *testing.T) {
 	require.Contains(t, login, "//forgeyard_app.project:")
 }
 
-func TestSystemdLeavesTheDaemonsChildrenToIt(t *testing.T) {
+func TestSystemdLetsTheDaemonStopItsOwnChildren(t *testing.T) {
 	require.Subset(t, strings.Split(string(render(string(DaemonUnit), page{})), "\n"), []string{"KillMode=mixed", "OOMPolicy=continue"})
 }

@@ -1,4 +1,4 @@
-// fleet.yaml: which hosts the fleet has. People edit it, so a change by a command keeps their comments.
+// This file reads and edits fleet.yaml, which lists the fleet's hosts. Edits preserve the user's comments.
 
 package setup
 
@@ -28,7 +28,7 @@ var errFolder = &cluster.Error{
 	Hint: "correct what is named; --dir names the folder that forgeyard init wrote",
 }
 
-// Role is what a host does. Its value is its list in fleet.yaml.
+// Role is what a host does. Its value is the key of its list in fleet.yaml.
 type Role string
 
 // The roles.
@@ -48,15 +48,15 @@ func (r Role) Kind() pki.Kind {
 	return map[Role]pki.Kind{Daemon: pki.KindNode, Agent: pki.KindAgent, TrustedAgent: pki.KindAgent, DeployHost: pki.KindHost}[r]
 }
 
-// folder is the role's part of a host's folder.
+// folder returns the name of the role's subfolder in a host's folder.
 func (r Role) folder() string {
 	return map[Role]string{Daemon: "daemon", Agent: "agent", TrustedAgent: "trusted", DeployHost: "host"}[r]
 }
 
-// Fleet is a folder of forgeyard init, with what its fleet.yaml says. It contacts no machine.
+// Fleet is a folder written by forgeyard init, together with the content of its fleet.yaml. It contacts no machine.
 type Fleet struct {
 	Dir           string
-	Hosts         []string // of daemons; the first creates the cluster
+	Hosts         []string // Hosts lists the machines that run daemons. The first creates the cluster.
 	Agents        []string
 	TrustedAgents []string // machines that run a second agent for stored secrets
 	DeployHosts   []string // machines that run services
@@ -65,7 +65,7 @@ type Fleet struct {
 	BalancerWait time.Duration
 
 	privateAddresses map[string]string   // by host
-	certificateDays  *int                // nil: the default
+	certificateDays  *int                // certificateDays is nil if the default applies.
 	agentFlags       map[string][]string // by host, or for "all"
 	dockerAccess     []string            // agents, by their agentKey
 	balancers        services.Balancers
@@ -97,7 +97,7 @@ type description struct {
 
 func descriptionFile(dir string) string { return filepath.Join(dir, "fleet.yaml") }
 
-// CheckHosts refuses what is no host, or is named twice. It removes the brackets of IPv6 addresses in place.
+// CheckHosts rejects invalid and duplicate host names. It removes the brackets of IPv6 addresses in place.
 func CheckHosts(hosts []string) error {
 	for i := range hosts {
 		hosts[i] = strings.Trim(hosts[i], " []")
@@ -246,7 +246,7 @@ func deleteKeys(mapping *yaml.Node, keys ...string) {
 	mapping.Content = slices.Concat(slices.DeleteFunc(pairs, func(pair []*yaml.Node) bool { return slices.Contains(keys, pair[0].Value) })...)
 }
 
-// Describe adds the fleet's hosts to fleet.yaml, behind those that it has.
+// Describe appends the fleet's hosts to the lists in fleet.yaml.
 func (f Fleet) Describe() error {
 	return editDescription(f.Dir, func(top *yaml.Node) {
 		for _, r := range Roles() {
@@ -270,7 +270,7 @@ func (f Fleet) Forget(host string) error {
 		access := valueOf(top, "docker_access", yaml.SequenceNode)
 		access.Content = slices.DeleteFunc(access.Content, func(n *yaml.Node) bool { return n.Value == host || n.Value == host+trustedSuffix })
 		deleteKeys(valueOf(top, "agent_flags", yaml.MappingNode), host, host+trustedSuffix)
-		if f.privateAddresses[host] != "" { // otherwise the field is not added, because an earlier release would refuse it
+		if f.privateAddresses[host] != "" { // Do not add the field needlessly, because an earlier release would reject it.
 			deleteKeys(valueOf(top, "private_addresses", yaml.MappingNode), host)
 		}
 	})
@@ -292,7 +292,7 @@ func (f Fleet) Installed(host string) (roles []Role) {
 
 // Dropped lists the hosts that have lost a role in fleet.yaml, but were not removed.
 func (f Fleet) Dropped() (hosts []string) {
-	folders, _ := os.ReadDir(filepath.Join(f.Dir, "hosts")) // Open has found it
+	folders, _ := os.ReadDir(filepath.Join(f.Dir, "hosts")) // Open has already checked the directory.
 	for _, folder := range folders {
 		if host := folder.Name(); slices.ContainsFunc(f.Installed(host), func(r Role) bool { return !f.Has(host, r) }) {
 			hosts = append(hosts, host)
@@ -336,7 +336,7 @@ func (f Fleet) renameInDescription(host, name string) error {
 // HostDir is a host's folder.
 func (f Fleet) HostDir(host string) string { return filepath.Join(f.Dir, "hosts", host) }
 
-// Machines are those of daemons, agents and services, each once.
+// Machines lists the machines of daemons, agents and services, without duplicates.
 func (f Fleet) Machines() (all []string) {
 	for _, host := range slices.Concat(f.Hosts, f.Agents, f.TrustedAgents, f.DeployHosts) {
 		if !slices.Contains(all, host) {

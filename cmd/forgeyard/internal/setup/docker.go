@@ -22,10 +22,10 @@ func (d description) namesAgent(key string) bool {
 	return slices.Contains(d.Agents, key) || suffixed && slices.Contains(d.Trusted, host)
 }
 
-// dockerUse is what one agent has to do with Docker.
+// dockerUse describes how an agent uses Docker.
 type dockerUse struct {
-	Access  bool // docker_access lists it
-	Runtime bool // its flags name Docker as the container runtime
+	Access  bool // Access is set if docker_access lists the agent.
+	Runtime bool // Runtime is set if the agent's flags select Docker as the container runtime.
 }
 
 func (h HostFiles) dockerUseOf(host string, r Role) dockerUse {

@@ -1,4 +1,4 @@
-// What docker_access changes in the units, and what a plan says about it.
+// This file tests what docker_access changes in the units, and what a plan says about it.
 
 package setup
 
@@ -14,7 +14,7 @@ func TestDockerAccess(t *testing.T) {
 	const hosts = "daemons: [d]\nagents: [a, b]\ntrusted_agents: [a]\ndeploy_hosts: [b]\n"
 	for name, c := range map[string]struct {
 		settings, host, notes string
-		agent, trusted        bool // their units join the group
+		agent, trusted        bool // whether each agent's unit joins the docker group
 	}{
 		"by default":              {host: "a", notes: "^$"},
 		"a flag grants nothing":   {settings: "agent_flags: {a-trusted: [--container-runtime, docker]}", host: "a", notes: "add a-trusted to docker_access"},

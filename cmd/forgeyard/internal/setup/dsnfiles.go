@@ -1,4 +1,5 @@
-// The files that a connection string names, such as sslrootcert. They go to the hosts with it.
+// This file handles the files that a connection string names, such as sslrootcert, which must be copied to the hosts
+// too.
 
 package setup
 

@@ -26,7 +26,7 @@ import (
 // HostFiles generates and reads the folders below hosts.
 type HostFiles struct{ fleet Fleet }
 
-// HostFiles returns that part of the folder.
+// HostFiles returns the manager of the hosts' folders.
 func (f Fleet) HostFiles() HostFiles { return HostFiles{fleet: f} }
 
 //go:embed templates
@@ -39,7 +39,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"shell":   func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" },
 }).ParseFS(templateFiles, "templates/*"))
 
-// page is what the templates know.
+// page is the data passed to the templates.
 type page struct {
 	Fleet
 	Host, Label   string
@@ -49,7 +49,7 @@ type page struct {
 	Trusted       bool
 	Units         []Unit
 	AgentFlags    []string
-	Docker        dockerUse // of the agent whose unit is rendered
+	Docker        dockerUse // Docker describes the agent whose unit is being rendered.
 	Store         string    // the directory of a file:// artifact store
 }
 
@@ -91,7 +91,7 @@ func (p page) MountUnits() (units []string) {
 	return units
 }
 
-// Mounts is MountUnits for a unit's file.
+// Mounts formats MountUnits for a unit file.
 func (p page) Mounts() string { return strings.Join(p.MountUnits(), " ") }
 
 // unitWord quotes an argument of ExecStart.
@@ -269,7 +269,8 @@ func (h HostFiles) writeKeys(ca *pki.Authority, host string, r Role) error {
 	return errors.Join(replace(filepath.Join(dir, token.PublicFile), publicKey, 0o600), h.fleet.SecretKeys().copyTo(dir))
 }
 
-// writeGenerated keeps a file that somebody has edited in the host's folder, and deletes those that are no longer generated.
+// writeGenerated writes generated files into a host's folder. It keeps files that were edited there, and deletes those
+// that are no longer generated.
 func writeGenerated(dir string, files map[string][]byte) (err error) {
 	record := readDigests(filepath.Join(dir, generatedFile))
 	for name, content := range files {

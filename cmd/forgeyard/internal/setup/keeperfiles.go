@@ -33,7 +33,7 @@ func (f Fleet) keeperFiles() (files []keeperFile) {
 	}
 	addTemplate("needrestart.conf", "/etc/needrestart/conf.d/forgeyard.conf")
 	if len(f.balancers.TrustedProxies)+len(f.balancers.ProxyProtocol) > 0 {
-		text, _ := json.MarshalIndent(f.balancers, "", "  ") // only strings
+		text, _ := json.MarshalIndent(f.balancers, "", "  ") // Encoding strings cannot fail.
 		add(services.BalancersFile, "/var/lib/forgeyard-host/"+services.BalancersFile, append(text, '\n'))
 	}
 	if f.BalancerWait > 0 {

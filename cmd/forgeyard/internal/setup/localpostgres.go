@@ -92,6 +92,6 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL accepts no password on localhost").
 			Hinted("let it listen on localhost, put \"host all all localhost scram-sha-256\" first in its pg_hba.conf, and restart it")
 	}
-	_ = conn.Close(ctx) // Nothing is open on it.
+	_ = conn.Close(ctx) // No transaction is open.
 	return url, drop, nil
 }

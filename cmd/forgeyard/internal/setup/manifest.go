@@ -28,7 +28,7 @@ const (
 	KeeperUnit  Unit = "forgeyard-keeper.service"
 	LinkUnit    Unit = "forgeyard-host.service"
 
-	NoUnit Unit = "-" // of a file that is read again without a restart
+	NoUnit Unit = "-" // NoUnit marks a file that is reloaded without a restart.
 )
 
 // Units lists the units of a role, in the order in which they start.
@@ -39,7 +39,7 @@ func (r Role) Units() []Unit {
 // MainUnit is the unit that connects a role to the fleet, and that a change restarts.
 func (r Role) MainUnit() Unit { return r.Units()[len(r.Units())-1] }
 
-// user runs the role, and is the name of its directory in /etc.
+// user returns the system user that runs the role. The role's directory in /etc has the same name.
 func (r Role) user() string {
 	return map[Role]string{Daemon: "forgeyard", Agent: "forgeyard-agent", TrustedAgent: "forgeyard-trusted", DeployHost: "forgeyard-host"}[r]
 }
@@ -48,20 +48,22 @@ func (r Role) user() string {
 type File struct {
 	Owner  string
 	Mode   fs.FileMode
-	Unit   Unit   // that must restart when it changes
-	Source string // in the host's folder
-	Path   string // on the host
+	Unit   Unit   // Unit must restart when the file changes.
+	Source string // Source is the path in the host's folder.
+	Path   string // Path is the path on the host.
 }
 
-// The records in a host's folder.
+// These are the bookkeeping files in a host's folder.
 const (
 	manifestFile  = "manifest"
 	markFile      = "owner"
-	generatedFile = "generated" // by Source: what was last generated
-	releasedFile  = "released"  // by Path: what the last release's script has installed; it kept no record on the host
+	generatedFile = "generated" // generatedFile holds the digests of the files as last generated, by Source.
+	// releasedFile holds the digests, by Path, of what the last release's script installed. That script kept no record
+	// on the host.
+	releasedFile = "released"
 )
 
-// standardFiles are those that every host with these roles has. An authority comes before its certificates.
+// standardFiles lists the files that a host gets because of its roles. An authority comes before its certificates.
 func (h HostFiles) standardFiles(host string) (files []File) {
 	for _, r := range Roles() {
 		if !h.fleet.Has(host, r) {
@@ -137,7 +139,7 @@ type Digests map[string]string
 // Digest is the SHA-256 of a file's content, as sha256sum prints it.
 func Digest(content []byte) string { return fmt.Sprintf("%x", sha256.Sum256(content)) }
 
-// readDigests returns none for a missing file.
+// readDigests reads a file of digests. The result is empty if the file is missing.
 func readDigests(path string) Digests {
 	text, _ := os.ReadFile(path)
 	d := Digests{}
@@ -156,7 +158,8 @@ func (d Digests) write(path string) error {
 	return replace(path, text, 0o600)
 }
 
-// Owner names a host and its cluster. install.sh leaves it on the machine, and refuses one that has another.
+// Owner returns the marker that identifies a host and its cluster. install.sh stores it on the machine, and refuses a
+// machine with a different marker.
 func (h HostFiles) Owner(host string) string {
 	text, _ := os.ReadFile(filepath.Join(h.fleet.HostDir(host), markFile)) // Open has written it
 	return strings.TrimSpace(string(text))

@@ -1,4 +1,5 @@
-// Giving a machine another address. Its name in the fleet stays, and with it its certificates, its labels and its homes.
+// This file changes a machine's address. The machine keeps its name in the fleet, and therefore its certificates,
+// labels and homes.
 
 package setup
 
@@ -16,12 +17,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// nameFile is in the folder of a machine whose name is not its address.
+// nameFile stores a machine's name in its folder if the name differs from the address.
 const nameFile = "name"
 
 // NameOf returns the name under which the fleet knows a machine: usually the address with which it was installed.
 func (f Fleet) NameOf(host string) string {
-	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile)) // with a wrong name, the machine refuses the folder
+	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile)) // If this read fails, the owner check on the machine rejects the wrong name.
 	return cmp.Or(strings.TrimSpace(string(name)), host)
 }
 
@@ -65,13 +66,13 @@ func Move(f Fleet, from, to string) error {
 	if err := f.renameInDescription(from, to); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(f.HostDir(to)); err != nil { // Open has generated it if fleet.yaml was edited first
+	if err := os.RemoveAll(f.HostDir(to)); err != nil { // Open has generated this folder if fleet.yaml was edited first.
 		return err
 	}
 	return os.Rename(old, f.HostDir(to))
 }
 
-// FilesThatName lists the operator's files that have an address, which Move leaves as they are.
+// FilesThatName lists the operator's files that mention an address. Move does not change them.
 func FilesThatName(f Fleet, address string) []string {
 	word := regexp.MustCompile(`[^\w.-]` + regexp.QuoteMeta(address) + `[^\w.-]`)
 	files := append(f.HostFiles().Overrides(address), settingsFile(f.Dir), ownerFile(f.Dir), appFile(f.Dir))
@@ -113,7 +114,7 @@ func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err 
 	return draft, discard, err
 }
 
-// copyFolder leaves the binary empty, because no plan reads it.
+// copyFolder copies a fleet's folder. It leaves the binary empty, because no plan reads it.
 func copyFolder(from, to Fleet) error {
 	names, err := archivedFiles(os.DirFS(from.Dir), ".")
 	if err != nil {

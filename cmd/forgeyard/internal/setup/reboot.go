@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// rebootName is in the folder from the first reboot of a run to the end of the last one.
+// rebootName is the progress file. It exists from the first reboot of a run to the end of the last one.
 const rebootName = "reboot.json"
 
 // RebootProgress is the state of a run of reboots.

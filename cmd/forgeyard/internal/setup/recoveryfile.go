@@ -37,7 +37,8 @@ const recoveryName = "backup.recovery"
 type Recovery struct {
 	Cluster fsm.ClusterID `json:"cluster"`
 	fleetbackup.Repository
-	// Key is the identity of age that encrypts the folder. Its recipient is as secret, so that a daemon cannot forge a folder either.
+	// Key is the age identity that encrypts the folder. Its public recipient is kept secret too, so that a daemon
+	// cannot forge a folder.
 	Key string `json:"folder_key"`
 }
 
@@ -58,9 +59,10 @@ func (r Recovery) WithPassword(password string) Recovery {
 
 func (r Recovery) keyID() string { return Digest([]byte("folder key " + r.Key))[:16] }
 
-// text has only base64 between its two markers, so that no change of white space or of quotes can alter a value.
+// text encodes the recovery file. The data between its two markers is base64, so that no change of white space or of
+// quotes can alter a value.
 func (r Recovery) text() []byte {
-	payload, _ := json.MarshalIndent(r, "", " ") // it has only strings
+	payload, _ := json.MarshalIndent(r, "", " ") // Encoding strings cannot fail.
 	text := fmt.Appendf(nil, "This file opens all data and keys of the Forgeyard fleet that is backed up in\n%s\n"+
 		"Keep it secret, and away from the fleet's machines. To use it:\nforgeyard fleet restore FILE\n\nBEGIN FORGEYARD RECOVERY:\n", r.Address)
 	for line := range slices.Chunk(base64.StdEncoding.AppendEncode(nil, payload), 64) {

@@ -1,4 +1,4 @@
-// The recovery file after a password manager, and the folder's archive.
+// This file tests the folder's archive, and recovery files that a password manager has reformatted.
 
 package setup
 

@@ -1,4 +1,5 @@
-// Converting the folder of the last release's init, which has a configuration for each host and no description.
+// This file converts a folder written by the last release's init, which has a configuration for each host and no
+// fleet.yaml.
 
 package setup
 

@@ -15,20 +15,21 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// progressName is in the folder from the confirmation of a restore to its end.
+// progressName is the progress file. It exists from the confirmation of a restore until the restore finishes.
 const progressName = "restore.json"
 
-// Progress is what a repeated restore must know.
+// Progress is the saved state that lets an interrupted restore continue.
 type Progress struct {
-	Snapshot    model.FleetSnapshot   `json:"snapshot"`
-	Replaced    map[string]string     `json:"replaced,omitempty"` // the new name of a machine by its old one; "": it has left the fleet
-	Empty       []string              `json:"empty,omitempty"`    // the machines on which nothing was installed
-	Revocations []model.RevokeRequest `json:"revocations"`        // of the certificates that were replaced
-	Ticket      *firststart.Restoring `json:"ticket,omitempty"`   // until the daemons run
-	Database    string                `json:"database"`           // that was found empty
-	Loaded      bool                  `json:"loaded"`             // the database has the dump
+	Snapshot model.FleetSnapshot `json:"snapshot"`
+	// Replaced maps old machine names to new ones, or to "" if the machine has left the fleet.
+	Replaced    map[string]string     `json:"replaced,omitempty"`
+	Empty       []string              `json:"empty,omitempty"`  // the machines on which nothing was installed
+	Revocations []model.RevokeRequest `json:"revocations"`      // Revocations revokes the certificates that were replaced.
+	Ticket      *firststart.Restoring `json:"ticket,omitempty"` // Ticket is kept until the daemons run.
+	Database    string                `json:"database"`         // Database identifies the database that was found empty.
+	Loaded      bool                  `json:"loaded"`           // Loaded is set once the dump has been loaded.
 
-	Names map[string]string `json:"names,omitempty"` // of the replaced machines; see Fleet.NameOf
+	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
 	// Volumes lists, by the name of each host that has answered, the environments of which it had files before the restore.
 	Volumes map[string][]string `json:"volumes,omitempty"`
 }
@@ -96,7 +97,7 @@ func refuseHalfRestored(dir string) error {
 	return err
 }
 
-// Unpack makes dir the folder that a snapshot holds.
+// Unpack extracts the fleet's folder from a snapshot into dir.
 func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	f := Fleet{Dir: dir}
 	image, err := os.ReadFile(s.Binary)
@@ -121,7 +122,8 @@ func (r Recovery) Unpack(s fleetbackup.Snapshot, dir string) (Fleet, error) {
 	return OpenRestored(dir)
 }
 
-// keepDropped puts the machines back that were deleted from fleet.yaml but not removed, because no folder with them can be applied.
+// keepDropped lists machines in fleet.yaml again if they were deleted there but never removed from the fleet. Otherwise
+// the folder could not be applied.
 func (f Fleet) keepDropped() error {
 	if err := f.readDescription(); err != nil || f.Dropped() == nil {
 		return err

@@ -22,16 +22,16 @@ import (
 type Target struct {
 	Name, Server string
 	Version      int  // the server's major version
-	Tables       int  // those of a fleet or of its owner role; a provider's own tables do not count
-	Foreign      bool // the database exists, and the owner role may not create schemas in it
-	Local        bool // other machines cannot use its address
-	Unchanged    bool // the folder names it already
+	Tables       int  // Tables counts the tables of a fleet or its owner role, but not a provider's own.
+	Foreign      bool // Foreign is set if the database exists but the owner role may not create schemas in it.
+	Local        bool // Local is set if other machines cannot use the database's address.
+	Unchanged    bool // Unchanged is set if the folder already points to this database.
 }
 
 func (t Target) String() string { return t.Name + " on " + t.Server }
 
-// Redirect makes a restored folder name this database, if accept agrees. It does not change the database. The roles keep their
-// passwords, in case the old server has survived. Without a name, the database keeps its name too.
+// Redirect points a restored folder to this database, if accept agrees. It does not change the database. The roles keep
+// their passwords, in case the old server has survived. If no name is given, the database keeps its name too.
 func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) error) error {
 	db, err := Database{Owner: d.Owner, App: d.App}.logins(dir)
 	if err != nil {
@@ -88,7 +88,7 @@ SELECT current_setting('server_version_num')::int / 10000,
 func (db *database) checkPasswords(ctx context.Context) error {
 	for _, dsn := range []string{db.owner, db.app} {
 		if conn, err := connect(ctx, dsn); err == nil {
-			_ = conn.Close(ctx) // nothing is open on it
+			_ = conn.Close(ctx) // No transaction is open.
 		} else if sqlState(err) == "28P01" {
 			return errRoleExists.Wrap(err, "")
 		}
@@ -168,7 +168,7 @@ func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
 	return errDatabase.Wrap(dropErr, "%s", message).Hinted("drop %s yourself", left)
 }
 
-// drop also runs after Ctrl-C.
+// drop removes the scratch database and the given roles, even after Ctrl-C.
 func (d Database) drop(ctx context.Context, roles []string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

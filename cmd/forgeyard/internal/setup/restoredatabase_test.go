@@ -1,4 +1,4 @@
-// What a drill says when it cannot drop its scratch database.
+// This file tests what a drill says when it cannot drop its scratch database.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The folder's part in stored secrets: the daemons' keys, the steps of their rotation, and trusted agents.
+// This file manages the folder's keys for stored secrets, their rotation, and trusted agents.
 
 package setup
 
@@ -18,7 +18,7 @@ import (
 // SecretKeys is a folder's file with the keys of stored secrets.
 type SecretKeys struct{ fleet Fleet }
 
-// SecretKeys returns that part of the folder.
+// SecretKeys returns the manager of the folder's keys for stored secrets.
 func (f Fleet) SecretKeys() SecretKeys { return SecretKeys{fleet: f} }
 
 const (
@@ -31,20 +31,21 @@ const (
 // File is the path of the keys that every daemon gets.
 func (k SecretKeys) File() string { return filepath.Join(k.fleet.Dir, secretKeysFile) }
 
-// nextKey holds the new key from the first step of a rotation to its last, so that a repeated command makes no other.
+// nextKey returns the file that holds the new key during a rotation, so that a repeated command reuses the key.
 func (k SecretKeys) nextKey() string { return k.File() + ".next" }
 
-// keyHistory has the digest of every content that File has had.
+// keyHistory returns the file that lists the digest of every version of File.
 func (k SecretKeys) keyHistory() string { return k.File() + ".sums" }
 
 func standaloneKeys(dir string) string { return filepath.Join(dir, "data", "identity", secretKeysFile) }
 
 func newKeysFile() []byte { return []byte(keysHeading + secret.NewKey() + "\n") }
 
-// Exist reports whether the folder has keys. That of an earlier release has none.
+// Exist reports whether the folder has keys. A folder from an earlier release has none.
 func (k SecretKeys) Exist() bool { return exists(k.File()) }
 
-// Enable makes the first agent trusted unless one is, and writes a first key, or takes over a standalone daemon's.
+// Enable writes a first key, or takes over a standalone daemon's. If there is no trusted agent, the first agent's
+// machine gets one.
 func (k SecretKeys) Enable() error {
 	if err := k.fleet.readDescription(); err != nil {
 		return err
@@ -87,8 +88,8 @@ func (k SecretKeys) MayReplace(digest string) bool {
 	return digest == "" || k.Exist() && readDigests(k.keyHistory())[digest] != ""
 }
 
-// AddNext begins a rotation, or goes on with one: the new key is in the folder, and does not encrypt yet unless
-// PreferNext was called before. It returns the key's id.
+// AddNext begins or resumes a rotation, and returns the new key's id. It adds the key to the folder, but the key is not
+// used for encryption until PreferNext has been called.
 func (k SecretKeys) AddNext() (id string, err error) {
 	if err := create(k.nextKey(), []byte(secret.NewKey()+"\n")); err != nil {
 		return "", err
@@ -109,7 +110,7 @@ func (k SecretKeys) PreferNext() error {
 	return err
 }
 
-// EndRotation lets the next rotation make another key.
+// EndRotation finishes a rotation, so that the next one generates a new key.
 func (k SecretKeys) EndRotation() error { return os.Remove(k.nextKey()) }
 
 func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id string, err error) {
@@ -140,8 +141,8 @@ func (r Role) ID(host string) string {
 // IsAgent reports whether the role runs an agent.
 func (r Role) IsAgent() bool { return r == Agent || r == TrustedAgent }
 
-// trustedUnit is the agent's unit for the other user. It has the same flags, unless fleet.yaml has some for it, but not
-// the other user's files of secrets.
+// trustedUnit renders the trusted agent's unit. It has the ordinary agent's flags unless fleet.yaml sets others, but
+// never that agent's secret files.
 func (h HostFiles) trustedUnit(p page) []byte {
 	flags, own := h.fleet.agentFlags[p.Host+trustedSuffix]
 	if !own {

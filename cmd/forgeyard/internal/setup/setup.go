@@ -1,5 +1,6 @@
-// Package setup is forgeyard init and the first half of forgeyard standalone. It prepares the database and writes
-// the fleet's folder: its description, and from that everything that each host needs. Running it again replaces no key, password or setting.
+// Package setup implements forgeyard init and the first half of forgeyard standalone. It prepares the database and
+// writes the fleet's folder: fleet.yaml, and the hosts' files that are generated from it. Running it again replaces no
+// key, password or setting.
 package setup
 
 import (
@@ -37,13 +38,13 @@ var (
 	}
 )
 
-// Init is what forgeyard init is asked for.
+// Init holds the options of forgeyard init.
 type Init struct {
 	Fleet
 	Name      string
 	Database  Database
 	CAS       string
-	ACMEEmail string // of an account with Let's Encrypt; "": none
+	ACMEEmail string // ACMEEmail is the address of the ACME account, or empty for no account.
 	Binary    string // the Linux binary for the hosts
 	Adopt     bool   // take over the database of a standalone daemon
 
@@ -55,10 +56,10 @@ type Init struct {
 	ChatURL, HeartbeatURL string
 }
 
-// settingsPage is what the templates of settings know.
+// settingsPage is the data passed to the settings templates.
 type settingsPage struct {
 	Init
-	NewFleet bool // it has no releases yet, so its settings can get a retention without deleting anything
+	NewFleet bool // NewFleet is set if there are no releases yet, so a retention would delete nothing.
 }
 
 // Result says what was written.
@@ -74,10 +75,11 @@ type Result struct {
 	Warnings []string `json:"warnings"`
 }
 
-// maxVoters is where more voters cost more than they give; further hosts stay learners.
+// maxVoters is the limit above which more voters cost more than they help. Further hosts stay learners.
 const maxVoters = 5
 
-// Voters is the largest odd number of the hosts: an even number survives no more failures.
+// Voters returns the largest odd number of voters that the hosts and maxVoters allow. One more would tolerate no
+// additional failure.
 func (f Fleet) Voters() int { return min(maxVoters, (len(f.Hosts)-1)/2*2+1) }
 
 // Write prepares the database and writes the directory.
@@ -122,7 +124,7 @@ func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	if err := errors.Join(f.writeOperator(ca, newFleet), f.Add()); err != nil {
 		return Fleet{}, err
 	}
-	if !again { // an older folder gets them from fleet apply, which can ask the daemons
+	if !again { // An existing folder gets its keys from fleet apply, which can ask the daemons first.
 		if err := f.SecretKeys().Enable(); err != nil {
 			return Fleet{}, err
 		}
@@ -245,7 +247,7 @@ func (f Init) writeSettings(newFleet bool) error {
 	return create(settingsFile(f.Dir), render("settings.ron", settingsPage{Init: f, NewFleet: newFleet}))
 }
 
-// certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns whom the certificate names.
+// certificate makes sure that out holds KIND.crt, KIND.key and ca.crt, and returns the certificate's subject.
 func certificate(ca *pki.Authority, dir, out string, subject pki.Subject, days int) (pki.Subject, error) {
 	name := string(subject.Kind)
 	cert, key, bundle := filepath.Join(out, name+".crt"), filepath.Join(out, name+".key"), filepath.Join(out, pki.CAFile)
@@ -290,7 +292,7 @@ func create(path string, content []byte) error {
 	return replace(path, content, 0o600)
 }
 
-// replace writes a file whole or not at all.
+// replace writes a file atomically.
 func replace(path string, content []byte, mode fs.FileMode) error {
 	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, content) {
 		return nil

@@ -1,4 +1,5 @@
-// One machine: a daemon without Raft and an agent. The directory is laid out as a fleet's, so init --adopt continues from it.
+// This file prepares a standalone machine, which runs an agent and a daemon without Raft. The directory is laid out as
+// a fleet's, so init --adopt continues from it.
 
 package setup
 
@@ -32,7 +33,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 		return s, errInUse.Because("%s is the directory of a cluster now", dir)
 	}
 	if exists(s.Config) && d.Owner == "" {
-		return s, nil // a daemon starts while PostgreSQL is down, and so does this
+		return s, nil // Like a daemon, a prepared machine must start while PostgreSQL is down.
 	}
 	db, err := d.prepare(ctx, dir)
 	if err != nil {

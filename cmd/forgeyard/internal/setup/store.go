@@ -72,7 +72,7 @@ func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	if have["AWS_ACCESS_KEY_ID"] != "" || r.Secrets["AWS_ACCESS_KEY_ID"] == "" {
 		return false, nil
 	}
-	text, _ := os.ReadFile(environmentFile(f)) // as above
+	text, _ := os.ReadFile(environmentFile(f)) // The file is optional, and Open has already read it.
 	text = append(userinput.Text(text), "\n# The keys of the artifact store. forgeyard fleet restore has copied them from the fleet's backup.\n"...)
 	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"} {
 		if value := r.Secrets[name]; value != "" && have[name] == "" {
@@ -82,7 +82,7 @@ func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	return true, replace(environmentFile(f), text, 0o600)
 }
 
-// Store is the directory of the daemons' artifact store; "" if they have a bucket or none.
+// Store returns the directory of the daemons' artifact store, or "" if they use a bucket or no store.
 func (f Fleet) Store() string { return directoryOf(StoreURL(f)) }
 
 func directoryOf(storeURL string) string {

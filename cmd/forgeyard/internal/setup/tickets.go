@@ -1,4 +1,4 @@
-// Who creates the cluster and who joins it: each host's first-start ticket.
+// This file writes each daemon's first-start ticket, which tells it to create the cluster or to join it.
 
 package setup
 
@@ -23,14 +23,15 @@ type Tickets struct {
 	Restoring *firststart.Restoring
 }
 
-// Tickets returns that part of the folder.
+// Tickets returns the manager of the folder's first-start tickets.
 func (f Fleet) Tickets() Tickets { return Tickets{fleet: f} }
 
-// founder is chosen at the first run and remembered, so that no later run names a second one.
+// founder records the daemon that creates the cluster. The first run saves it, so that no later run chooses a second
+// one.
 type founder struct {
 	Host       string         `json:"host"`
 	Adopt      bool           `json:"adopt"`
-	Generation fsm.Generation `json:"generation"` // of an adopted database; the adoption raises it
+	Generation fsm.Generation `json:"generation"` // Generation is that of an adopted database. The adoption raises it.
 
 	waits bool // the cluster was still to be created when the founder was read
 }
@@ -92,7 +93,8 @@ func (t Tickets) renameFounder(host, name string) error {
 	return replace(file, append(text, '\n'), 0o600)
 }
 
-// Write gives each daemon that has never been a member a fresh ticket, and lists these. It connects to the database.
+// Write gives each daemon that has never been a member a fresh ticket, and returns their hosts. It connects to the
+// database.
 func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
@@ -118,7 +120,7 @@ type Admission int
 
 // The admissions.
 const (
-	Refused Admission = iota // it has been a member, so it could vote twice in one term
+	Refused Admission = iota // Refused applies to a former member, which could vote twice in one term.
 	Joins
 	Founds
 )
@@ -170,7 +172,7 @@ func (t Tickets) writeTickets(ctx context.Context, db *database, first founder) 
 	return waiting, nil
 }
 
-// writeTicket gives a host that is no member yet a fresh ticket, and takes the ticket of one that is.
+// writeTicket writes a fresh ticket for a host that is not a member yet, and deletes the ticket of a member.
 func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
 	var ticket firststart.Ticket
 	if host == first.Host && t.Restoring != nil {
@@ -205,13 +207,13 @@ func (db *database) hasJoined(ctx context.Context, node pki.Subject) (joined boo
 	return joined, err
 }
 
-// joining is nil for a node that has joined.
+// joining returns a node's ticket for joining, or nil if the node has already joined.
 func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool) (*firststart.Joining, error) {
 	joined, err := db.hasJoined(ctx, subject)
 	if err != nil || joined {
 		return nil, err
 	}
-	node, _ := subject.NodeID() // it was made by pki.Node
+	node, _ := subject.NodeID() // A subject made by pki.Node always has an id.
 	token, err := membership.IssueToken(ctx, db.store.Tokens(), subject.Cluster, node, "forgeyard init")
 	return &firststart.Joining{Token: token, Voter: voter}, err
 }

@@ -28,12 +28,12 @@ type Version struct {
 	// that could not be reached at the time.
 	Round int
 	ID    string
-	Made  string // when and by whom, for people
+	Made  string // Made tells a reader when and by whom the version was made.
 }
 
 func (v Version) String() string { return fmt.Sprintf("%d %s %s", v.Round, v.ID, v.Made) }
 
-// ParseVersion returns the zero Version for a line that is none.
+// ParseVersion parses a line of the versions file. It returns the zero Version if the line is malformed.
 func ParseVersion(line string) Version {
 	words := strings.Fields(line)
 	if len(words) < 2 {
@@ -62,7 +62,7 @@ func (vs Versions) Include(v Version) bool {
 	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
 }
 
-// ReadVersions returns none for a folder of an earlier release.
+// ReadVersions reads a folder's versions. A folder from an earlier release has none.
 func ReadVersions(dir string) (versions Versions, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, versionsName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -43,7 +43,7 @@ func MoveFiles(dsn string, move func(option, path string) (string, error)) (move
 func ScramVerifier(password string) string {
 	const rounds = 4096
 	salt := []byte(rand.Text()[:16])
-	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size) // fails only for sizes other than these
+	salted, _ := pbkdf2.Key(sha256.New, password, salt, rounds, sha256.Size) // It cannot fail with these sizes.
 	key := func(name string) []byte {
 		h := hmac.New(sha256.New, salted)
 		h.Write([]byte(name))
@@ -53,8 +53,8 @@ func ScramVerifier(password string) string {
 	return fmt.Sprintf("SCRAM-SHA-256$%d:%s$%s:%s", rounds, text(salt), text(stored[:]), text(key("Server Key")))
 }
 
-// RefusesHashes reports whether a server wants a password as it is. Neon hands it to its control plane, and a server
-// that checks the strength of passwords cannot judge a hash. Neither has an error code for that.
+// RefusesHashes reports whether a server wants a password in plain text. Neon hands it to its control plane, and a
+// server that checks the strength of passwords cannot judge a hash. Neither has an error code for that.
 func RefusesHashes(err error) bool {
 	var e *pgconn.PgError
 	return errors.As(err, &e) && plainPassword.MatchString(e.Message+" "+e.Detail)

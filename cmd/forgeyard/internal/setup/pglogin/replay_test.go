@@ -1,4 +1,4 @@
-// Which refused logins are repeated.
+// This file tests which refused logins are repeated.
 
 package pglogin
 
