@@ -1,4 +1,4 @@
-// Which of doctor's findings become notifications. This file chooses among the findings, and has no checks of its own.
+// This file selects which of doctor's findings become notifications.
 
 package doctor
 
@@ -48,7 +48,7 @@ func isAlarm(f health.Finding) bool {
 	return f.Severity == failure || f.Severity == warning && announcesFailure
 }
 
-// noVerdict neither begins nor ends an alarm.
+// noVerdict returns a result that neither raises nor clears any alarm.
 func noVerdict() diagnosis.Alarms {
 	return diagnosis.Alarms{Ended: func(health.Finding) bool { return false }}
 }
@@ -96,7 +96,8 @@ func (in Input) examined(f health.Finding) bool {
 	if f.Code == codeStoreSpace {
 		return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.ContentError == "" && hasRecovered(n.StoreSpace) })
 	}
-	if name, isToken := strings.CutPrefix(f.Subject, "token/"); isToken { // doctor stops warning of an expired token, which is no recovery
+	// Doctor eventually stops warning of an expired token, which must not clear the alarm.
+	if name, isToken := strings.CutPrefix(f.Subject, "token/"); isToken {
 		tokens := slices.DeleteFunc(slices.Clone(in.View.ServiceTokens), func(t fsm.ServiceToken) bool { return t.Name != name })
 		return len(tokens) == 0 || slices.ContainsFunc(tokens, func(t fsm.ServiceToken) bool { return int64(t.Expires) > in.Now.UnixMilli() })
 	}

@@ -1,4 +1,4 @@
-// Which findings become notifications, and when they count as ended.
+// This file tests which findings become notifications, and when they count as ended.
 
 package doctor
 

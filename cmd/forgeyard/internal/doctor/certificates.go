@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// apiSubject and a slash precede a node's name in the subject of its API certificate.
+// apiSubject is the prefix of the subject "api/NODE" in findings about an API certificate.
 const apiSubject = "api"
 
 const (
@@ -43,7 +43,7 @@ func certificates(in Input) (found []health.Finding) {
 	expiry("authority", "the authority of the cluster's certificates", authority, authorityWarning, extendAdvice)
 	expiry("api-authority", "the authority of the API's certificates", apiAuthority, authorityWarning, extendAdvice)
 	issued := func(subject, what string, at, issuerExpires time.Time) {
-		if !at.Equal(issuerExpires) { // otherwise a renewal alone gains nothing, and the authority's finding says what to do
+		if !at.Equal(issuerExpires) { // Renewing is useless if the authority expires at the same time. It has its own finding.
 			expiry(subject, what, at, certWarning, renewAdvice)
 		}
 	}

@@ -110,7 +110,8 @@ func noDatabase(in Input) string {
 	return ""
 }
 
-// noDatabaseOrQuorum: a database that is ahead of a stale view proves nothing.
+// noDatabaseOrQuorum returns a reason to skip checks that compare the database with the view. The database may
+// legitimately be ahead of a stale view.
 func noDatabaseOrQuorum(in Input) string {
 	if why := noDatabase(in); why != "" {
 		return why
@@ -140,7 +141,8 @@ func disputes(kinds ...reconcile.Check) func(Input) []health.Finding {
 	}
 }
 
-// unreachable adds who else fails to reach the member, which tells a dead node from a broken link.
+// unreachable reports unreachable members with the nodes that fail to reach them, which distinguishes a dead node from
+// a broken link.
 func unreachable(in Input) []health.Finding {
 	found := fromStatus(health.CodeUnreachable)(in)
 	for i, f := range found {
@@ -157,7 +159,7 @@ func unreachable(in Input) []health.Finding {
 	return found
 }
 
-// links finds pairs of living nodes that do not reach each other.
+// links finds pairs of running nodes that cannot reach each other.
 func links(in Input) (found []health.Finding) {
 	for _, n := range in.Nodes {
 		for _, other := range slices.Sorted(maps.Keys(n.CannotReach)) {
@@ -229,7 +231,7 @@ func versions(in Input) []health.Finding {
 	}}
 }
 
-// moduleFindings lists what the nodes' modules report, and a finding of the whole fleet only once.
+// moduleFindings collects the findings of all nodes' modules, and lists a fleet-wide finding only once.
 func moduleFindings(in Input) (found []health.Finding) {
 	for _, n := range in.Nodes {
 		for _, f := range n.Findings {
@@ -292,7 +294,8 @@ func schema(in Input) []health.Finding {
 	}}
 }
 
-// connections assumes that all daemons have the settings of the one that was asked.
+// connections checks that PostgreSQL has enough connections. It assumes that all daemons have the settings of the one
+// that was asked.
 func connections(in Input) []health.Finding {
 	budget := in.Database.Connections
 	budget.Daemons = len(in.View.Members)
@@ -302,7 +305,8 @@ func connections(in Input) []health.Finding {
 	return []health.Finding{{Code: codeConnections, Severity: warning, Summary: budget.Problem(), Fix: budget.Advice()}}
 }
 
-// durability gives notes only: a development fleet has neither fsync nor a standby, on purpose.
+// durability checks PostgreSQL's durability settings. Its findings are only notes, because a development fleet
+// deliberately has neither fsync nor a standby.
 func durability(in Input) (found []health.Finding) {
 	if !in.Database.Fsync {
 		found = append(found, health.Finding{

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// world is what a leader of three knows, before any conclusion.
+// world holds the raw observations of the leader of a three-node cluster.
 type world struct {
 	health health.Input
 	stored reconcile.Facts
@@ -120,7 +120,7 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 	}
 }
 
-func TestTheCauseComesFirst(t *testing.T) {
+func TestReportListsTheRootCauseFirst(t *testing.T) {
 	w := healthy()
 	w.health.Own.PGWritable, w.health.Own.Roles, w.Database.Error = false, nil, "connection refused"
 	in := w.input()

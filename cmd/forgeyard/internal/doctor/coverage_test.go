@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// The usual reasons.
+// These are common reasons for having no notification or alert.
 const (
 	advice    = "it is advice about the setup, and nothing has stopped working"
 	planned   = "it accompanies work that an operator has begun"
@@ -34,7 +34,7 @@ const otherFinding = "OtherFinding"
 
 // coverage has a row for each code. The tests of the service module show that the kinds about environments are sent.
 var coverage = map[string]struct {
-	severity health.Severity // from which it is announced, or else its worst
+	severity health.Severity // the lowest severity that is announced, or else the code's highest
 	kind     model.News
 	alert    string
 	whyNone  string

@@ -19,7 +19,7 @@ SELECT current_setting('server_version_num')::int, pg_catalog.clock_timestamp(),
        coalesce((SELECT (report->>'bytes')::bigint - (report->>'reclaimed')::bigint FROM forge.collections ORDER BY at DESC LIMIT 1), 0),
        coalesce(host(inet_server_addr()), '')`
 
-// ReadDatabase asks PostgreSQL about itself and about coordination. A failure is a fact too.
+// ReadDatabase reads PostgreSQL's properties and coordination state. A failure is reported in the result's Error field.
 func ReadDatabase(ctx context.Context, db *store.Store, now func() time.Time) (DatabaseFacts, reconcile.Facts) {
 	var f DatabaseFacts
 	var clock time.Time

@@ -29,7 +29,7 @@ func (p *DiskProbe) Run() error {
 	return appendBlock(f)
 }
 
-// beginFile frees the last file only afterwards, because its blocks would hide a full disk.
+// beginFile opens a new file before it closes the old one, because the freed blocks would hide a full disk.
 func (p *DiskProbe) beginFile() error {
 	f, err := os.CreateTemp(p.Dir, ".doctor-*")
 	if err != nil {

@@ -1,4 +1,4 @@
-// Gathers the facts of this node, of the others and of PostgreSQL, each within a deadline.
+// This file gathers the facts of this node, of the others and of PostgreSQL, each within a deadline.
 
 package doctor
 
@@ -21,10 +21,10 @@ import (
 // methodDescribe asks a node for its NodeFacts.
 const methodDescribe = "describe"
 
-// describeTimeout is how long a node looks at itself; it leaves the asker time for the round trip.
+// describeTimeout limits a node's inspection of itself. It is below AskTimeout to leave time for the round trip.
 const describeTimeout = AskTimeout * 7 / 10
 
-// Status is the status and the view that it was built from.
+// Status returns the status and the view that it was built from.
 func (e *Examiner) Status(ctx context.Context) (health.ClusterStatus, fsm.View) {
 	in := e.parts().Observer.Observe(ctx)
 	return health.Build(in), in.View.View
@@ -39,7 +39,7 @@ func (e *Examiner) Probe(ctx context.Context) membership.Reachable {
 	return membership.Probe(ctx, control, e.host.Coordination.View().View, e.host.Self.Node)
 }
 
-// History reads the history, or what the view shows of it while PostgreSQL is away.
+// History reads the history, or what the view shows of it while PostgreSQL is unavailable.
 func (e *Examiner) History(ctx context.Context) diagnosis.History {
 	status, _ := e.Status(ctx)
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
@@ -47,7 +47,7 @@ func (e *Examiner) History(ctx context.Context) diagnosis.History {
 	return ReadHistory(ctx, e.host.Store, status)
 }
 
-// Gather asks everybody at once, so that no dead node delays the answer beyond AskTimeout.
+// Gather queries all nodes and PostgreSQL concurrently, so that no dead node delays the answer beyond AskTimeout.
 func (e *Examiner) Gather(ctx context.Context) Input {
 	ask, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
@@ -138,7 +138,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	return n
 }
 
-// viewFacts is what this node knows without waiting for anything.
+// viewFacts returns the facts about this node that are available without blocking.
 func (e *Examiner) viewFacts() diagnosis.NodeFacts {
 	local := e.parts().Observer.Local()
 	name := func(id fsm.NodeID) string {

@@ -1,8 +1,6 @@
-// Package doctor is the findings engine: pure functions from what the nodes and the database say of themselves to a
-// report, the reason for a role's state, and the effect of losing nodes. The daemon gathers the facts; the command
-// line and the console show the results. Start at Examine in report.go.
-//
-// This file: the facts.
+// Package doctor diagnoses a fleet. Pure functions turn the facts reported by the nodes and the database into a report,
+// an explanation of a role's state, or the effect of losing nodes. The daemon gathers the facts, and the command line
+// and the console show the results. Start reading at Examine in report.go.
 package doctor
 
 import (
@@ -20,8 +18,8 @@ import (
 type Input struct {
 	Status      health.ClusterStatus
 	View        fsm.View
-	Nodes       []diagnosis.NodeFacts // of the nodes that answered
-	Silent      map[string]string     // why the others did not, by name
+	Nodes       []diagnosis.NodeFacts // Nodes holds the facts of the nodes that answered.
+	Silent      map[string]string     // Silent holds the error of each node that did not answer, by name.
 	Database    DatabaseFacts
 	Replication store.Replication
 	Disputes    []reconcile.Finding // where the committed view and the database disagree
@@ -30,16 +28,16 @@ type Input struct {
 	Now         time.Time
 }
 
-// DatabaseFacts is what PostgreSQL says of itself. With Error set the rest is empty.
+// DatabaseFacts describes the PostgreSQL server. If Error is set, the other fields are empty.
 type DatabaseFacts struct {
 	Error        string
 	Version      int // server_version_num
 	Skew         time.Duration
 	Synchronous  bool   // commits wait for a standby
-	Address      string // of the primary, as it sees itself; "" over a Unix socket
+	Address      string // Address is the address that the primary reports. It is empty over a Unix socket.
 	Fsync        bool
-	Connections  pgbudget.Budget // Its number of daemons is not set.
+	Connections  pgbudget.Budget // Connections does not have its Daemons field set.
 	MissingParts []string        // modules of which the database lacks a migration that this build has
-	StoredBytes  int64           // in the artifact store, after the last garbage collection
+	StoredBytes  int64           // StoredBytes is the artifact store's size after the last garbage collection.
 	Epochs       map[fsm.Role]health.StoredEpochs
 }

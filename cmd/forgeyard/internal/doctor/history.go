@@ -1,4 +1,4 @@
-// History: who led, who owned which role, and why that changed.
+// This file reads the history of leaders and role owners, with the reason for each change.
 
 package doctor
 
@@ -16,14 +16,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Vacant is the owner of a role that nobody has.
+// Vacant is shown as the owner of an unassigned role.
 const Vacant = "vacant"
 
 // historyRows bounds how far back a history reads.
 const historyRows = 5000
 
-// The projected events of the leaders, and what operators did to the cluster. Rows of one moment are ordered by epoch,
-// and the end of an epoch comes after its grant.
+// historySQL selects the leaders' projected events and the operators' actions. Rows with the same time are ordered by
+// epoch, and the end of an epoch comes after its grant.
 const historySQL = `
 SELECT at, kind, data FROM (
   (SELECT at, kind, data FROM coordination.events ORDER BY at DESC LIMIT $1)
@@ -42,7 +42,8 @@ type event struct {
 	Epoch                                         fsm.Epoch
 }
 
-// ReadHistory reads the history from PostgreSQL. Without it the result has the present owners and says so.
+// ReadHistory reads the history from PostgreSQL. If that is unavailable, the result lists only the current owners and
+// is marked as incomplete.
 func ReadHistory(ctx context.Context, db *store.Store, s health.ClusterStatus) diagnosis.History {
 	h := diagnosis.History{Header: s.Header}
 	h.Kind = "History"
@@ -88,7 +89,7 @@ func present(s health.ClusterStatus) (events []event) {
 }
 
 func changes(events []event, s health.ClusterStatus) []diagnosis.Change {
-	names := map[string]string{} // removed members too
+	names := map[string]string{} // This includes removed members.
 	for _, e := range events {
 		if e.kind == "member.changed" {
 			names[e.Node] = e.Name

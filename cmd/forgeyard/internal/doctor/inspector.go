@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// inspector runs at most one inspection at a time, so that a hung disk does not collect a goroutine for each question.
+// inspector runs at most one inspection at a time, so that a hung disk does not leak a goroutine for each request.
 type inspector[T any] struct {
 	mu      sync.Mutex
 	running *inspection[T]
@@ -24,14 +24,15 @@ type inspection[T any] struct {
 	facts T
 }
 
-// await returns the result of the running inspection, which it starts if there is none. It returns late if ctx ends first.
+// await returns the result of the running inspection, which it starts if there is none. If ctx is done first, it
+// returns the value late.
 func (s *inspector[T]) await(ctx context.Context, start func(func()), inspect func() T, late T) T {
 	s.mu.Lock()
 	if s.running == nil {
 		i := &inspection[T]{done: make(chan struct{})}
 		s.running = i
 		start(func() {
-			defer func() { // also after a panic, which start logs
+			defer func() { // This also runs after a panic, which start logs.
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.running = nil
@@ -69,7 +70,7 @@ func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
 		return storeFacts{latency: probed.Latency}
 	}
 	return e.store.await(ctx, e.cfg.Go, func() (facts storeFacts) {
-		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout) // other askers may wait for the result too
+		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout) // Other callers may be waiting for the same result.
 		defer cancel()
 		err := e.host.Blobs.Health(ctx)
 		if err != nil {

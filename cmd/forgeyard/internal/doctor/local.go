@@ -18,7 +18,7 @@ const (
 // LocalDaemon is what the administration socket of this machine's daemon said.
 type LocalDaemon struct {
 	Status health.ClusterStatus
-	Error  string // why there is no status
+	Error  string // Error explains why there is no status.
 	HasRun bool   // the data directory shows an earlier start
 }
 

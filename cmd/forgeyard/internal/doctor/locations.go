@@ -18,7 +18,7 @@ import (
 
 // Locations has host names or IP addresses. An empty one is unknown.
 type Locations struct {
-	PostgresHosts []string // to which the daemons connect
+	PostgresHosts []string // PostgresHosts lists the hosts to which the daemons connect.
 	Primary       string
 	Standbys      Standbys
 	Store         string // the server of the share or of the bucket
@@ -81,7 +81,7 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 	for _, host := range e.host.Store.Hosts() {
 		l.PostgresHosts = append(l.PostgresHosts, machine(host))
 	}
-	if !isLoopback(db.Address) { // otherwise a pooler runs beside the server
+	if !isLoopback(db.Address) { // A loopback address would mean that a pooler runs on the server's machine.
 		l.Primary = db.Address
 	}
 	l.setReplication(replication, machine)
@@ -139,7 +139,7 @@ func effect(impact diagnosis.Impact, reason string) diagnosis.Effect {
 
 const unknownLocation = "its address does not show on which machine it is"
 
-// postgresWithout says what becomes of PostgreSQL. isLost is false for "".
+// postgresWithout predicts how the loss of machines affects PostgreSQL. isLost must return false for "".
 func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.Effect {
 	remaining := slices.DeleteFunc(slices.Clone(l.PostgresHosts), isLost)
 	losesHost := len(remaining) < len(l.PostgresHosts)

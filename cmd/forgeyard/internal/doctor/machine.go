@@ -20,11 +20,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Inspect looks at this machine. id is nil without a certificate; caFile may be empty. It blocks while the disk does.
+// Inspect gathers the facts of this machine. id is nil without a certificate; caFile may be empty. It blocks if the
+// disk hangs.
 func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineFacts {
 	m := diagnosis.MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
 	if id != nil {
-		for _, e := range id.Expiries() { // first, because it loads replaced files
+		for _, e := range id.Expiries() { // Expiries is called first because it reloads replaced files.
 			switch e.What {
 			case pki.APICertificate:
 				m.APICertExpires = e.At
@@ -41,12 +42,13 @@ func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineF
 		m.DiskError = err.Error()
 	}
 	if text, err := os.ReadFile("/proc/sys/net/core/rmem_max"); err == nil {
-		m.UDPBuffer, _ = strconv.Atoi(strings.TrimSpace(string(text))) // 0 says unknown
+		m.UDPBuffer, _ = strconv.Atoi(strings.TrimSpace(string(text))) // 0 means unknown.
 	}
 	return m
 }
 
-// authorityExpiry is when the last of the trusted authorities expires: during a rotation the old one may go first.
+// authorityExpiry returns the latest expiry of the trusted authorities, because the old one may expire during a
+// rotation.
 func authorityExpiry(file string) (last time.Time) {
 	text, _ := os.ReadFile(file) // an unreadable file is reported by the identity
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -73,7 +75,7 @@ func measureDisk(m *diagnosis.MachineFacts) error {
 
 // newestSnapshot reads the newest snapshot of hashicorp/raft's file store and verifies its checksum.
 func newestSnapshot(raftDir string) (newest diagnosis.Snapshot) {
-	dirs, _ := os.ReadDir(filepath.Join(raftDir, "snapshots")) // none yet
+	dirs, _ := os.ReadDir(filepath.Join(raftDir, "snapshots")) // The directory may not exist yet.
 	for _, d := range dirs {
 		// The name is TERM-INDEX-MILLISECONDS, with ".tmp" while it is written.
 		parts := strings.Split(d.Name(), "-")
@@ -89,7 +91,7 @@ func newestSnapshot(raftDir string) (newest diagnosis.Snapshot) {
 		newest = diagnosis.Snapshot{Index: index, Taken: time.UnixMilli(ms).UTC()}
 		var err error
 		if newest.Size, err = verifySnapshot(dir); err != nil {
-			if _, gone := os.Stat(dir); gone == nil { // otherwise Raft has just pruned it
+			if _, gone := os.Stat(dir); gone == nil { // A missing directory means that Raft has just pruned the snapshot.
 				newest.Damage = err.Error()
 			}
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Config is what the module uses besides its host.
+// Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Identity      *pki.Identity // nil without a certificate
 	AuthorityFile string
@@ -31,7 +31,7 @@ type Config struct {
 	Site          *storesite.Keeper
 	Publishers    pointers.Publishers
 
-	Running context.Context // ends when the daemon stops
+	Running context.Context // Running is canceled when the daemon stops.
 	Go      func(func())    // runs work that the daemon waits for when it stops
 }
 
@@ -40,12 +40,12 @@ type Parts struct {
 	Observer       *health.Observer
 	Actors         *actors.System
 	Unready        func(context.Context) []diagnosis.Unready // the readiness checks that fail
-	Findings       []func(context.Context) []health.Finding  // of the modules; each returns by its deadline
+	Findings       []func(context.Context) []health.Finding  // Findings holds the modules' checks. Each returns by its deadline.
 	ConfigWarnings []string
-	LastBackup     func() time.Time // of the fleet itself, as of the last call of Findings
+	LastBackup     func() time.Time // LastBackup returns the time of the fleet's last backup, as of the last call of Findings.
 }
 
-// Examiner is the Source of a daemon.
+// Examiner implements Source for a running daemon.
 type Examiner struct {
 	// Services reads where the services run. It must be set before Bind.
 	Services func(context.Context) (diagnosis.Placement, error)
@@ -80,7 +80,7 @@ func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
 	}, e
 }
 
-// Bind completes the examiner. Until then it refuses the questions of other nodes.
+// Bind supplies the remaining dependencies. Until it is called, the examiner rejects requests from other nodes.
 func (e *Examiner) Bind(p Parts) { e.bound.Store(&p) }
 
 func (e *Examiner) parts() *Parts { return e.bound.Load() }

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Categories lists them in the order of a report without failures.
+// Categories lists the categories of checks in the order of a report without failures.
 func Categories() []diagnosis.Category {
 	return []diagnosis.Category{
 		diagnosis.Quorum, diagnosis.Network, diagnosis.Roles, diagnosis.Postgres, diagnosis.Storage, diagnosis.Certificates, diagnosis.Nodes,
@@ -21,8 +21,8 @@ func Categories() []diagnosis.Category {
 type check struct {
 	id       string
 	category diagnosis.Category
-	local    bool               // it needs only the facts of one machine
-	skip     func(Input) string // why it cannot run; nil or "": it can
+	local    bool               // local is set if the check needs only the facts of one machine.
+	skip     func(Input) string // skip, if set, returns why the check cannot run, or "" if it can.
 	find     func(Input) []health.Finding
 }
 
@@ -37,7 +37,7 @@ func Examine(in Input) diagnosis.Report {
 	return r
 }
 
-// causeFirst moves those of the categories that have a failure to the front: what fails elsewhere follows from them.
+// causeFirst moves the given categories to the front if they have a failure, because other failures follow from theirs.
 func causeFirst(r diagnosis.Report, causes ...diagnosis.Category) {
 	failing := slices.DeleteFunc(slices.Clone(causes), func(c diagnosis.Category) bool {
 		return r.Only([]diagnosis.Category{c}).Count(diagnosis.Result(failure)) == 0

@@ -19,7 +19,7 @@ import (
 // AskTimeout is how long a node or PostgreSQL may take to describe itself. Every answer comes within about this time.
 const AskTimeout = time.Second
 
-// Source gathers facts; the daemon is one.
+// Source gathers the facts that the routes need. Examiner implements it.
 type Source interface {
 	Status(ctx context.Context) (health.ClusterStatus, fsm.View)
 	// Probe asks the members now. A status may still show a member as healthy that stopped a second ago.
@@ -29,7 +29,7 @@ type Source interface {
 	History(ctx context.Context) diagnosis.History
 }
 
-// The parameters of the routes, for their descriptions.
+// These describe the routes' parameters in the API reference.
 var (
 	roleParameter    = access.Query[string]("role", "A role, such as scheduler.")
 	loseParameter    = access.Query[[]string]("lose", "The names or ids of daemons, or the names of hosts.")
@@ -38,7 +38,7 @@ var (
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")
 )
 
-// Routes returns the routes.
+// Routes returns the routes of doctor, why, whatif and history.
 func Routes(src Source) []access.Route {
 	return []access.Route{
 		get("/v1/cluster/doctor", access.ClusterRead, func(r *http.Request) (diagnosis.Report, error) { return Examine(src.Gather(r.Context())), nil },

@@ -1,4 +1,5 @@
-// What if whole machines were lost: their daemons, their services, and PostgreSQL and the artifact store if they are there.
+// This file predicts the effect of losing whole machines: their daemons, their services, and PostgreSQL and the
+// artifact store if they are there.
 
 package doctor
 
@@ -39,7 +40,7 @@ func (e *Examiner) Survey(ctx context.Context) Survey {
 	}
 	ask, cancel := context.WithTimeout(ctx, 3*AskTimeout)
 	defer cancel()
-	// A server without power uses up the whole time, so the standbys are asked beside the other questions.
+	// A powered-off server uses up the whole timeout, so the standbys are queried concurrently with the rest.
 	var replication store.Replication
 	var asking tasks.Children
 	asking.Go(func() { replication = e.host.Store.Replication(ask) })

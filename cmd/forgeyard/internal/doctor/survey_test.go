@@ -1,4 +1,4 @@
-// What the loss of a machine does to PostgreSQL and the artifact store, and the notes about them.
+// This file tests what the loss of a machine does to PostgreSQL and the artifact store, and the notes about them.
 
 package doctor
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// installed has the daemons a, b and c at 10.0.0.1 to 10.0.0.3.
+// installed returns a fleet with the daemons a, b and c at 10.0.0.1 to 10.0.0.3.
 func installed() Input {
 	w := healthy()
 	for i := range w.health.View.Members {

@@ -1,4 +1,5 @@
-// What status, doctor and the metrics learn beyond quorum and roles: from PostgreSQL, the publishers and each node.
+// This file gathers symptoms, which are problems beyond quorum and roles, from PostgreSQL, the publishers and each
+// node. They appear in status, doctor and the metrics.
 
 package doctor
 
@@ -22,12 +23,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodSymptoms asks a node for the findings that only it can see. The previous release has none to give.
+// methodSymptoms asks a node for the findings that only it can see. The previous release does not implement it.
 const methodSymptoms = "symptoms"
 
 const (
-	statusPatience = 300 * time.Millisecond
-	peerPatience   = statusPatience * 2 / 3 // leaves the asker time for the round trip
+	statusTimeout = 300 * time.Millisecond
+	peerTimeout   = statusTimeout * 2 / 3 // This leaves the caller time for the round trip.
 )
 
 // sources are where the examiner finds symptoms.
@@ -35,13 +36,13 @@ type sources struct {
 	symptoms.Asker
 	jobs, channels, peers *symptoms.Look
 	alarms                *symptoms.Look   // what the receivers would be told; only for the metric
-	own                   []*symptoms.Look // of this node
+	own                   []*symptoms.Look // own holds the checks of this node.
 }
 
 func (e *Examiner) watchSymptoms() {
 	withDatabase := func(maxAge time.Duration, find func(context.Context) []health.Finding) *symptoms.Look {
 		return &symptoms.Look{MaxAge: maxAge, Find: func(ctx context.Context) []health.Finding {
-			if ok, _ := e.host.Store.Writable(); !ok { // which is the finding
+			if ok, _ := e.host.Store.Writable(); !ok { // An unwritable database has its own finding.
 				return nil
 			}
 			return find(ctx)
@@ -66,14 +67,14 @@ func (e *Examiner) watchSymptoms() {
 			if !e.started() {
 				return nil, errStarting
 			}
-			return json.Marshal(append(e.sources.Ask(peerPatience, e.sources.own...), e.parts().Observer.Local().Churn()...))
+			return json.Marshal(append(e.sources.Ask(peerTimeout, e.sources.own...), e.parts().Observer.Local().Churn()...))
 		})
 	}
 }
 
-// Observe gathers the input of a status with its symptoms. Without a quorum they are beside the point.
+// Observe gathers the input of a status with its symptoms. Without a quorum the symptoms are irrelevant.
 func (e *Examiner) Observe(ctx context.Context) health.Input {
-	found := e.symptoms(statusPatience)
+	found := e.symptoms(statusTimeout)
 	in := e.parts().Observer.Observe(ctx)
 	in.Found, in.LastBackup = found, e.parts().LastBackup()
 	return in
@@ -107,7 +108,7 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 	return slices.Concat(found...)
 }
 
-// unready leaves out the checks whose failure a status shows in other words.
+// unready reports failed readiness checks, except those that the status already reports in another form.
 func (e *Examiner) unready(ctx context.Context) []health.Finding {
 	n := e.viewFacts()
 	n.Unready = slices.DeleteFunc(e.parts().Unready(ctx), func(u diagnosis.Unready) bool { return u.Check == "postgresql" || u.Check == "membership" })
@@ -131,7 +132,7 @@ func (e *Examiner) storeSymptoms(ctx context.Context) []health.Finding {
 			Code: health.CodeStoreSite, Severity: health.SeverityFailure, Summary: "the artifact store is not this site's",
 			Evidence: fault.Message, Fix: fault.Hint,
 		}}
-	case strings.HasPrefix(fault.Code, "FY-CAS-"): // not the database's
+	case strings.HasPrefix(fault.Code, "FY-CAS-"): // This error is about the artifact store, not the database.
 		n := e.viewFacts()
 		if n.ContentError = err.Error(); isBucket {
 			n.ContentError = describeFailure(err)

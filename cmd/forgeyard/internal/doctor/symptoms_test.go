@@ -105,7 +105,8 @@ func (w *watched) text(n *bubble.Node, path string) string {
 	return string(body)
 }
 
-// shows waits for a finding in the status of a follower, then demands it of doctor, the console and the metric behind its alert.
+// shows waits for a finding in the status of a follower, then requires it in doctor, the console and the metric behind
+// its alert.
 func (w *watched) shows(code string) health.Finding {
 	w.t.Helper()
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }
@@ -152,7 +153,7 @@ func TestJobsThatCannotStart(t *testing.T) {
 	})
 }
 
-func TestASchedulerThatAgentsRefuse(t *testing.T) {
+func TestSchedulerRejectedByAgentsIsReported(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		succeeded := func(n string) {
 			w.Await(n+" jobs succeed", func() bool { return w.value("SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'") == n })
@@ -175,7 +176,7 @@ func TestASchedulerThatAgentsRefuse(t *testing.T) {
 	})
 }
 
-func TestAnUnreadyVoterAndAWrongPointer(t *testing.T) {
+func TestUnreadyVoterAndWrongPointerAreReported(t *testing.T) {
 	sample.Costly(t)
 	watch(t, func(t *testing.T, w *watched) {
 		w.unready.Store(true)
@@ -192,7 +193,7 @@ func TestAnUnreadyVoterAndAWrongPointer(t *testing.T) {
 	})
 }
 
-func TestManyElections(t *testing.T) {
+func TestFrequentElectionsAreReported(t *testing.T) {
 	watch(t, func(t *testing.T, w *watched) {
 		var epoch fsm.Epoch
 		for range 11 {

@@ -1,4 +1,4 @@
-// The checks of what a fleet needs in order to be left alone: room in the artifact store, a retention, and a receiver.
+// The checks of what a fleet needs in order to run unattended: room in the artifact store, a retention, and a receiver.
 
 package doctor
 
@@ -26,7 +26,7 @@ const retentionAdvice = `retention: (releases: "720h")`
 
 // Settings are the facts that doctor takes from the configuration of the daemon that was asked.
 type Settings struct {
-	Installed        bool // by forgeyard init; a development fleet needs no receiver
+	Installed        bool // Installed is set for a fleet from forgeyard init. A development fleet needs no receiver.
 	ReportsFailures  bool // a receiver wants the findings about the fleet
 	KeepsAllReleases bool
 	StoreDir         string // "" unless the artifact store is a directory
@@ -44,7 +44,7 @@ func SettingsOf(cfg config.Config) Settings {
 	return s
 }
 
-// measureSpace returns zeros if the directory cannot be measured. It blocks while the file system does.
+// measureSpace returns zeros if the directory cannot be measured. It blocks if the file system hangs.
 func measureSpace(dir string) diagnosis.Space {
 	var fs syscall.Statfs_t
 	if dir == "" || syscall.Statfs(dir, &fs) != nil {
@@ -66,7 +66,8 @@ func spaceSeverity(s diagnosis.Space) health.Severity {
 	return ""
 }
 
-// hasRecovered reports whether a file system has half as much room again as its limit, so that its alarm will not return at once.
+// hasRecovered reports whether a file system has 1.5 times the required free space, so that its alarm will not return
+// at once.
 func hasRecovered(s diagnosis.Space) bool {
 	s.Free, s.FreeInodes = s.Free/3*2, s.FreeInodes/3*2
 	return spaceSeverity(s) == ""

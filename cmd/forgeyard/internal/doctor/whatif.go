@@ -1,4 +1,5 @@
-// What if nodes were lost or stopped now. The arithmetic is that of the commands that change the fleet.
+// This file predicts the effect of losing or stopping nodes, with the same quorum calculation as the commands that
+// change the fleet.
 
 package doctor
 
@@ -33,7 +34,7 @@ func Lose(s health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, 
 	}
 	w.Verdict = membership.CanStop(v, up, nodes...)
 	w.QuorumHolds = w.After.Holds()
-	if w.Allowed && !w.After.Safe() { // also for a node that seems gone already: it may only be cut off, and is needed back
+	if w.Allowed && !w.After.Safe() { // This also applies to a node that seems down: it may only be partitioned, and is still needed.
 		w.Allowed, w.Hint = false, "bring voters back first: forgeyard cluster status"
 		w.Reason = fmt.Sprintf("without %s, %d of %d voters are available and the quorum needs %d",
 			strings.Join(w.Lose, " and "), w.After.Available, w.After.Voters, w.After.Needed)

@@ -1,4 +1,4 @@
-// Why a role is where it is: the chain from grant to actor, with the first broken link.
+// This file explains a role's state by following the chain from grant to actor to its first broken link.
 
 package doctor
 

@@ -1,7 +1,6 @@
-// Package symptoms finds what is wrong although quorum and roles are well: jobs that cannot start, channels that
-// disagree with their pointers, a store that is missing. It looks only when somebody asks, so an idle fleet pays nothing.
-//
-// This file: sharing one look among many askers, none of whom waits long for it.
+// Package symptoms finds problems that exist although the quorum and the roles are healthy: jobs that cannot start,
+// channels that disagree with their pointers, or a missing store. Checks run only on request, so they cost an idle
+// fleet nothing. Concurrent callers share one run, and none waits long for it.
 package symptoms
 
 import (
@@ -19,24 +18,24 @@ const (
 	recheck = 250 * time.Millisecond
 )
 
-// Look finds one kind of symptom, and remembers the result.
+// Look is a check for one kind of symptom. It caches its result.
 type Look struct {
 	Find   func(context.Context) []health.Finding
-	MaxAge time.Duration // of a result without findings
+	MaxAge time.Duration // MaxAge is how long a result without findings is cached.
 
 	mu      sync.Mutex
 	found   []health.Finding
-	began   time.Time     // the newest look
-	running chan struct{} // nil while none runs; at most one does, or a hung share would collect goroutines
+	began   time.Time     // began is the start of the latest run.
+	running chan struct{} // running is nil between runs. Runs never overlap, so a hung share leaks no goroutines.
 }
 
-// Asker runs looks in the background of a daemon.
+// Asker runs checks in the background of a daemon.
 type Asker struct {
-	Ctx context.Context // of the daemon: a look does not end with the request that caused it
+	Ctx context.Context // Ctx is the daemon's context, because a check outlives the request that started it.
 	Go  func(func())
 }
 
-// Ask returns the looks' findings. A look that takes longer than patience contributes its previous result.
+// Ask returns the findings of the checks. A check that takes longer than patience contributes its previous result.
 func (a Asker) Ask(patience time.Duration, looks ...*Look) (found []health.Finding) {
 	for _, l := range looks {
 		a.refresh(l, func() time.Duration {
@@ -52,7 +51,7 @@ func (a Asker) Ask(patience time.Duration, looks ...*Look) (found []health.Findi
 	return found
 }
 
-// Last never waits. It starts the looks that are older than maxAge, for the next call.
+// Last returns the cached findings without waiting. It reruns the checks that are older than maxAge, for the next call.
 func (a Asker) Last(maxAge time.Duration, looks ...*Look) (found []health.Finding) {
 	for _, l := range looks {
 		a.refresh(l, func() time.Duration { return maxAge })
@@ -73,7 +72,7 @@ func (a Asker) refresh(l *Look, maxAge func() time.Duration) {
 		ctx, cancel := context.WithTimeout(a.Ctx, lookTimeout)
 		defer cancel()
 		var found []health.Finding
-		defer func() { // also after a panic, which Go logs
+		defer func() { // This also runs after a panic, which Asker.Go logs.
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.found, l.running = found, nil
@@ -83,7 +82,8 @@ func (a Asker) refresh(l *Look, maxAge func() time.Duration) {
 	})
 }
 
-// await counts patience from the start of the look, so one that hangs delays only its first askers.
+// await waits for the result. The timeout counts from the start of the check, so a hung check delays only its first
+// callers.
 func (l *Look) await(patience time.Duration) []health.Finding {
 	l.mu.Lock()
 	running, left := l.running, patience-time.Since(l.began)

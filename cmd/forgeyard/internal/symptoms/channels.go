@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Channels compares every channel that is at rest with its pointers.
+// Channels compares every channel that has no promotion in progress with its pointers.
 func Channels(ctx context.Context, db *store.Store, publishers pointers.Publishers, view func() fsm.View) (found []health.Finding) {
 	if len(publishers) == 0 {
 		return nil
@@ -40,7 +40,7 @@ func Channels(ctx context.Context, db *store.Store, publishers pointers.Publishe
 	v := view()
 	for _, p := range read {
 		name := p.Channel.Project + "/" + p.Channel.Name
-		if p.Channel.Moving || latest[name] != p.Channel.Latest { // a promotion was at work while the pointer was read
+		if p.Channel.Moving || latest[name] != p.Channel.Latest { // A promotion was running while the pointer was read.
 			continue
 		}
 		f, wrong := compare(name, p, v)
@@ -69,7 +69,8 @@ func compare(name string, p pointers.Pointer, v fsm.View) (f health.Finding, wro
 		f.Fix = "stop the other site, if one runs; then: forgeyard cluster recover database --generation " + fmt.Sprint(uint64(got.Generation+1))
 	case got.Version == want.Version && (got.Promotion == want.Promotion || got.Promotion == want.Latest):
 		return f, false
-	case !slices.Contains(want.PublishedTo, p.Publisher) && (got.Version == "" || got.Version == want.Version): // added since
+	// The publisher was added after the last promotion.
+	case !slices.Contains(want.PublishedTo, p.Publisher) && (got.Version == "" || got.Version == want.Version):
 		return f, false
 	default:
 		f.Evidence = fmt.Sprintf("the channel has %s, and the pointer names %.128s (promotion %.64s)",

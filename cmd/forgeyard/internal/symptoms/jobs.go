@@ -13,7 +13,7 @@ import (
 )
 
 // An agent counts as alive for as long as the scheduler trusts its link, and briefly without one: it may be moving to
-// another daemon. Kinds of queued jobs are found by leaping through their index, so a long queue costs nothing.
+// another daemon. Kinds of queued jobs are found by skipping through their index, so a long queue costs nothing.
 const unservedSQL = `
 WITH RECURSIVE kind AS (
   (SELECT queue, labels FROM forge.jobs WHERE state = 'queued' ORDER BY queue, labels LIMIT 1)
