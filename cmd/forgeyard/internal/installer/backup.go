@@ -19,10 +19,10 @@ var errBackup = &cluster.Error{
 	Kind: cluster.StorageFailure, Code: "FY-FLEET-010", Message: "the fleet's backup has failed", Hint: "fix the cause, and run: forgeyard fleet backup",
 }
 
-// Backups works on the backup of an installer's fleet.
+// Backups manages the backup of an installer's fleet.
 type Backups struct {
 	Installer Installer
-	Overwrite bool // this folder replaces the daemons' copy, even if that came from another folder
+	Overwrite bool // Overwrite replaces the daemons' copy of the folder, even if it came from another folder.
 }
 
 func (b Backups) files() setup.Backup { return b.Installer.Folder.Backup() }
@@ -37,7 +37,7 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 	return state, err
 }
 
-// archive refuses a folder that may lack changes which the daemons' copy has.
+// archive packs the folder. It fails if the daemons' copy may have changes that this folder lacks.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
 		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup has the folder of another copy, so %s may be outdated", b.Installer.Folder.Dir).
@@ -71,7 +71,7 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*readyWithin)
 	defer cancel()
-	state, err = callPatiently(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
+	state, err = callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		return c.SetUpFleetBackup(ctx, model.FleetBackupSettings{Repository: r.Address, Secrets: r.Secrets, KeepAll: keepAll, Folder: folder})
 	})
 	if err != nil {
@@ -132,9 +132,9 @@ func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) 
 	return call1(ctx, b.Installer, API.RequestFleetBackup, request)
 }
 
-// Await waits for the backup that an answer has announced, and fails unless that backup has succeeded.
+// Await waits for the backup that state announces, and fails unless that backup has succeeded.
 func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
-	return callPatiently(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
+	return callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		began, seen, runner := time.Now(), time.Now(), ""
 		for request := state.Requested; state.Served < request; {
 			if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/100, time.Second)); err != nil {

@@ -62,7 +62,8 @@ func (b bucketAccess) try(ctx context.Context) error {
 	return artifact.TryBucket(ctx, address, options)
 }
 
-// warnings tries a bucket for which there are keys. A failure is no refusal, because the bucket may admit only the daemons' network.
+// warnings tests the bucket if there are keys for it. A failure is only a warning, because the bucket may accept
+// requests only from the daemons' network.
 func (b bucketAccess) warnings(ctx context.Context) []string {
 	if !b.isBucket() || !b.hasKeys() {
 		return nil

@@ -19,11 +19,11 @@ import (
 func call[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return callPatiently(ctx, in, hosts, method)
+	return callWithoutTimeout(ctx, in, hosts, method)
 }
 
-// callPatiently is call without a time limit.
-func callPatiently[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (answer T, err error) {
+// callWithoutTimeout is like call, but has no time limit.
+func callWithoutTimeout[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (answer T, err error) {
 	c, err := in.Dial(in.Folder, hosts)
 	if err != nil {
 		return answer, err
@@ -56,7 +56,8 @@ func poll(ctx context.Context, limit time.Duration, try func() (final bool, err 
 	}
 }
 
-// member finds a host's daemon among the members that these daemons know. Its Node is zero if it is none.
+// member asks the given daemons for the members, and returns the row of a host's daemon. The row's Node is zero if that
+// daemon is not a member.
 func (in Installer) member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
 	subject, err := in.Folder.Certificates().Subject(host, setup.Daemon)
 	if err != nil {
@@ -77,7 +78,7 @@ func countVoters(members []health.MemberRow) int {
 // label returns the name of a deploy host in the fleet.
 func (in Installer) label(host string) string { return setup.Label(in.Folder.NameOf(host)) }
 
-// link returns a deploy host as the fleet knows it; the zero Host if it has never connected.
+// link returns a deploy host as the fleet knows it, or the zero Host if it has never connected.
 func (in Installer) link(ctx context.Context, label string) (service.Host, error) {
 	list, err := call(ctx, in, in.Folder.Hosts, API.Hosts)
 	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == label }); i >= 0 {

@@ -1,4 +1,5 @@
-// This file describes machines for a question, so that the operator notices when they are not the intended ones.
+// This file describes machines for a confirmation prompt, so that the operator notices when they are not the intended
+// ones.
 
 package installer
 

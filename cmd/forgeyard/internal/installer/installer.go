@@ -1,11 +1,9 @@
-// Package installer is forgeyard fleet: it brings machines to what the folder of forgeyard init describes, over the operator's
-// own ssh. No daemon gets a login or root anywhere.
+// Package installer implements forgeyard fleet. It brings machines to what the folder of forgeyard init describes, over
+// the operator's own ssh. No daemon gets a login or root anywhere.
 //
-// Every command takes one way. It locks the fleet, observes the folder (package setup) and the machines (package machine), lets
-// package plan turn these facts into steps or a refusal, and runs the steps. Every step can be repeated, so an interrupted
-// command is continued by running it again.
-//
-// This file: the commands.
+// Every command follows the same sequence. It locks the fleet, observes the folder (package setup) and the machines
+// (package machine), lets package plan turn these facts into steps or a refusal, and runs the steps. Every step can be
+// repeated, so an interrupted command is continued by running it again.
 package installer
 
 import (
@@ -40,7 +38,7 @@ type Installer struct {
 
 	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
 	Overwrite     bool          // the folder's files replace files that were edited on a machine
-	UseThisFolder bool          // although it lacks the changes of another copy
+	UseThisFolder bool          // UseThisFolder applies the folder even if it lacks another copy's changes.
 	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
 	RestartKeepers bool
 
@@ -48,7 +46,7 @@ type Installer struct {
 	adding    []string              // adding lists the machines to which the command gives a new role.
 }
 
-// Select checks the hosts that a user has named; none means all.
+// Select validates the hosts that a user has named. An empty list selects all hosts.
 func (in Installer) Select(hosts []string) ([]string, error) {
 	for _, host := range hosts {
 		if !slices.Contains(in.Folder.Machines(), host) {
@@ -64,12 +62,12 @@ func (in Installer) Plan(ctx context.Context, hosts []string) (plan.Plan, error)
 	return in.decide(ctx, hosts, in.applying(ctx, nil))
 }
 
-// applying returns the decision of an apply. moved has the new addresses of a move.
+// applying returns the planning function for an apply. For a move, moved lists the new addresses.
 func (in Installer) applying(ctx context.Context, moved []string) decision {
 	tryBucket := sync.OnceValue(func() []string { return daemonsAccess(in.Folder).warnings(ctx) })
 	return func(f plan.Facts) plan.Plan {
 		if in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member }) {
-			f.Notes = slices.Concat(f.Notes, tryBucket()) // Once a daemon runs, doctor knows better.
+			f.Notes = slices.Concat(f.Notes, tryBucket()) // Once a daemon runs, doctor checks the bucket more reliably.
 		}
 		if moved == nil {
 			f = in.withoutAbsent(ctx, f, in.adding, "forgeyard fleet apply")
@@ -111,7 +109,7 @@ func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, e
 	})
 }
 
-// Move gives machines the new addresses that the map has for their old ones, and tells all others.
+// Move changes machines' addresses according to a map from old to new, and updates all other machines.
 func (in Installer) Move(ctx context.Context, addresses map[string]string) error {
 	_, err := in.applyChange(ctx, slices.Sorted(maps.Values(addresses)), func(f setup.Fleet) error {
 		for from, to := range addresses {

@@ -115,7 +115,7 @@ func (w *memory) refuses(dir, want string, command func() error) {
 	files := func() setup.Digests {
 		digests := setup.Digests{}
 		require.NoError(w.t, filepath.WalkDir(filepath.Dir(dir), func(path string, _ fs.DirEntry, err error) error {
-			content, _ := os.ReadFile(path) // a directory has none
+			content, _ := os.ReadFile(path) // Reading a directory yields no content.
 			digests[path] = setup.Digest(content)
 			return err
 		}))
@@ -199,7 +199,7 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 			return errors.New(fmt.Sprint(p.Notes))
 		})
 
-		time.Sleep(3 * 365 * 24 * time.Hour) // so certificates are due
+		time.Sleep(3 * 365 * 24 * time.Hour) // This makes the certificates due.
 		w.wipe("b")
 		w.refuses(dir, "has lost its data", func() error { return w.apply(ctx, dir) })
 		w.lose()

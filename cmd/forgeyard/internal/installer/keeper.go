@@ -1,4 +1,5 @@
-// Upgrading a keeper, which executes the new binary in its own process so that its services and their ports go on.
+// This file upgrades a keeper. The keeper executes the new binary in its own process, so its services keep running and
+// their ports stay open.
 
 package installer
 
@@ -16,7 +17,8 @@ import (
 // handOverWithin is how long an upgrade waits for a keeper's rollouts, watches and commands.
 const handOverWithin = 5 * time.Minute
 
-// upgradeKeeper runs after the host's link was upgraded, which has shown that the new binary works.
+// upgradeKeeper switches a keeper to the new binary. It runs after the host's link was upgraded, which has shown that
+// the new binary works.
 func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	ask := func(args ...string) (string, error) {
 		out, err := u.in.change(ctx, host, machine.Keeper, nil, args...)
@@ -49,7 +51,8 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	return u.await(ctx, host, setup.DeployHost, process{})
 }
 
-// restartKeeper returns when the host serves the same revisions again, so that only one host is interrupted at a time.
+// restartKeeper restarts a keeper and waits until the host serves the same revisions again, so that only one host is
+// interrupted at a time.
 func (u units) restartKeeper(ctx context.Context, host string) error {
 	before, err := u.healthyOn(ctx, host)
 	if err != nil {

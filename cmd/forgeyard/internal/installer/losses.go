@@ -1,4 +1,4 @@
-// What a restore has not brought back.
+// This file lists the data that a restore could not bring back.
 
 package installer
 
@@ -16,13 +16,13 @@ import (
 // Restored is the outcome of a restore.
 type Restored struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
-	Finished bool                `json:"finished"` // false: the daemons run, but a later step has failed
-	Commands []string            `json:"commands"` // that bring back the data of lost homes, in order
+	Finished bool                `json:"finished"` // Finished is false if the daemons run but a later step has failed.
+	Commands []string            `json:"commands"` // Commands lists, in order, the commands that restore the data of lost homes.
 	Notes    []string            `json:"notes,omitempty"`
 }
 
 func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
-	switch lost, err := callPatiently(ctx, r.in, r.in.Folder.Hosts, API.LostReleases); {
+	switch lost, err := callWithoutTimeout(ctx, r.in, r.in.Folder.Hosts, API.LostReleases); {
 	case err != nil:
 		outcome.Notes = append(outcome.Notes, fmt.Sprintf("the files of releases cannot be looked for (%v); see: forgeyard cluster doctor", err))
 	case lost.Count > 0:

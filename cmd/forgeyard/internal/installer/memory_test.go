@@ -43,7 +43,7 @@ func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
 
 // memory implements all of Outside.
 type memory struct {
-	API // the calls that no test makes
+	API // API is nil, and stands in for the methods that no test calls.
 	t   *testing.T
 
 	mu       sync.Mutex
@@ -146,7 +146,7 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return []byte("HTTP/1.0 503 Service Unavailable\r\n"), nil
 	case script == machine.Volumes:
 		return []byte(m.volumes), nil
-	case script == machine.Probe: // a test's binary is its own description
+	case script == machine.Probe: // In tests, a binary's content is its version description.
 		return io.ReadAll(input)
 	}
 	return nil, w.change(ctx, fmt.Sprint(script, " ", host), func() {

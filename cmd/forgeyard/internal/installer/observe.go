@@ -191,8 +191,9 @@ func (o observer) volumes(ctx context.Context, hosts []string) map[string][]stri
 	return found
 }
 
-// features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's machine,
-// because the operator's may have another platform. If it learns nothing, the upgrade's way back is the safeguard.
+// features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's
+// machine, because the operator's may have another platform. If that fails, the upgrade's rollback still protects the
+// fleet.
 func (o observer) features(ctx context.Context, f plan.Facts, image []byte) (supported, active fsm.FeatureVersion) {
 	digest := setup.Digest(image)
 	i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.Standing != plan.Silent && m.State.Image != digest })
@@ -206,7 +207,7 @@ func (o observer) features(ctx context.Context, f plan.Facts, image []byte) (sup
 	}
 	out, err := o.in.Machines.Run(ctx, host, machine.Probe, bytes.NewReader(image))
 	var build model.Version
-	if err != nil || json.Unmarshal(out[max(0, bytes.IndexByte(out, '{')):], &build) != nil { // a login may print more
+	if err != nil || json.Unmarshal(out[max(0, bytes.IndexByte(out, '{')):], &build) != nil { // Skip anything that the login shell printed.
 		return 0, versions.Active
 	}
 	return plan.FeatureOf(build), versions.Active

@@ -1,4 +1,4 @@
-// What the installer reaches besides its folder. Tests replace all of it by a fleet in memory.
+// This file defines the installer's external dependencies. Tests replace them with an in-memory fleet.
 
 package installer
 
@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Outside has the ways to the machines, the daemons, PostgreSQL and the fleet's backup.
+// Outside provides access to the machines, the daemons, PostgreSQL and the fleet's backup.
 type Outside struct {
 	Machines machine.Machines
 	// Dial returns a client that asks the daemons on these hosts, in turn, as the folder's admin.
@@ -33,7 +33,7 @@ type Outside struct {
 	LookupHost func(ctx context.Context, host string) ([]string, error)
 }
 
-// Real returns the outside of a real fleet.
+// Real returns the dependencies for a real fleet.
 func Real() Outside {
 	return Outside{Machines: machine.Shell{}, Dial: dial, Database: postgres{}, Snapshots: repository{}, LookupHost: net.DefaultResolver.LookupHost}
 }

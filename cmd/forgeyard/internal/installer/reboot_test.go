@@ -277,7 +277,7 @@ func TestCommandsLeaveOutAMachineThatIsOff(t *testing.T) {
 	})
 }
 
-func TestQuestionDoesNotCallAHostIdleWhileTheDaemonsAreDown(t *testing.T) {
+func TestPromptDoesNotReportAHostAsIdleWhileDaemonsAreDown(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.lose()
 		require.Equal(t, []string{"h (192.0.2.104) may be serving sites; the daemons cannot say which"}, w.open(dir).Describe(t.Context(), []string{"h"}))

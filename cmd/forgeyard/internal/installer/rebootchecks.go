@@ -111,7 +111,7 @@ func (r *rebooter) checkSpare(ctx context.Context, next *plan.Reboot, accepted [
 	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
 	for _, e := range list.Environments {
 		h, runsHere := hostStatus(e, r.in.label(next.Host))
-		// A reboot would fail a rollout on this host, and a watch that it interrupts can no longer go back.
+		// A reboot would fail a rollout on this host, and a watch that it interrupts can no longer roll back.
 		if runsHere && (h.Watching || e.Latest != nil && e.Latest.State == service.Running) {
 			return before, fmt.Errorf("a rollout of %s or its watch is in progress", e.Name)
 		}

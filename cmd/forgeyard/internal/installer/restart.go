@@ -1,4 +1,5 @@
-// Restarting one role of one host without costing the quorum, a job or a request, and waiting until it is back.
+// This file restarts one role of one host without losing the quorum, a job or a request, and waits until the role is
+// back.
 
 package installer
 
@@ -19,7 +20,7 @@ import (
 
 const (
 	readyWithin = 2 * time.Minute
-	spareWithin = 20 * time.Second // the quorum may still be catching up on the host before
+	spareWithin = 20 * time.Second // The previously restarted daemon may still be catching up.
 	callTimeout = 10 * time.Second
 	pollEvery   = 250 * time.Millisecond
 	watchEvery  = time.Second
@@ -74,7 +75,7 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 	err = poll(ctx, spareWithin, func() (bool, error) {
 		row, all, err := u.in.member(ctx, host, u.in.Folder.Hosts)
 		before.id = row.Incarnation.String()
-		if len(u.in.Folder.Hosts) == 1 && err != nil { // the restart may be what makes it answer, as at a new address
+		if len(u.in.Folder.Hosts) == 1 && err != nil { // The only daemon may need this restart to answer, as after a move.
 			return true, ctx.Err()
 		}
 		if err != nil || row.Node.IsZero() || countVoters(all) == 1 {
@@ -115,7 +116,7 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 	if agent.DrainRequestedAt == nil {
 		undrain = func() error {
 			err := send(context.WithoutCancel(ctx), API.UndrainAgent)
-			if err != nil { // the command may print an earlier error instead, and a repeated command would keep this drain
+			if err != nil { // Report this here: the command may print an earlier error instead, and repeating it would not undo the drain.
 				u.in.Note("%s: the agent may still be drained; to let it take jobs again: forgeyard agents undrain %s", host, id)
 			}
 			return err
@@ -176,7 +177,7 @@ func (u units) await(ctx context.Context, host string, r setup.Role, before proc
 		}
 		for _, unit := range r.Units() {
 			if unit == setup.KeeperUnit && unready == nil {
-				continue // it may have restarted long ago
+				continue // An old restart of the keeper is not a failure of this command.
 			}
 			if err := u.watch(ctx, host, unit); err != nil {
 				return true, err

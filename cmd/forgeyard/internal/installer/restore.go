@@ -25,7 +25,7 @@ import (
 
 const beginAgain = "to begin a new restore, use empty machines, and name a new --dir and an empty --database"
 
-// Run restores the fleet, and passes the outcome to report before it forgets its progress.
+// Run restores the fleet, and passes the outcome to report before it deletes the saved progress.
 func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	if r.Continues() {
 		if err := r.resume(ctx); err != nil {
@@ -57,7 +57,7 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		if r.store, err = r.fetchStore(ctx, false); err != nil || r.store == "" || !r.hasBucket() {
 			return err
 		}
-		return r.fillBucket(ctx, r.store) // before the first change, so that the old fleet can go on if the bucket refuses
+		return r.fillBucket(ctx, r.store) // This precedes the first change, so that the old fleet can continue if the upload fails.
 	case plan.PlaceFolder:
 		if err := r.in.Folder.Backup().SaveProgress(r.progress); err != nil {
 			return err
@@ -74,7 +74,7 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 	case plan.Connect:
 		return r.connect(ctx, s.Host)
 	case plan.Succeed:
-		return r.succeed(ctx, s.Host)
+		return r.handOverToSuccessor(ctx, s.Host)
 	case plan.ListLosses:
 		return r.listLosses(ctx, &r.outcome)
 	case plan.ResumeBackups:
@@ -237,7 +237,7 @@ func (r *Restore) copyStore(ctx context.Context, from string) error {
 	return err
 }
 
-// packStore ends the archive with the store's marker, for which store.sh looks.
+// packStore archives the store. The store's marker comes last, because store.sh checks for it.
 func packStore(w io.Writer, dir string) error {
 	last := dir + "-marker"
 	if err := os.MkdirAll(last, 0o700); err != nil {
@@ -264,7 +264,7 @@ func (r *Restore) oldNodes(ctx context.Context, former []string) ([]string, erro
 	return plan.OldNodes(facts, observer{r.in}.answering(ctx, former))
 }
 
-// revokeLost locks the lost machines out.
+// revokeLost revokes the certificates of the lost machines.
 func (r *Restore) revokeLost(ctx context.Context) error {
 	for _, request := range r.progress.Revocations {
 		err := poll(ctx, spareWithin, func() (bool, error) {
@@ -292,15 +292,15 @@ func (r *Restore) connect(ctx context.Context, host string) error {
 	return nil
 }
 
-// succeed gives the labels of a replaced host to its successor, and takes the replaced machine off the fleet's lists.
-func (r *Restore) succeed(ctx context.Context, host string) error {
+// handOverToSuccessor gives the labels of a replaced host to its successor, and takes the replaced machine off the fleet's lists.
+func (r *Restore) handOverToSuccessor(ctx context.Context, host string) error {
 	former, name := r.formerName(host), r.progress.Replaced[host]
 	if former == r.in.Folder.NameOf(name) { // the machine had moved, and is back at its first address
 		return nil
 	}
 	old, err := r.in.link(ctx, setup.Label(former))
 	if name != "" && len(old.Labels) > 0 {
-		if _, err := Label(ctx, r.in, []string{name}, old.Labels); err != nil { // listLosses says what the notes would
+		if _, err := Label(ctx, r.in, []string{name}, old.Labels); err != nil { // The notes would repeat those of listLosses.
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-// What a restore learns from everything that is newer than its snapshot.
+// This file tests what a restore learns from everything that is newer than its snapshot.
 
 package installer
 

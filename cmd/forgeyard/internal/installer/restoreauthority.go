@@ -43,7 +43,8 @@ func trustedBy(dir string) []byte {
 	return bundle
 }
 
-// trustedBySnapshot returns nil if the snapshot cannot be read, which may be why the operator has chosen another.
+// trustedBySnapshot returns the ca.crt in a snapshot. It returns nil if the snapshot cannot be read, which may be why
+// the operator has chosen another.
 func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	dir, err := os.MkdirTemp(r.scratch.Name(), "newest-")
 	if err != nil {
@@ -74,7 +75,8 @@ func hasRetired(restored, other []byte) bool {
 	})
 }
 
-// parseBundle skips what it cannot read. Unlike pki.ParseAuthorities, it gives access to the certificates.
+// parseBundle parses PEM certificates and skips invalid ones. Unlike pki.ParseAuthorities, it gives access to the
+// certificates.
 func parseBundle(text []byte) (certs []*x509.Certificate) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {

@@ -21,7 +21,7 @@ const bucketAdvice = "create the bucket, or correct --cas; keys other than the b
 const takeoverNote = "the restored fleet takes over the bucket of the artifact store, and its garbage collection deletes what was stored there " +
 	"after the snapshot; for a rehearsal beside a fleet that will run again, copy the bucket, and name the copy with --cas"
 
-// moveStore makes the folder name the store that the operator has asked for, and checks that a bucket can be used.
+// moveStore points the folder to the store that the operator has asked for, and checks that a bucket can be used.
 func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 	if r.hasBucket() && (r.opts.Store == "" || r.opts.Store == setup.StoreURL(r.in.Folder)) {
 		notes = []string{takeoverNote}
@@ -66,7 +66,7 @@ func (r *Restore) bucketNotes(ctx context.Context) []string {
 const beginEmpty = "begin an empty store after the restore: forgeyard cluster recover store"
 
 func (r *Restore) bucketHealth(ctx context.Context) error {
-	bucket, err := r.openBucket(ctx, onlooker{})
+	bucket, err := r.openBucket(ctx, nonClaimingSite{})
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (r *Restore) checkLiveReleases(ctx context.Context) (notes []string, err er
 }
 
 func (r *Restore) incompleteReleases(ctx context.Context) (checked int, incomplete []string, err error) {
-	bucket, err := r.openBucket(ctx, onlooker{})
+	bucket, err := r.openBucket(ctx, nonClaimingSite{})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -125,11 +125,11 @@ func (r *Restore) incompleteReleases(ctx context.Context) (checked int, incomple
 
 var errUnclaimed = errors.New("no cluster has used the store")
 
-// onlooker is an artifact.Site that leaves an empty store empty.
-type onlooker struct{}
+// nonClaimingSite is an artifact.Site that never claims an empty store.
+type nonClaimingSite struct{}
 
-func (onlooker) MayClaim(context.Context) error  { return errUnclaimed }
-func (onlooker) MayDelete(context.Context) error { return errors.ErrUnsupported }
+func (nonClaimingSite) MayClaim(context.Context) error  { return errUnclaimed }
+func (nonClaimingSite) MayDelete(context.Context) error { return errors.ErrUnsupported }
 
 func (r *Restore) openBucket(ctx context.Context, site artifact.Site) (artifact.Store, error) {
 	address, options := daemonsAccess(r.in.Folder).resolve()

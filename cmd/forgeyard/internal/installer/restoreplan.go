@@ -30,12 +30,12 @@ const firstIncompatibleDump = 17
 // RestoreOptions are the operator's choices.
 type RestoreOptions struct {
 	Recovery      setup.Recovery
-	OtherPassword string // is tried if the recovery file's does not open the repository
-	Snapshot      string // "": the newest
+	OtherPassword string // OtherPassword is tried if the recovery file's password does not open the repository.
+	Snapshot      string // Snapshot defaults to the newest one.
 	Database      setup.Database
-	Store         string            // the new cas.url; "": that of the snapshot
+	Store         string            // Store is the new cas.url. It defaults to the snapshot's.
 	Replace       map[string]string // see setup.Progress
-	Binary        string            // "": that of the snapshot
+	Binary        string            // Binary defaults to the snapshot's.
 }
 
 // RestorePlan describes a snapshot, and what its restore would do.
@@ -45,19 +45,20 @@ type RestorePlan struct {
 	Platform   string              `json:"platform"`
 	PostgreSQL int                 `json:"postgresql"`
 	Database   string              `json:"database,omitempty"`
-	Machines   map[string]string   `json:"machines"` // what happens to each
+	Machines   map[string]string   `json:"machines"` // Machines describes what happens to each machine.
 	Notes      []string            `json:"notes,omitempty"`
 }
 
-// Restore brings a fleet back from its backup. Call Plan unless it Continues, then Run, and in any case Close.
+// Restore brings a fleet back from its backup. Call Plan unless Continues reports true, and then Run. Always call
+// Close.
 type Restore struct {
 	opts     RestoreOptions
 	dir      string    // the fleet's folder
-	in       Installer // of the copy in the scratch folder, until Run has moved that copy to dir
-	scratch  *os.File  // it is locked
+	in       Installer // in works on the copy in the scratch folder until Run moves that copy to dir.
+	scratch  *os.File  // scratch is the open, locked scratch folder.
 	snapshot fleetbackup.Snapshot
 	progress setup.Progress
-	began    setup.Phase // in which this command has found the restore
+	began    setup.Phase // began is the phase of the restore when this command started.
 	store    string      // the folder with the snapshot's artifact store
 	outcome  Restored
 }
@@ -109,7 +110,7 @@ func (r *Restore) fetchStore(ctx context.Context, rehash bool) (string, error) {
 	return dir, r.explain(ctx, err)
 }
 
-// explain adds the next step to a failure of reading the snapshot.
+// explain adds advice to an error from reading the snapshot.
 func (r *Restore) explain(ctx context.Context, err error) error {
 	switch {
 	case err == nil, ctx.Err() != nil:
@@ -249,7 +250,7 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	return p, r.prepareFolder(decided, facts.NextRound())
 }
 
-// observe makes the scratch folder name the new machines and the new database, and looks at them.
+// observe points the scratch folder to the new machines and the new database, and inspects them.
 func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFacts, err error) {
 	r.renewAdmin()
 	f = plan.RestoreFacts{Replaced: r.opts.Replace, Answering: observer{r.in}.answering(ctx, r.in.Folder.Hosts)}
@@ -269,7 +270,7 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 		}
 	}
 	r.progress.Volumes = observer{r.in}.volumes(ctx, hosts)
-	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // only a drill may name none
+	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // Only a drill may omit the database.
 		return f, nil
 	}
 	f.NoDatabase = r.in.Database.Redirect(ctx, r.opts.Database, r.in.Folder.Dir, func(db setup.Target) error {
@@ -293,7 +294,7 @@ func (r *Restore) renewAdmin() {
 		err = r.in.Folder.Certificates().Renew(admin)
 	}
 	if err != nil {
-		r.in.Note("the admin's certificate was not renewed: %v", err) // after the confirmation there is a folder in which to fix that
+		r.in.Note("the admin's certificate was not renewed: %v", err) // The operator can fix this once the folder is in place.
 	}
 }
 

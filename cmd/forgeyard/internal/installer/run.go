@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// runSteps returns the first failure that counts.
+// runSteps runs the steps in order, and returns the first error that a step's OnFailure does not tolerate.
 func (in Installer) runSteps(ctx context.Context, steps []plan.Step, do func(context.Context, plan.Step) error) (failure error) {
 	for _, step := range steps {
 		if err := ctx.Err(); err != nil {
@@ -40,11 +40,11 @@ func (in Installer) runSteps(ctx context.Context, steps []plan.Step, do func(con
 type executor struct {
 	in       Installer
 	plan     plan.Plan
-	image    []byte // of an upgrade
+	image    []byte // image is the new binary of an upgrade.
 	rotation rotation
 }
 
-// decision is one of the functions of package plan, with the request of a command.
+// decision is a planning function of package plan, bound to a command's arguments.
 type decision func(plan.Facts) plan.Plan
 
 // decide observes machines, and returns a command's plan for them.
@@ -56,7 +56,8 @@ func (in Installer) decide(ctx context.Context, hosts []string, decide decision)
 	return plan.Versioned(facts, decide(facts)), nil
 }
 
-// carryOut takes the lock first, so that no other command can outdate the facts.
+// carryOut plans a command and runs its steps. It takes the lock first, so that no other command can invalidate the
+// facts.
 func (e *executor) carryOut(ctx context.Context, hosts []string, decide decision) error {
 	unlock, busy := e.in.lock(ctx)
 	if busy != nil {
@@ -202,7 +203,7 @@ func (e *executor) push(ctx context.Context, host string, options ...string) err
 	}
 	out, err := e.in.change(ctx, host, machine.Install, &folder, options...)
 	for line := range strings.Lines(out) {
-		if !strings.HasSuffix(line, "needs a restart\n") { // that comes next
+		if !strings.HasSuffix(line, "needs a restart\n") { // The restart follows anyway.
 			e.in.Note("%s: %s", host, strings.TrimSpace(line))
 		}
 	}

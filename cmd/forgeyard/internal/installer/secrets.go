@@ -52,9 +52,9 @@ func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	return e.rotation.result, err
 }
 
-// rotation is what the steps of a rotation pass on.
+// rotation holds the state shared by the steps of a key rotation.
 type rotation struct {
-	key       string // its id
+	key       string // key is the new key's id.
 	preferred bool
 	result    secret.Keys
 }
@@ -71,7 +71,7 @@ func (e *executor) rotate(ctx context.Context, s plan.Step) (err error) {
 	case plan.InstallKeys:
 		return e.installKeys(ctx, s.Host)
 	}
-	err = poll(ctx, readyWithin, func() (final bool, err error) { // a call that times out has moved some
+	err = poll(ctx, readyWithin, func() (final bool, err error) { // A call that times out has still made progress.
 		e.rotation.result, err = call1(ctx, e.in, API.EncryptSecrets, e.rotation.key)
 		var refused *client.Error
 		return errors.As(err, &refused) && refused.Status/100 == 4, err

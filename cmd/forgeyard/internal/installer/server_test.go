@@ -24,7 +24,7 @@ tcp LISTEN 0 511 100.64.0.1%tun0:443 0.0.0.0:* users:(("a vpn",pid=11,fd=6))
 	require.Empty(t, takenPorts(""))
 }
 
-func TestForeignNameSaysWhatToDo(t *testing.T) {
+func TestErrorForAnotherMachinesNameGivesAdvice(t *testing.T) {
 	for hint, err := range map[string]error{
 		"create an A record":            foreignName("server.example.org", nil),
 		"127.0.1.1 server.example.org":  foreignName("server.example.org", []string{"203.0.113.7"}),

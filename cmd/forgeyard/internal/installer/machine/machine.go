@@ -46,22 +46,23 @@ const (
 	lock    Script = "lock"
 )
 
-// ErrBusy says that another command has a machine's lock.
+// ErrBusy means that another command holds a machine's lock.
 var ErrBusy = errors.New("the machine is locked")
 
 // Machines reaches machines by their names or addresses. It is safe for concurrent use.
 type Machines interface {
-	// Inspect changes nothing. The state has the digests of those of the paths that exist.
+	// Inspect reads a machine's state without changing it. The state includes the digests of the given paths that
+	// exist.
 	Inspect(ctx context.Context, host string, paths []string) (State, error)
 	// Run returns a script's standard output. The error is its standard error.
 	Run(ctx context.Context, host string, script Script, input io.Reader, args ...string) ([]byte, error)
 	// Boot describes the machine's current boot.
 	Boot(ctx context.Context, host string) (Boot, error)
-	// Lock takes the machine's lock, which also ends when this process is killed.
+	// Lock takes the machine's lock, which is also released if this process is killed.
 	Lock(ctx context.Context, host string) (release func(), err error)
 }
 
-// State is what a machine has.
+// State describes what is installed and running on a machine.
 type State struct {
 	Image    string        // the SHA-256 of its binary; "" if nothing is installed
 	Owner    string        // see setup.HostFiles.Owner; the first releases recorded none
@@ -69,20 +70,20 @@ type State struct {
 	Member   bool          // its daemon has joined, and has its data
 	LostLog  bool          // its daemon has run, and its Raft log has been deleted since
 	Node     string        // the id in its daemon's certificate
-	Version  setup.Version // of the folder that was last applied
+	Version  setup.Version // Version is the folder version that was last applied.
 
 	Feature       fsm.FeatureVersion // the latest feature version of its binary, or 0 if the binary does not say
 	CommandIsCopy bool               // whether /usr/local/bin/forgeyard is a file, and not the link that follows upgrades
 
-	Files    setup.Digests          // as they are now
-	Recorded setup.Digests          // as they were installed
-	Texts    map[string]string      // of configurations and units
-	Units    map[setup.Unit]Process // those that run
+	Files    setup.Digests          // Files holds the files' current digests.
+	Recorded setup.Digests          // Recorded holds the digests that the files had when they were installed.
+	Texts    map[string]string      // Texts holds the content of configuration files and units.
+	Units    map[setup.Unit]Process // Units holds the running units.
 
-	Generation  fsm.Generation // the highest one that its keeper or its agents have obeyed
+	Generation  fsm.Generation // Generation is the highest one that the keeper or the agents have accepted.
 	Authorities [][]byte       // the ca.crt of each of its roles
 
-	Lacks     []string // programs that the fleet's backup needs
+	Lacks     []string // Lacks lists the missing programs that the fleet's backup needs.
 	TakenUIDs []int
 	Addresses []netip.Addr // Addresses are those of its interfaces. A machine without the program ip reports none.
 }
@@ -99,7 +100,7 @@ func (s State) Runs(unit setup.Unit) bool {
 	return runs
 }
 
-// NodeOf returns the id in a daemon's certificate; "" if the text is no such certificate.
+// NodeOf returns the id in a daemon's certificate, or "" if the text is no such certificate.
 func NodeOf(certificate []byte) string {
 	block, _ := pem.Decode(certificate)
 	if block == nil {
@@ -109,7 +110,7 @@ func NodeOf(certificate []byte) string {
 	if err != nil {
 		return ""
 	}
-	subject, _ := pki.SubjectOf(cert) // it has no id after an error
+	subject, _ := pki.SubjectOf(cert) // After an error, the subject has no id.
 	return subject.ID
 }
 
@@ -129,14 +130,14 @@ func parseState(out []byte) State {
 		case "folder":
 			s.Version = setup.ParseVersion(rest)
 		case "node":
-			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf refuses the rest
+			certificate, _ := base64.StdEncoding.DecodeString(value) // NodeOf rejects damaged data.
 			s.Node = NodeOf(certificate)
 		case "generation":
-			if seen, err := strconv.ParseUint(value, 10, 53); err == nil { // A recovery could not exceed a higher one.
+			if seen, err := strconv.ParseUint(value, 10, 53); err == nil { // A larger value would leave no room for a recovery.
 				s.Generation = max(s.Generation, fsm.Generation(seen))
 			}
 		case "authorities":
-			bundle, _ := base64.StdEncoding.DecodeString(value) // It only causes a note.
+			bundle, _ := base64.StdEncoding.DecodeString(value) // The bundle is used only for a note.
 			s.Authorities = append(s.Authorities, bundle)
 		case "feature":
 			feature, _ := strconv.ParseUint(value, 10, 16) // 0 means unknown.
@@ -152,7 +153,7 @@ func parseState(out []byte) State {
 		case "recorded":
 			s.Recorded[path] = value
 		case "text":
-			text, _ := base64.StdEncoding.DecodeString(strings.TrimSuffix(value, "-")) // it only explains a change
+			text, _ := base64.StdEncoding.DecodeString(strings.TrimSuffix(value, "-")) // The text is used only to explain a change.
 			s.Texts[path] = string(text)
 		case "running", "outdated", "other-image":
 			p := s.Units[setup.Unit(value)]

@@ -92,7 +92,7 @@ func (Shell) Lock(ctx context.Context, host string) (release func(), err error) 
 		_ = cmd.Wait()
 		stop()
 	}
-	for lines := bufio.NewScanner(output); lines.Scan(); { // a login may print more
+	for lines := bufio.NewScanner(output); lines.Scan(); { // Skip anything that the login shell prints.
 		switch lines.Text() {
 		case "locked":
 			return release, nil

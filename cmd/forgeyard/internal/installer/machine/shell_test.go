@@ -1,4 +1,4 @@
-// When the installer does without ssh, and the real scripts on machines that are directories.
+// This file tests when the installer does without ssh, and the real scripts on machines that are directories.
 
 package machine
 

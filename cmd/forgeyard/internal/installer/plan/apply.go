@@ -178,14 +178,14 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	return p
 }
 
-// noDaemonStays is no refusal, because the recovery needs the files that the move installs.
+// noDaemonStays is only a warning, because the recovery needs the files that the move installs.
 const noDaemonStays = "warning: no daemon answers at its old address, so the daemons cannot find each other. If they stay without a quorum, " +
 	"stop them, run forgeyard cluster recover quorum on one and start it, and then remove and add the others with forgeyard fleet"
 
 // UpgradeRequest describes the binary of an upgrade.
 type UpgradeRequest struct {
 	Digest         string
-	RestartKeepers bool // whose flags have changed
+	RestartKeepers bool // RestartKeepers allows restarting the keepers whose flags have changed.
 	// Supports is the binary's latest feature version, and Active the fleet's. Each is 0 if it is unknown.
 	Supports, Active fsm.FeatureVersion
 }
@@ -203,8 +203,8 @@ func FeatureOf(build model.Version) fsm.FeatureVersion {
 	return fsm.Feature7
 }
 
-// Upgrade skips the processes that already run the binary. Keepers and proxies come last, after their host's link has shown
-// that the binary works.
+// Upgrade plans the switch to a new binary. It skips the processes that already run the binary. Keepers and proxies
+// come last, after their host's link has shown that the binary works.
 func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p := compare(f, true)
 	if tooOld := request.Supports > 0 && request.Supports < request.Active; tooOld && len(p.inOrder(setup.Daemon)) > 0 {

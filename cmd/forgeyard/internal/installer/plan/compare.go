@@ -27,7 +27,7 @@ const (
 type Change struct {
 	Path   string   `json:"path"`
 	Action Action   `json:"action"`
-	Lines  []string `json:"lines,omitempty"` // of a configuration or unit: "- " before those that go, "+ " before those that come
+	Lines  []string `json:"lines,omitempty"` // Lines is the diff of a configuration or unit, with the prefixes "- " and "+ ".
 }
 
 // HostPlan is what apply would do on one host.
@@ -88,7 +88,7 @@ func compare(f Facts, overwrite bool) Plan {
 	return p
 }
 
-// liveImage returns the image that most of the daemons have; "" if none is installed.
+// liveImage returns the image that most of the daemons have, or "" if none is installed.
 func liveImage(daemons []Machine) (live string) {
 	count := map[string]int{}
 	for _, m := range daemons {
@@ -190,7 +190,7 @@ func (m Machine) backupNotes() (notes []string) {
 	switch {
 	case !m.Has(setup.Daemon):
 		return nil
-	case m.CannotBackUp != "": // the daemon also knows the versions
+	case m.CannotBackUp != "": // The daemon's own check also covers the programs' versions.
 		return []string{unable + m.CannotBackUp}
 	}
 	for _, program := range m.State.Lacks {
@@ -199,7 +199,8 @@ func (m Machine) backupNotes() (notes []string) {
 	return notes
 }
 
-// actionFor returns "" for a file that is already current on the host. install.sh decides in the same way.
+// actionFor returns what happens to a file, or "" if it is already current on the host. install.sh decides in the same
+// way.
 func (m Machine) actionFor(path string, overwrite bool) Action {
 	want, released := m.wanted(path), m.Released[path]
 	installed, recorded := m.State.Recorded[path]

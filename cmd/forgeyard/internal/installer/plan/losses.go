@@ -15,8 +15,8 @@ import (
 // Hosts is what a restore has found on the hosts of services, by their names in the fleet.
 type Hosts struct {
 	Volumes    map[string][]string // the environments of which each host that has answered had files
-	Successors map[string]string   // of the hosts that were replaced; "" for one that has left
-	Empty      []string            // on which nothing was installed
+	Successors map[string]string   // Successors maps each replaced host to its successor, or to "" if it has left.
+	Empty      []string            // Empty lists the hosts on which nothing was installed.
 }
 
 func (h Hosts) hasFiles(host, environment string) bool {

@@ -1,7 +1,6 @@
-// Package plan decides what a fleet command does. Its functions are pure: they turn the folder's wishes, the observations of the
-// machines and the request into a list of steps, or into a refusal. Every refusal therefore comes before the first change.
-//
-// This file: the facts that go in, and the steps that come out.
+// Package plan decides what a fleet command does. Its functions are pure: they turn the folder's desired state, the
+// observations of the machines and the request into a list of steps, or into a refusal. Every refusal therefore comes
+// before the first change.
 package plan
 
 import (
@@ -31,8 +30,8 @@ const NodeKeyPath = "/var/lib/forgeyard/identity/node.key"
 
 // Facts describe the folder and the machines.
 type Facts struct {
-	Machines []Machine // those that the command concerns, in the order of fleet.yaml
-	Daemons  []Machine // all of them, whether or not the command concerns them
+	Machines []Machine // Machines lists the machines that the command concerns, in the order of fleet.yaml.
+	Daemons  []Machine // Daemons lists all daemons, even those that the command does not concern.
 	LeftOut  []LeftOut // LeftOut lists the machines that are off. They are not among Machines.
 
 	Dropped   []string // see setup.Fleet.Dropped
@@ -55,16 +54,17 @@ type LeftOut struct {
 	Warning string
 }
 
-// LeaveOut describes a machine that does not answer. The warning advises command for the time when it does.
+// LeaveOut describes a machine that does not answer. The warning tells the operator to run command once the machine is
+// back.
 func (m Machine) LeaveOut(command string) LeftOut {
 	return LeftOut{Host: m.Host, Warning: fmt.Sprintf("warning: %s is left out (%s); when it answers, run: %s %[1]s", m.Host, m.Unreachable, command)}
 }
 
-// Machine is what the folder wants on one machine, and what was found there.
+// Machine holds the desired and the observed state of one machine.
 type Machine struct {
 	Host         string
-	Roles        []setup.Role // by fleet.yaml
-	Issued       []setup.Role // for which the folder has a certificate
+	Roles        []setup.Role // Roles lists the roles that fleet.yaml assigns.
+	Issued       []setup.Role // Issued lists the roles for which the folder has a certificate.
 	Owner        string
 	Files        []File
 	Released     setup.Digests
@@ -75,7 +75,7 @@ type Machine struct {
 	Unreachable  string // why there is no State
 	ForeignKeys  bool   // its keys of stored secrets did not come from this folder
 	Standing     Standing
-	CannotBackUp string // as its daemon says
+	CannotBackUp string // CannotBackUp is the daemon's own report of why it cannot take a backup.
 	OtherBackup  bool   // its daemon backs up a folder from which this one does not descend
 }
 
@@ -85,8 +85,8 @@ type File struct {
 	Content []byte
 }
 
-// Standing orders the restarts of daemons. Silent ones come first, because the quorum cannot spare another before them. The
-// leader comes last, so that leadership moves once.
+// Standing orders the restarts of daemons. Unresponsive ones come first, because the quorum cannot spare another until
+// they are back. The leader comes last, so that leadership moves once.
 type Standing int
 
 // The standings.
@@ -143,8 +143,8 @@ const (
 	Install             Kind = "install"
 	InstallCertificates Kind = "install-certificates"
 	InstallKeys         Kind = "install-keys"
-	Restart             Kind = "restart"      // once the fleet can spare the process
-	SwitchImage         Kind = "switch-image" // and restart, or go back
+	Restart             Kind = "restart"      // Restart waits until the fleet can spare the process.
+	SwitchImage         Kind = "switch-image" // SwitchImage restarts with the new binary, and rolls back on failure.
 	ReplaceKeeper       Kind = "replace-keeper"
 	RestartKeeper       Kind = "restart-keeper"
 	LinkCommand         Kind = "link-command"
@@ -160,7 +160,7 @@ const (
 	Distrust       Kind = "distrust"
 	Drain          Kind = "drain"
 	Leave          Kind = "leave"
-	Expel          Kind = "expel" // as Leave, for a daemon that is lost
+	Expel          Kind = "expel" // Expel is Leave for a lost daemon.
 	Revoke         Kind = "revoke"
 	Unlist         Kind = "unlist"
 	EncryptSecrets Kind = "encrypt-secrets"
@@ -183,8 +183,8 @@ type Step struct {
 	Host         string
 	Role         setup.Role
 	OnFailure    OnFailure
-	Certificates []setup.Certificate // of RenewCertificates
-	Round        int                 // of NewVersion
+	Certificates []setup.Certificate // Certificates is set only for RenewCertificates.
+	Round        int                 // Round is set only for NewVersion.
 }
 
 func (s Step) String() string { return strings.TrimSpace(fmt.Sprint(s.Kind, " ", s.Host, " ", s.Role)) }
@@ -195,15 +195,15 @@ func (s Step) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 // Plan is what a command would do. Its JSON is the output of forgeyard fleet plan.
 type Plan struct {
 	Hosts    []HostPlan `json:"hosts"`
-	Problems []string   `json:"problems"`        // of the fleet, and of every host
+	Problems []string   `json:"problems"`        // Problems lists the problems of the fleet and of every host.
 	Renew    []Renewal  `json:"renew,omitempty"` // the folder's admin certificate, if it is due
 	Notes    []string   `json:"notes,omitempty"`
 
 	Steps   []Step    `json:"steps,omitempty"`
 	Refusal error     `json:"-"` // if it is set, no step may run
-	Remarks []string  `json:"-"` // for the operator, before the first step
+	Remarks []string  `json:"-"` // Remarks are shown to the operator before the first step.
 	LeftOut []LeftOut `json:"-"`
-	Options []string  `json:"-"` // of install.sh in the steps Install
+	Options []string  `json:"-"` // Options are passed to install.sh by the Install steps.
 	Image   string    `json:"-"` // the digest of the binary that most daemons have
 }
 

@@ -162,7 +162,7 @@ func TestPlans(t *testing.T) {
 func TestRestoreAndDrill(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*fleet, *RestoreFacts)
-		restore, drill string // the refusal
+		restore, drill string // the expected refusals
 	}{
 		"a lost fleet":            {func(*fleet, *RestoreFacts) {}, "<nil>", "<nil>"},
 		"a daemon answers":        {func(_ *fleet, r *RestoreFacts) { r.Answering, r.Database.Tables = []string{"old"}, 1 }, "is alive", "<nil>"},

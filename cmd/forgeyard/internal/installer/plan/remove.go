@@ -42,7 +42,7 @@ func Remove(f Facts, removal Removal) (p Plan) {
 			p.add(Drain, m.Host, r)
 		}
 	}
-	unrevoked := Stop // somebody else may have the keys of a lost machine
+	unrevoked := Stop // A failed revocation stops the command, because somebody else may have a lost machine's keys.
 	if !lost {
 		p.uninstall(m, Stop)
 		unrevoked = Warn

@@ -45,7 +45,8 @@ func (h *HostPlan) planRenewals() {
 			h.renewalUnfinished = true
 		}
 	}
-	if h.Renew != nil || h.renewalUnfinished { // installing replaces the edited ones too, and the folder's may be expired or revoked
+	// Installing also overwrites edited certificates, so renew them too: the folder's copies may be expired or revoked.
+	if h.Renew != nil || h.renewalUnfinished {
 		h.Renew = append(h.Renew, edited...)
 	}
 }

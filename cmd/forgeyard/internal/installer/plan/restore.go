@@ -19,9 +19,9 @@ var ErrRestore = &cluster.Error{
 // The steps of a restore.
 const (
 	ReadStore      Kind = "read-store"
-	PlaceFolder    Kind = "place-folder" // the first change
+	PlaceFolder    Kind = "place-folder" // PlaceFolder is the first step that changes anything.
 	RestoreData    Kind = "restore-data"
-	SetAside       Kind = "set-aside" // the state of the lost fleet's daemons
+	SetAside       Kind = "set-aside" // SetAside moves away the state of the lost fleet's daemons.
 	InstallDaemons Kind = "install-daemons"
 	RevokeLost     Kind = "revoke-lost"
 	Connect        Kind = "connect"
@@ -35,7 +35,7 @@ type RestoreFacts struct {
 	Facts
 	Replaced  map[string]string // see setup.Progress
 	Answering []string          // the daemons that answer under their old names
-	Platform  string            // of the snapshot's binary; "" if the operator has named another binary
+	Platform  string            // Platform is that of the snapshot's binary, or "" if the operator chose another binary.
 	Drill     bool
 
 	Database   setup.Target
@@ -44,7 +44,7 @@ type RestoreFacts struct {
 
 // Restoration says what a restore does with each machine.
 type Restoration struct {
-	Machines map[string]string       // in words
+	Machines map[string]string       // Machines describes in words what happens to each machine.
 	Retire   map[string][]setup.Role // the certificates that are replaced, because the lost machines may return
 	Empty    []string
 	Notes    []string
@@ -71,7 +71,7 @@ func Restore(f RestoreFacts) (Restoration, error) {
 		}
 	}
 	if len(living) > 0 && !f.Drill {
-		return r, errLiving(living[0])
+		return r, errFleetRunning(living[0])
 	}
 	for host, name := range f.Replaced {
 		if r.Machines[host] = "leaves the fleet"; name != "" {
@@ -109,7 +109,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 		return ErrRestore.Because("%s: %s; nothing was changed", m.Host, cause).
 			Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", m.Host)
 	case m.State.Runs(setup.DaemonUnit):
-		return errLiving(m.Host)
+		return errFleetRunning(m.Host)
 	case m.isEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
 		return ErrRestore.Because("%s cannot run the snapshot's binary for %s", m.Host, f.Platform).Hinted("name one that it can run with --binary")
 	case m.isEmpty():
@@ -122,7 +122,7 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 	default:
 		r.Machines[m.Host] = "has survived, and connects again"
 	}
-	if isSuccessor { // its certificates are new
+	if isSuccessor { // A successor's certificates are already new.
 		delete(r.Retire, m.Host)
 	}
 	for _, note := range m.backupNotes() {
@@ -158,7 +158,7 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 // the answering names, because the old fleet may have come back since the confirmation.
 func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	if len(answering) > 0 {
-		return nil, errLiving(answering[0])
+		return nil, errFleetRunning(answering[0])
 	}
 	for _, m := range f.Daemons {
 		cause, _ := m.obstacle()
@@ -167,7 +167,7 @@ func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 			return nil, ErrBlocked.Because("%s: %s", m.Host, cause)
 		case have == m.wanted(NodeKeyPath), have == "" && !m.State.Member:
 		case m.State.Runs(setup.DaemonUnit):
-			return nil, errLiving(m.Host)
+			return nil, errFleetRunning(m.Host)
 		default:
 			hosts = append(hosts, m.Host)
 		}
@@ -189,7 +189,7 @@ func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error 
 	return nil
 }
 
-func errLiving(host string) error {
+func errFleetRunning(host string) error {
 	return ErrRestore.Because("the fleet is alive: its daemon on %s is running", host).
 		Hinted("for a drill add --dry-run, and for a lost folder --folder-only; to replace the fleet, first run on each daemon: systemctl stop forgeyard")
 }

@@ -57,7 +57,7 @@ func (f Facts) refuseOlderProgram() error {
 	return nil
 }
 
-// NextRound returns a round that replaces every version in sight.
+// NextRound returns a round that replaces every observed version.
 func (f Facts) NextRound() int {
 	round := f.Versions.Current().Round
 	for _, m := range f.observed() {
@@ -87,7 +87,7 @@ func Versioned(f Facts, p Plan) Plan {
 	if refusal == nil && !f.UseThisFolder {
 		refusal = outdated
 	}
-	if refusal != nil { // it explains the other problems
+	if refusal != nil { // An outdated folder explains the other problems.
 		p.Refusal = nil
 		p.refuse(refusal)
 	}
