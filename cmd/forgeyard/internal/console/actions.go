@@ -27,21 +27,21 @@ var errMoved = &access.Fault{
 	Hint: "go back, look again, and repeat the action if you still want it",
 }
 
-// question is the page that asks before an action.
+// question is the confirmation page of an action.
 type question struct {
 	Action  string
 	Title   string
 	Lines   []string
 	Warning []string
-	Fields  url.Values // sent again with the answer
+	Fields  url.Values // Fields are sent again with the confirmation.
 	Back    string
 	Next    string   // where a confirmed action leads, if not back
-	List    []string // of what changes
+	List    []string // List describes what will change.
 	Changes *changes
-	Reason  bool // the answer may give one
+	Reason  bool // Reason is set if the user may enter a reason.
 }
 
-// key makes an answer that is sent twice act once.
+// key returns the idempotency key, so that a form submitted twice acts once.
 func (q *question) key() string { return q.Fields.Get("key") }
 
 // expect stores basis, the state that the user is shown, in the form. It rejects a confirmation if that state has changed since.

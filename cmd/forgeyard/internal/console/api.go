@@ -16,7 +16,7 @@ import (
 // readTimeout keeps a page quick while PostgreSQL or a node hangs.
 const readTimeout = 1800 * time.Millisecond
 
-// problemOf is nil for nil.
+// problemOf converts an error to a Problem. It returns nil for a nil error.
 func problemOf(err error) *access.Problem {
 	var failed *client.Error
 	switch {
@@ -49,7 +49,8 @@ func (v *visit) note(err error) {
 	}
 }
 
-// read returns a document; the zero one when the read failed. A failure is noted.
+// read calls the API and returns the document. On failure, it records the error for the page and returns the zero
+// value.
 func read[T any](v *visit, method func(context.Context) (T, error)) T {
 	ctx, cancel := context.WithTimeout(v.request.Context(), readTimeout)
 	defer cancel()

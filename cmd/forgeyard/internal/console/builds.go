@@ -1,4 +1,4 @@
-// What the start page and the pages about repositories and builds show.
+// This file loads what the start page and the pages about repositories and builds show.
 
 package console
 
@@ -16,16 +16,16 @@ import (
 )
 
 type homePage struct {
-	Finding      *health.Finding // the worst
+	Finding      *health.Finding // the most severe finding
 	Promotions   []release.Promotion
 	Forks        []model.Build
 	Builds       []model.Build
 	Environments []service.Environment
-	Troubled     []service.Environment // those that serve, and have a problem
-	Runs         []runner.Run          // that have not ended
+	Troubled     []service.Environment // running environments that have a problem
+	Runs         []runner.Run          // unfinished runs
 }
 
-// home leaves out what the visitor may not read, and what waits for somebody else.
+// home loads the start page. It leaves out what the visitor may not read, and what waits for somebody else.
 func (v *visit) home() any {
 	const few = 10
 	var page homePage
@@ -82,11 +82,11 @@ func (v *visit) builds() any {
 // delivery is how far a build's release has come.
 type delivery struct {
 	model.Release
-	Request      release.Promotion // zero without one
+	Request      release.Promotion // Request is zero if no promotion was requested.
 	Environments []service.Environment
 }
 
-// build is where a commit status leads: the build, its run, and the way of its releases to the hosts.
+// build loads the page that a commit status links to: the build, its run, and its releases' progress to the hosts.
 func (v *visit) build() any {
 	page := struct {
 		Why        model.Explanation
@@ -106,7 +106,7 @@ func (v *visit) build() any {
 	return page
 }
 
-// deliveries puts an environment behind the channel that it follows. One that got the release in another way has a row
+// deliveries lists each environment with the channel that it follows. One that got the release in another way has a row
 // without a channel.
 func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 	explained := map[string]bool{} // by project
@@ -137,7 +137,7 @@ func (v *visit) deliveries(releases []model.Release) (all []delivery) {
 	return all
 }
 
-// buildOf returns the build that has a run; nil if none does, or the visitor may not read it.
+// buildOf returns the build that has a run, or nil if none does, or the visitor may not read it.
 func (v *visit) buildOf(run string) *model.Build {
 	if run == "" {
 		return nil

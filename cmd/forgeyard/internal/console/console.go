@@ -1,8 +1,6 @@
 // Package console is the web console that every daemon serves. It renders pages on the server from the daemon's own
-// API, called in process with the visitor's permissions, so it can show and do nothing that the API would refuse.
-// A small script refreshes an open page. Start at Routes.
-//
-// This file: routes and rendering.
+// API, called in process with the visitor's permissions, so it can show and do nothing that the API would refuse. A
+// small script refreshes an open page. Start at Routes.
 package console
 
 import (
@@ -37,28 +35,31 @@ import (
 //go:embed pages/*.html assets/*
 var files embed.FS
 
-// policy allows the console's own script and style sheet, and nothing inline or foreign.
+// policy is the Content-Security-Policy. It allows the console's own script and style sheet, and nothing inline or
+// foreign.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// Config is what a console is made of.
+// Config configures a Console.
 type Config struct {
 	// API serves the daemon's routes to the caller in the request's context.
 	API      http.Handler
 	Backend  cluster.Backend
-	Identity *pki.Identity // signs sessions; nil: they end with this process
+	Identity *pki.Identity // Identity signs sessions. If it is nil, they are valid only in this process.
 	Go       func(func())  // runs background work that the daemon waits for
 	Now      func() time.Time
 
-	OIDC      config.OIDC            // zero: only links sign in
+	OIDC      config.OIDC            // If OIDC is zero, users can sign in only by link.
 	Committer *credentials.Committer // revokes sessions
 	PublicURL string
-	TrustsKey func(id string) bool // of signed tokens, whose sessions end with it; nil trusts all
-	Audit     cluster.Audit        // nil keeps no record of sign-ins
+	// TrustsKey reports whether a token-signing key, and thus its sessions, is still trusted. If it is nil, all keys
+	// are.
+	TrustsKey func(id string) bool
+	Audit     cluster.Audit // nil keeps no record of sign-ins
 	Logger    *slog.Logger
 }
 
-// Console serves the pages. It does nothing while nobody looks.
+// Console serves the pages. It does nothing while no page is open.
 type Console struct {
 	api      *client.Client
 	cfg      Config
@@ -81,7 +82,7 @@ func New(cfg Config) *Console {
 	return c
 }
 
-// VerifyLogin returns who the token of a forgeyard login speaks for. Its errors are *access.Fault.
+// VerifyLogin returns the caller that a token from forgeyard login authenticates. Its errors are *access.Fault.
 func (c *Console) VerifyLogin(ctx context.Context, text string) (access.Caller, error) {
 	return c.sessions.VerifyLogin(ctx, text)
 }
@@ -168,7 +169,7 @@ var assetVersion = sync.OnceValue(func() string {
 	sum := sha256.New()
 	names, _ := fs.Glob(files, "assets/*")
 	for _, name := range names {
-		content, _ := files.ReadFile(name) // embedded
+		content, _ := files.ReadFile(name) // Reading an embedded file cannot fail.
 		sum.Write(content)
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:6])
@@ -223,8 +224,9 @@ func (c *Console) render(w http.ResponseWriter, status int, v view) {
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	// An escape in a name or a title is shown as a sign: a terminal would obey it, when it is pasted or the page is fetched there.
-	_, _ = w.Write(bytes.ReplaceAll(page.Bytes(), []byte("\x1b"), []byte("␛"))) // the visitor has left
+	// Replace escape characters with a visible symbol, because a terminal would interpret them if the page is pasted or
+	// fetched there.
+	_, _ = w.Write(bytes.ReplaceAll(page.Bytes(), []byte("\x1b"), []byte("␛"))) // An error means that the visitor has left.
 }
 
 // parseTemplates joins each page with the layout and the shared parts. The files are embedded, so an error is a defect.

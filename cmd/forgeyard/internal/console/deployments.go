@@ -1,4 +1,4 @@
-// What the pages about deployments show.
+// This file loads what the pages about deployments show.
 
 package console
 

@@ -31,7 +31,7 @@ func (a *attachment) Write(p []byte) (int, error) {
 		a.begun = true
 		h.Set("Content-Type", "application/octet-stream")
 		h.Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": a.name}))
-		h.Set("Content-Security-Policy", "sandbox; default-src 'none'") // for a browser that shows it all the same
+		h.Set("Content-Security-Policy", "sandbox; default-src 'none'") // This protects a browser that displays it anyway.
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
 	}
@@ -44,7 +44,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, name string, writ
 	case err == nil:
 		_, _ = file.Write(nil) // an empty file has headers too
 	case file.begun:
-		panic(http.ErrAbortHandler) // the browser must not take a part for the whole
+		panic(http.ErrAbortHandler) // The browser must not mistake a partial download for a complete one.
 	default:
 		v := c.visit(r)
 		v.note(err)

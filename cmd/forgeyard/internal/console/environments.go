@@ -1,4 +1,4 @@
-// What the pages about environments show.
+// This file loads what the pages about environments show.
 
 package console
 
@@ -28,7 +28,8 @@ func (v *visit) environments() any {
 	}{read(v, v.console.api.Environments).Environments, readAllowed(v, v.console.api.Hosts).Hosts}
 }
 
-// environmentState is an environment in one word. An outage comes first, then a rollout in flight, then one that has failed, then trouble on a host.
+// environmentState summarizes an environment in one word. An outage comes first, then a rollout in flight, then one
+// that has failed, then trouble on a host.
 func environmentState(e model.Environment) string {
 	switch {
 	case e.Maintenance != nil:
@@ -71,9 +72,9 @@ type environmentPage struct {
 	Steps       []model.Step
 	Rows        []hostRow
 	History     model.RolloutList
-	Rollback    *model.Rollout // that has undone Rollout
+	Rollback    *model.Rollout // Rollback is the rollout that undid Rollout.
 	Choices     []versionChoice
-	Preselected string // "": the visitor must choose a version
+	Preselected string // Preselected is empty if the visitor must choose a version.
 	Chart       *trafficChart
 	SecretRows  []secretRow
 	commandsPart
@@ -125,7 +126,7 @@ func (v *visit) environment() any {
 	if id := cmp.Or(v.query("rollout"), cmp.Or(page.Latest, page.Live, &model.Rollout{}).ID); id != "" {
 		if r := readWith(v, api.Rollout, id); r.Environment == page.Name {
 			page.Rollout = &r
-			if r.Action != model.Rollback && r.Action != model.Stop { // those are decided without steps
+			if r.Action != model.Rollback && r.Action != model.Stop { // Rollbacks and stops have no steps.
 				page.Steps = model.Steps()[1:]
 			}
 			page.Rows = hostRows(r, page.Steps)

@@ -1,4 +1,4 @@
-// What the pages of a rollout and of a build put first.
+// This file tests what the pages of a rollout and of a build put first.
 
 package console
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestAFailedBeforeIsMarkedInItsOwnColumn(t *testing.T) {
+func TestFailedBeforeCommandIsMarkedInItsOwnColumn(t *testing.T) {
 	r := model.Rollout{
 		State: model.Reverted, Phases: []model.PhaseStart{{Phase: model.Stage}, {Phase: model.Prepare}, {Phase: model.Before}, {Phase: model.Revert}},
 		Receipt: &model.Receipt{Hosts: []model.HostOutcome{{Name: "web1", Outcome: "reverted", Detail: "before: exit status 1"}, {Name: "web2", Outcome: "reverted"}}},
@@ -50,7 +50,7 @@ func TestAGreenRunOpensOnAJobThatRan(t *testing.T) {
 	require.Equal(t, "build", page.Job.Name)
 }
 
-func TestPagesOpenWithAnOutage(t *testing.T) {
+func TestPagesShowAnOutageFirst(t *testing.T) {
 	e := model.Environment{Name: "shop/production", Live: &model.Rollout{State: model.Live, Version: "1"}, Health: &model.EnvironmentHealth{
 		State: model.Down, Problems: []model.Problem{{Detail: "web1 is absent", Fix: "restore it: forgeyard env restore shop/production"}},
 	}}

@@ -1,4 +1,4 @@
-// What the pages about the fleet show.
+// This file loads what the pages about the fleet show.
 
 package console
 
@@ -46,7 +46,7 @@ func (v *visit) overview() any {
 		}
 	}
 	page.Topology, page.Operations = drawTopology(v.status, report), v.console.cfg.Backend.View().Exclusive
-	if len(v.status.PostgreSQL.Writable) > 0 { // or the page that matters most would wait for the database
+	if len(v.status.PostgreSQL.Writable) > 0 { // The most important page must not wait for an unavailable database.
 		page.History = v.history("", 8)
 	}
 	return page
@@ -62,13 +62,13 @@ func (v *visit) memberCards() (cards []memberCard) {
 	report, view := v.report(), v.console.cfg.Backend.View().View
 	for _, m := range v.status.Members {
 		card := memberCard{MemberRow: m, Facts: factsOf(v.status, report, m)}
-		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()}) // removed meanwhile: not allowed, with no reason
+		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()}) // If the member was just removed, the zero value forbids the stop.
 		cards = append(cards, card)
 	}
 	return cards
 }
 
-// factsOf returns what a member said of itself; nil when it is silent.
+// factsOf returns the facts that a member reported, or nil if it did not answer.
 func factsOf(s health.ClusterStatus, report diagnosis.Report, m health.MemberRow) *diagnosis.NodeFacts {
 	i := slices.IndexFunc(report.Nodes, func(n diagnosis.NodeFacts) bool { return n.Node == m.Node })
 	if i < 0 || m.Health == health.MemberUnreachable {

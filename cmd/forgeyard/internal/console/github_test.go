@@ -41,7 +41,7 @@ func mockGitHub(t *testing.T, account *atomic.Pointer[gitHubAccount]) string {
 		case path == "/login/oauth/authorize" && q.Get("scope") == "read:org" && q.Get("client_id") == "fleet":
 			asked.Store(&q)
 			http.Redirect(w, r, q.Get("redirect_uri")+"?code=c&state="+q.Get("state"), http.StatusFound)
-		case path == "/login/oauth/access_token": // it answers a form, and with 200 even if it refuses
+		case path == "/login/oauth/access_token": // GitHub responds with form encoding, and with 200 even for a refusal.
 			w.Header().Set("Content-Type", "application/x-www-form-urlencoded")
 			if who.refusal != "" || r.FormValue("client_secret") != "s3cret" || oauth2.S256ChallengeFromVerifier(r.FormValue("code_verifier")) != asked.Load().Get("code_challenge") {
 				_, _ = io.WriteString(w, "error=bad_verification_code")

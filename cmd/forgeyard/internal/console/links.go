@@ -1,4 +1,5 @@
-// What templates ask of the view: links that keep the page's query, and buttons that the visitor may use.
+// This file has the view's methods for templates: links that keep the page's query, and buttons that the visitor may
+// use.
 
 package console
 
@@ -20,7 +21,7 @@ type button struct {
 	Fields              map[string]string
 }
 
-// Button takes the names and values of the form's fields in turn.
+// Button returns a button for an action. fields holds alternating names and values.
 func (v view) Button(action, label string, fields ...string) button {
 	b := button{Action: action, Label: label, CSRF: v.CSRF, Fields: map[string]string{}}
 	for i := 0; i+1 < len(fields); i += 2 {
@@ -29,7 +30,8 @@ func (v view) Button(action, label string, fields ...string) button {
 	return b
 }
 
-// Rerun returns the button that repeats a run, as a new build if it is a build's; nil if the visitor cannot do that now.
+// Rerun returns the button that repeats a run, as a new build if it is a build's, or nil if the visitor cannot do that
+// now.
 func (v view) Rerun(run runPage, label string, fields ...string) *button {
 	switch b := run.Build; {
 	case b != nil && b.State.Final() && v.MayOn(access.BuildStart, b.Repository):
@@ -64,7 +66,7 @@ func (v view) Over(data any) view {
 	return v
 }
 
-// number reads a parameter that is a count or a position; 0 if it is none.
+// number reads a parameter that is a count or a position. It returns 0 if the text is invalid.
 func number(text string) int {
 	n, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {

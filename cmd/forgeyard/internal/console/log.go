@@ -29,7 +29,7 @@ const (
 // that the API has given them.
 type logIndexes struct {
 	mu     sync.Mutex
-	recent []leaseIndex // the latest last
+	recent []leaseIndex // ordered from least to most recently used
 }
 
 type leaseIndex struct {
@@ -59,8 +59,8 @@ func (c *logIndexes) of(job *runner.Job, lease string) *joblog.Index {
 type logView struct {
 	joblog.Outline
 	First, Last      int
-	PickFrom, PickTo int // the lines that the address names
-	Focus            int // the line to scroll to; 0: the end
+	PickFrom, PickTo int // the range of lines that the URL selects
+	Focus            int // the line to scroll to, or 0 for the end
 	Parts            []logPart
 	Key              string
 	Unchanged        bool   // the page has these lines already

@@ -122,7 +122,7 @@ func (h *lagHistory) add(s health.ClusterStatus) {
 	defer h.mu.Unlock()
 	gap := s.ObservedAt.Sub(h.last)
 	if gap > time.Minute {
-		h.samples = nil // a line across the gap would be invented
+		h.samples = nil // A line across the gap would show data that was never sampled.
 	}
 	if gap >= tickEvery*9/10 {
 		h.last, h.samples = s.ObservedAt, append(h.samples[max(0, len(h.samples)-lagSamples+1):], s.Members)
@@ -147,7 +147,7 @@ func (h *lagHistory) lines(node fsm.NodeID) (lag, contact sparkline) {
 	return drawSparkline(lags, 10), drawSparkline(contacts, 500)
 }
 
-// drawSparkline scales to the peak, but not below least: noise must not look like a mountain.
+// drawSparkline scales the line to its peak, or to least if that is higher, so that noise does not look like a spike.
 func drawSparkline(values []int64, least int64) (s sparkline) {
 	s.Peak = slices.Max(append([]int64{0}, values...))
 	var path strings.Builder

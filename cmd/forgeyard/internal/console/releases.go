@@ -1,4 +1,4 @@
-// What the pages about releases and promotions show, and what changes from one release to another.
+// This file loads what the pages about releases and promotions show, and what changes from one release to another.
 
 package console
 
@@ -72,7 +72,7 @@ func (v *visit) promotion() any {
 	var page struct {
 		Promotion    model.Promotion
 		Changes      *changes
-		Environments []service.Environment // that follow the channel
+		Environments []service.Environment // the environments that follow the channel
 	}
 	p := readWith(v, v.console.api.Promotion, v.request.PathValue("id"))
 	page.Promotion = p
@@ -96,9 +96,9 @@ type changes struct {
 	Run               string
 	Build             *source.Build
 	Commits           source.Changes
-	NoCommits         string // why they are not known
+	NoCommits         string // why the commits are unknown
 	Files             []fileChange
-	NoFiles           string // why they cannot be compared
+	NoFiles           string // why the files cannot be compared
 	MoreFiles, Same   int
 }
 
@@ -107,7 +107,7 @@ type fileChange struct {
 	Change string // added, changed or removed
 }
 
-// changes returns nil if the visitor may not read the release.
+// changes compares two releases. It returns nil if the visitor may not read the release.
 func (v *visit) changes(project, from, to string) *changes {
 	ctx, cancel := context.WithTimeout(v.request.Context(), slowTimeout)
 	defer cancel()

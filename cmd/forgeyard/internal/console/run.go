@@ -1,4 +1,4 @@
-// What the pages about runs show: the list, and one run with its jobs, their times and one log.
+// This file loads what the pages about runs show: the list, and one run with its jobs, their times and one log.
 
 package console
 
@@ -33,21 +33,21 @@ const (
 type runPage struct {
 	runner.Run
 	Took     time.Duration
-	Failed   []*runner.Job // the first failedListed
+	Failed   []*runner.Job // the failed jobs, up to failedListed
 	Graph    jobgraph.Graph
-	Boxes    []jobBox // of the graph, with their words
+	Boxes    []jobBox // the graph's boxes with their labels
 	Rows     []jobRow
 	Matching int // jobs that pass the table's filter
-	Skipped  int // of them before Rows
-	Page     int // of the table, from 0
+	Skipped  int // the number of matching jobs before Rows
+	Page     int // the table's page number, from 0
 	Tallies  []tally
 	Waits    map[string]string // why a job waits, by name
-	Outputs  []runner.Artifact // of Job first
+	Outputs  []runner.Artifact // the run's outputs, with those of Job first
 
-	Build *source.Build // that the run belongs to, if any
+	Build *source.Build // the build that the run belongs to, if any
 
-	Job     *runner.Job   // whose log is shown
-	Attempt *runner.Lease // nil before the first
+	Job     *runner.Job   // the job whose log is shown
+	Attempt *runner.Lease // nil before the job's first attempt
 	Log     logView
 }
 
@@ -83,7 +83,7 @@ func byAttention(a, b *runner.Job) int {
 	switch {
 	case a.FailsRun() == b.FailsRun():
 		return order
-	case a.FailsRun(): // before a failure that is allowed
+	case a.FailsRun(): // A failure of the run sorts before an allowed failure.
 		return -1
 	}
 	return 1
@@ -135,7 +135,7 @@ func (v *visit) runOf(id string) runPage {
 func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 	asked := v.query("job")
 	i := slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.Name == asked })
-	if i < 0 && !sorted[0].FailsRun() { // a job that runs, and in a rerun one that is repeated
+	if i < 0 && !sorted[0].FailsRun() { // Prefer a job that was neither skipped nor reused.
 		p.Job = sorted[max(0, slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.ReusedFrom == "" && j.State != runner.JobSkipped }))]
 	} else {
 		p.Job = sorted[max(0, i)]
@@ -175,7 +175,7 @@ func (p *runPage) row(j *runner.Job, now time.Time) jobRow {
 	const narrowest = 0.8 // percent
 	share := func(d time.Duration) float64 { return 100 * max(0, d.Seconds()) / max(p.Took.Seconds(), 0.001) }
 	row := jobRow{Job: j}
-	if j.ReusedFrom != "" { // its attempt lies before this run
+	if j.ReusedFrom != "" { // The job's attempt belongs to an earlier run.
 		return row
 	}
 	for _, l := range j.Leases {

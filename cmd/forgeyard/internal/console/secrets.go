@@ -43,9 +43,9 @@ func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow)
 	return rows
 }
 
-// setSecret asks no question, because the page of a question would hold the value.
+// setSecret stores a secret without a confirmation page, because that page would contain the value.
 func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
-	value := strings.ReplaceAll(q.Fields.Get("value"), "\r\n", "\n") // a browser sends every line break so
+	value := strings.ReplaceAll(q.Fields.Get("value"), "\r\n", "\n") // Browsers send line breaks as CRLF.
 	q.Fields.Del("value")
 	q.Back = "/console/secrets"
 	if !confirmed {
@@ -59,7 +59,7 @@ func setSecret(v *visit, q *question, confirmed bool) *access.Problem {
 	}
 	_, err := v.console.api.SetSecrets(v.request.Context(), in)
 	if err == nil && in.Environment != "" && len(readAllowed(v, with(v.console.api.Environment, in.Environment)).NewerSecrets) > 0 {
-		q.Next = pagePath("environments", in.Environment) // which offers the restart
+		q.Next = pagePath("environments", in.Environment) // That page offers a restart.
 	}
 	return problemOf(err)
 }

@@ -28,12 +28,12 @@ const (
 type serviceLogPage struct {
 	Environment string
 	Hosts       []model.HostStatus
-	Troubles    []model.HostLog // of absent hosts, and about lines that are no longer kept
+	Troubles    []model.HostLog // notices about absent hosts and about lines that are no longer kept
 	Lines       []serviceLine
-	Older       string // the time up to which the page before this one goes; "" if there is none
+	Older       string // the end time of the next older page, or "" if there is none
 	Key         string // changes with the lines
 	Still       bool
-	Unknown     error // about a process that the environment does not have
+	Unknown     error // set if the environment does not have the requested process
 }
 
 type serviceLine struct{ Time, Source, Text string }

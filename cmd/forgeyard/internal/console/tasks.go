@@ -1,4 +1,4 @@
-// The tasks of an environment: their starts, one's log, and starting or cancelling one.
+// This file lists the runs of an environment's tasks, shows their logs, and starts and cancels them.
 
 package console
 
@@ -52,7 +52,8 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 	return problemOf(err)
 }
 
-// cancelTask refuses the answer if the start that was asked about has ended, so that it cannot stop a later one.
+// cancelTask cancels a task. It rejects the confirmation if the run that was shown has finished, so that it cannot stop
+// a later one.
 func cancelTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
 	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)

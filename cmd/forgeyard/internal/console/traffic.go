@@ -32,7 +32,7 @@ type rolloutMark struct {
 	Rollout, Tone, Title string
 }
 
-// newTrafficChart returns nil for nil.
+// newTrafficChart lays out the chart. It returns nil if t is nil.
 func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 	if t == nil {
 		return nil

@@ -27,8 +27,8 @@ type visit struct {
 	console  *Console
 	request  *http.Request
 	status   health.ClusterStatus
-	problems []access.Problem // of the reads that failed; the page shows them and whatever else it has
-	title    string           // in place of the section's
+	problems []access.Problem // problems holds the failed reads. The page shows them with the data that it did get.
+	title    string           // title overrides the section's title.
 	still    bool             // the page must not refresh itself
 }
 
@@ -60,7 +60,7 @@ type reportCache struct {
 	mu      sync.Mutex
 	report  diagnosis.Report
 	made    time.Time
-	running chan struct{} // closed when the report under way is there; nil when none is
+	running chan struct{} // running is closed when the pending report is ready. It is nil if none is pending.
 }
 
 func (v *visit) report() diagnosis.Report {
@@ -72,7 +72,7 @@ func (v *visit) report() diagnosis.Report {
 		cache.running = done
 		c.cfg.Go(func() {
 			var report diagnosis.Report
-			defer func() { // also after a panic, which Go logs
+			defer func() { // This also runs after a panic, which Config.Go logs.
 				cache.mu.Lock()
 				defer cache.mu.Unlock()
 				cache.report, cache.made, cache.running = report, c.cfg.Now(), nil
@@ -94,13 +94,13 @@ func (v *visit) report() diagnosis.Report {
 	return cache.report
 }
 
-// findings are doctor's, with those that the status shows taken fresh from it.
+// findings returns doctor's findings, but takes those that the status also reports from the fresher status.
 func (v *visit) findings(report diagnosis.Report) []health.Finding {
 	found := slices.Clone(v.status.Findings)
 	for _, f := range report.Findings() {
 		same := func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }
 		if i := slices.IndexFunc(found[:len(v.status.Findings)], same); i >= 0 {
-			found[i].Evidence = f.Evidence // doctor's is fuller
+			found[i].Evidence = f.Evidence // Doctor's evidence is more detailed.
 		} else if !f.FromStatus() {
 			found = append(found, f)
 		}

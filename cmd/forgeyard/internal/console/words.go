@@ -40,7 +40,7 @@ func functions() template.FuncMap {
 	}
 }
 
-// tone is the class that colours a state's word. The word always says the same as the colour.
+// tone returns the CSS class that colours a state. The colour never carries information that the text lacks.
 func tone(state string) string {
 	for class, states := range map[string][]string{
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready",

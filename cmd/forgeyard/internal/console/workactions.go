@@ -1,4 +1,5 @@
-// Actions on runs, builds, agents, releases and environments. Each asks with what the API says would happen.
+// Actions on runs, builds, agents, releases and environments. Each confirmation page shows what the API says would
+// happen.
 
 package console
 
@@ -77,7 +78,7 @@ func changeBuild(title, effect string, method func(*client.Client, context.Conte
 	}
 }
 
-// rerunRequest reads which jobs a button repeats, and says so.
+// rerunRequest reads from the form which jobs to repeat, and describes the effect.
 func (q *question) rerunRequest() (in runner.RerunRequest, effect string) {
 	const rest = ". The other jobs keep their results and outputs."
 	switch job := q.Fields.Get("job"); {
@@ -188,7 +189,7 @@ func reject(v *visit, q *question, confirmed bool) *access.Problem {
 	return problemOf(err)
 }
 
-// askChannel is the question of a promotion or a rollback.
+// askChannel fills in the confirmation page of a promotion or a rollback.
 func (q *question) askChannel(v *visit, c release.Channel, version string) *access.Problem {
 	if c.InFlight != "" {
 		q.Back = pagePath("promotions", c.InFlight)
@@ -239,7 +240,8 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 
-// rollOut asks with the plan, as `forgeyard env plan` shows it, and acts only if the plan is still the same.
+// rollOut asks for confirmation of the plan, as `forgeyard env plan` shows it, and acts only if the plan is still the
+// same.
 func rollOut(what service.Action) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		ctx, api, name := v.request.Context(), v.console.api, q.Fields.Get("environment")
@@ -284,7 +286,7 @@ func rollOut(what service.Action) action {
 	}
 }
 
-// restartOrStop acts only if the rollout that was live at the question still is.
+// restartOrStop acts only if the live rollout has not changed since the confirmation page was shown.
 func restartOrStop(what service.Action) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		ctx, name := v.request.Context(), q.Fields.Get("environment")

@@ -29,7 +29,7 @@ const (
 	startPath    = signInPath + "/start"
 	callbackPath = signInPath + "/callback"
 
-	flowCookie = "forgeyard_signin_" // and the state, so that several tabs can sign in at once
+	flowCookie = "forgeyard_signin_" // The state is appended, so that several tabs can sign in at once.
 	flowLife   = 10 * time.Minute
 )
 
@@ -48,7 +48,7 @@ type flow struct {
 	terminal
 }
 
-// Routes are the ways in and out. The server has its own list of those that may be public.
+// Routes returns the routes for signing in and out. The server has its own list of those that may be public.
 func (s *Sessions) Routes() []access.Route {
 	page := func(pattern string, h http.HandlerFunc) access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.Public, Handler: h}
@@ -134,7 +134,7 @@ func isConsolePage(target string) bool {
 		return strings.HasPrefix(p+"/", "/console/") && !strings.HasPrefix(p, signInPath)
 	}
 	u, err := url.Parse(target)
-	sent, _, _ := strings.Cut(target, "?") // http.Redirect cleans all of this as a path, a fragment too
+	sent, _, _ := strings.Cut(target, "?") // http.Redirect cleans this whole part as a path, including a fragment.
 	return err == nil && len(target) <= maxNext && strings.HasPrefix(target, "/console/") && !strings.Contains(u.Path, `\`) && inside(u.Path) && inside(sent)
 }
 
@@ -180,7 +180,7 @@ func (s *Sessions) callback(w http.ResponseWriter, r *http.Request) {
 	state := r.URL.Query().Get("state")
 	var begun claims
 	if cookie, err := r.Cookie(flowCookie + state); err == nil {
-		begun, _ = s.verify(cookie.Value, flowAudience) // refused below
+		begun, _ = s.verify(cookie.Value, flowAudience) // An invalid cookie is rejected below.
 		s.setCookie(w, r, cookie.Name, callbackPath, "", -time.Second)
 	}
 	f := begun.Flow
@@ -238,11 +238,11 @@ type Page struct {
 	Problem  *access.Problem
 	Notice   string
 	Next     string // the page that the visitor asked for
-	Provider string // its host; "" without one
+	Provider string // Provider is the provider's host name, or "" if none is configured.
 	Code     string // for a person to paste into forgeyard login
 }
 
-// refuse shows why, and offers a sign-in that leads to next.
+// refuse shows the error, and offers a sign-in that leads to next.
 func (s *Sessions) refuse(w http.ResponseWriter, next string, err error) {
 	status, problem := access.Explain(err)
 	s.renderSignIn(w, status, Page{Problem: &problem, Next: next})

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// maxGitHubPages ends a server that pages for ever. A page has 100 entries.
+// maxGitHubPages guards against endless pagination. A page has 100 entries.
 const maxGitHubPages = 50
 
 func (p provider) gitHubConfig(redirect string) oauth2.Config {
@@ -45,7 +45,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 	}
 	var memberOf []string
 	err = eachPage(func(page github.ListOptions) (*github.Response, error) {
-		// Somebody who is only invited is no member yet.
+		// A person who is only invited is not a member yet.
 		memberships, res, err := api.Organizations.ListOrgMemberships(ctx, &github.ListOrgMembershipsOptions{State: "active", ListOptions: page})
 		for _, m := range memberships {
 			if m.GetState() == "active" && m.GetRole() != "billing_manager" {

@@ -20,10 +20,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
-// terminal is the forgeyard login for which a browser signs in; zero if it does so for itself.
+// terminal identifies the forgeyard login command for which a browser signs in. It is zero if the browser signs in for
+// itself.
 type terminal struct {
 	Challenge string `json:"challenge,omitempty"`
-	Port      int    `json:"port,omitempty"` // on the browser's loopback; 0: the person pastes the code
+	Port      int    `json:"port,omitempty"` // Port is a loopback port on the browser's machine, or 0 if the user pastes the code.
 }
 
 var challengeForm = regexp.MustCompile(`^[A-Za-z0-9_-]{43}$`)
@@ -94,7 +95,7 @@ func (s *Sessions) verifyLogin(text string) (claims, error) {
 	return session, nil
 }
 
-// VerifyLogin returns who the token of a forgeyard login speaks for. Its errors are *access.Fault.
+// VerifyLogin returns the caller that a token from forgeyard login authenticates. Its errors are *access.Fault.
 func (s *Sessions) VerifyLogin(_ context.Context, text string) (access.Caller, error) {
 	session, err := s.verifyLogin(text)
 	if err != nil {

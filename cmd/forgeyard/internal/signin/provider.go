@@ -38,18 +38,19 @@ var (
 	}
 )
 
-// provider keeps nothing between sign-ins. So a daemon starts without it, and sees new keys and secrets at once.
+// provider is the client of the identity provider. It caches nothing between sign-ins, so a daemon can start while the
+// provider is down, and sees new keys and secrets at once.
 type provider struct {
 	config.OIDC
 	now       func() time.Time
-	ownScopes bool // the configuration names them
+	ownScopes bool // ownScopes is set if the configuration lists the scopes.
 }
 
 func (s *Sessions) provider() provider {
 	return provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now, len(s.cfg.OIDC.Scopes) > 0}
 }
 
-// connection is the provider as it describes itself now.
+// connection holds the provider's freshly discovered configuration.
 type connection struct {
 	*oidc.Provider                 // nil for GitHub
 	ctx            context.Context // has the HTTP client
@@ -70,7 +71,7 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 		return connection{ctx: ctx, oauth: p.gitHubConfig(redirect)}, nil
 	}
 	found, err := oidc.NewProvider(ctx, p.Issuer)
-	// Providers differ in the last slash of their own name, and Gitea has changed it between releases.
+	// Providers differ in the trailing slash of their issuer URL, and Gitea has changed it between releases.
 	if other := (*oidc.IssuerMismatchError)(nil); errors.As(err, &other) && strings.TrimSuffix(other.Discovered, "/") == strings.TrimSuffix(p.Issuer, "/") {
 		found, err = oidc.NewProvider(ctx, other.Discovered)
 	}
@@ -88,10 +89,10 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 	}}, nil
 }
 
-// person is who has signed in.
+// person is a user who has signed in.
 type person struct {
 	name   string
-	groups []string // those that the configuration names
+	groups []string // groups holds only the groups that the configuration mentions.
 }
 
 // identify redeems a code. With errNoGroup it also returns the person.
@@ -157,7 +158,7 @@ func (c providerClaims) texts(name string) (list []string) {
 	return list
 }
 
-// maxPersonName is in bytes: that of an email address.
+// maxPersonName is the maximum length of an email address, in bytes.
 const maxPersonName = 254
 
 func (p provider) personOf(said providerClaims) (who person, err error) {

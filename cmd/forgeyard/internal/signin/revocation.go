@@ -25,8 +25,8 @@ import (
 // parent is the credential that asked for a session. At most one kind is set.
 type parent struct {
 	Certificate  fsm.CertificateID `json:"cert,omitzero"`
-	Authority    fsm.CertificateID `json:"ca,omitzero"`   // of Certificate
-	Key          string            `json:"kid,omitempty"` // that signed a token
+	Authority    fsm.CertificateID `json:"ca,omitzero"`   // Authority is the issuer of Certificate.
+	Key          string            `json:"kid,omitempty"` // Key identifies the key that signed a token.
 	ServiceToken fsm.CredentialID  `json:"service,omitzero"`
 	Login        string            `json:"login,omitempty"`
 }
@@ -50,7 +50,7 @@ func (s *Sessions) inherit(c *claims, r *http.Request, caller access.Caller) (er
 		ends = signed.ExpiresAt.Time
 	case access.ByServiceToken:
 		c.Parent.ServiceToken = credentials.ID(text)
-		stored, _ := s.cfg.Backend.View().ServiceToken(c.Parent.ServiceToken) // if it is gone, the session has ended
+		stored, _ := s.cfg.Backend.View().ServiceToken(c.Parent.ServiceToken) // A missing token yields an expired session.
 		ends = time.UnixMilli(int64(stored.Expires))
 	case access.ByLogin:
 		login, err := s.verifyLogin(text)
@@ -87,7 +87,8 @@ func (s *Sessions) revoked(c claims) bool {
 
 var meansPrefix = regexp.MustCompile(`^(user|certificate|token|service):`)
 
-// holderOf drops the means from a caller's name: as in approvals, user:alice and certificate:alice are one person.
+// holderOf drops the authentication method from a caller's name: as in approvals, user:alice and certificate:alice are
+// one person.
 func holderOf(caller string) string { return meansPrefix.ReplaceAllString(caller, "") }
 
 func sessionKey(id string) fsm.CredentialID { return credentials.ID("session " + id) }

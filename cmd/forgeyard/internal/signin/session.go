@@ -1,9 +1,8 @@
-// Package signin lets people in: by a link, or at an OpenID Connect provider. It keeps their sessions and revokes them.
+// Package signin signs users in, by a link or at an OpenID Connect provider. It keeps their sessions and revokes them.
 //
-// This file: sessions, and the links and codes that lead to one.
-//
-// All are JWTs that a node signs with its own key and that carry its certificate. Any daemon can check one against
-// the cluster's authority, so a sign-in needs no shared secret, no quorum and no PostgreSQL. Raft holds only revocations.
+// Sessions, and the links and codes that lead to one, are JWTs that a node signs with its own key and that carry its
+// certificate. Any daemon can check one against the cluster's authority, so a sign-in needs no shared secret, no quorum
+// and no PostgreSQL. Raft holds only revocations.
 package signin
 
 import (
@@ -48,7 +47,7 @@ const (
 	loginAudience   = "forgeyard login"
 
 	apiVersion = "forgeyard.dev/v1"
-	maxSigned  = 4000 // bytes; a browser drops a larger cookie in silence
+	maxSigned  = 4000 // A browser silently drops a cookie with more bytes.
 )
 
 var errSession = &access.Fault{
@@ -62,24 +61,26 @@ type claims struct {
 	Until       *jwt.NumericDate    `json:"until"` // the session's end
 
 	Since     fsm.UnixMilli `json:"since,omitempty"`
-	Groups    []string      `json:"groups,omitempty"` // at the provider
+	Groups    []string      `json:"groups,omitempty"` // Groups lists the user's groups at the provider.
 	ReadOnly  bool          `json:"read_only,omitempty"`
 	Parent    parent        `json:"parent,omitzero"`
-	Challenge string        `json:"challenge,omitempty"` // of a login's code
-	Flow      *flow         `json:"flow,omitempty"`      // in place of a session
+	Challenge string        `json:"challenge,omitempty"` // Challenge is the PKCE challenge of a login code.
+	Flow      *flow         `json:"flow,omitempty"`      // Flow is set for a sign-in in progress, which has no session yet.
 }
 
-// Config is what sessions are made of.
+// Config configures Sessions.
 type Config struct {
 	Backend  cluster.Backend
-	Identity *pki.Identity // signs sessions; nil: they end with this process
+	Identity *pki.Identity // Identity signs sessions. If it is nil, they are valid only in this process.
 	Now      func() time.Time
 
-	OIDC      config.OIDC            // zero: only links sign in
+	OIDC      config.OIDC            // If OIDC is zero, users can sign in only by link.
 	Committer *credentials.Committer // revokes sessions
 	PublicURL string
-	TrustsKey func(id string) bool // of signed tokens, whose sessions end with it; nil trusts all
-	Audit     cluster.Audit        // nil keeps no record of sign-ins
+	// TrustsKey reports whether a token-signing key, and thus its sessions, is still trusted. If it is nil, all keys
+	// are.
+	TrustsKey func(id string) bool
+	Audit     cluster.Audit // nil keeps no record of sign-ins
 	Logger    *slog.Logger
 	Render    func(w http.ResponseWriter, status int, page Page) // shows the sign-in page
 }
@@ -87,7 +88,7 @@ type Config struct {
 // Sessions signs people in and out, and verifies their cookies and logins.
 type Sessions struct {
 	cfg Config
-	own ed25519.PrivateKey // of a daemon without a certificate
+	own ed25519.PrivateKey // own is the signing key of a daemon that has no certificate.
 }
 
 // New makes the sessions of a daemon.
@@ -234,13 +235,13 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusOK, link)
 }
 
-// signedIn is a handler that also takes a session. Only the console's routes do, never the API's.
+// signedIn is a handler that also accepts a session cookie. Only the console's routes do, never the API's.
 type signedIn struct {
 	sessions *Sessions
 	http.HandlerFunc
 }
 
-// Accept returns h as a handler that also takes a session.
+// Accept returns h as a handler that also accepts a session cookie.
 func (s *Sessions) Accept(h http.HandlerFunc) http.Handler { return signedIn{s, h} }
 
 // Authenticate implements access.Authenticator.
@@ -271,7 +272,7 @@ func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 	h.sessions.refuse(w, next, err)
 }
 
-// CSRFToken is known only to pages of this session. The server's check of the request's origin comes first.
+// CSRFToken returns a token known only to this session's pages. It backs up the server's check of the request's origin.
 func CSRFToken(r *http.Request) string {
 	cookie, err := r.Cookie(cookieName)
 	if err != nil {

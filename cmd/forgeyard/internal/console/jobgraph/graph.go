@@ -16,13 +16,13 @@ const (
 	columnGap, rowGap   = 52, 10
 	laneHeight          = 6
 
-	leastGrouped = 6   // jobs with the same edges that share a box
+	leastGrouped = 6   // the minimum number of jobs with the same edges that are grouped into one box
 	failedApart  = 3   // failed jobs of a group that have their own box
-	maxBoxes     = 80  // a larger picture explains nothing
-	maxLanes     = 400 // likewise
+	maxBoxes     = 80  // A larger graph would be unreadable.
+	maxLanes     = 400 // This limit has the same reason.
 )
 
-// Graph is in pixels.
+// Graph is the layout of a run's jobs, in pixels.
 type Graph struct {
 	Width, Height int
 	Boxes         []Box
@@ -57,7 +57,7 @@ type node struct {
 	jobs   []*runner.Job
 	from   []*node
 	column int // -1 until it is known
-	y      int // of its middle
+	y      int // the vertical position of the node's centre
 }
 
 func (n *node) height() int {

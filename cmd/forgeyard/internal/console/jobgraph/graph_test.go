@@ -42,7 +42,7 @@ func seen(t *testing.T, g Graph) (pairs []string) {
 	return pairs
 }
 
-func TestTheGraphIsTrue(t *testing.T) {
+func TestGraphShowsExactlyTheDependencies(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var jobs []*runner.Job

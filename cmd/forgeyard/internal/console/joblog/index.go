@@ -1,7 +1,5 @@
 // Package joblog turns a job's log into what a page shows: numbered lines with colours, steps, the place of the failure
 // and the hits of a search. It reads a log as a stream and never holds all of it.
-//
-// This file: the index, which finds a line by its number.
 package joblog
 
 import (
@@ -28,12 +26,12 @@ type mark struct {
 	offset int64
 }
 
-// Outline is what the index knew of a log at one time.
+// Outline is a snapshot of a log's index.
 type Outline struct {
 	Size    int64 // bytes
-	Lines   int   // with an unfinished last one
+	Lines   int   // Lines includes an unfinished last line.
 	Steps   []Step
-	Failure int // the first line of the last step that reports a failed test; 0: none
+	Failure int // the first line of the last step that reports a failed test, or 0
 	marks   []mark
 }
 
@@ -45,7 +43,8 @@ type Index struct {
 	head    []byte   // the beginning of the unfinished line
 }
 
-// NewIndex makes the index of a log whose job has steps of these names. Output that imitates another step is no step.
+// NewIndex makes the index of a log whose job has steps of these names. Output that announces any other step is treated
+// as ordinary text.
 func NewIndex(steps []string) *Index {
 	return &Index{coming: steps, outline: Outline{marks: []mark{{line: 1}}}}
 }
@@ -68,7 +67,7 @@ func (x *Index) Update(read Source, size int64) (o Outline, err error) {
 	return o, err
 }
 
-// writerFunc takes all that it is given, or fails.
+// writerFunc adapts a function to io.Writer. The function consumes all of its input or fails.
 type writerFunc func([]byte) error
 
 func (f writerFunc) Write(p []byte) (int, error) { return len(p), f(p) }
@@ -99,7 +98,7 @@ const stepPrefix = "== step "
 // failedTest matches what the test runners of Go, Python, JavaScript, Rust and Java print, but not "0 FAILED".
 var failedTest = regexp.MustCompile(`(^|[^0] |[^\w ]|\d0 )FAIL(ED|URE)?($|[^\w:=]|: *($|[^0 ]))`)
 
-// scan takes whole lines.
+// scan indexes complete lines.
 func (x *Index) scan(lines []byte) {
 	o := &x.outline
 	from := 0 // where the last step's output begins

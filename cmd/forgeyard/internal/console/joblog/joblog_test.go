@@ -115,7 +115,7 @@ func TestSearchIgnoresCaseAndColours(t *testing.T) {
 	}
 }
 
-// FuzzLog demands that no log loses a line or lets a control character through, and that a search finds existing lines.
+// FuzzLog checks that no log loses a line or lets a control character through, and that a search finds existing lines.
 func FuzzLog(f *testing.F) {
 	f.Fuzz(func(t *testing.T, log string, chunk uint8, text string) {
 		read, o := chunked(log, int(chunk)+1), outline(t, log, int(chunk)+1, "one", "two")

@@ -28,7 +28,7 @@ func (l Line) Text() string {
 
 var errEnough = errors.New("the rest of the log is not needed")
 
-// each gives the bytes of the lines first to last to part, in pieces. The last piece of a line ends with a newline.
+// each calls part with the pieces of the lines from first to last. The last piece of a line ends with a newline.
 func (o Outline) each(read Source, first, last int, part func(line int, p []byte) error) error {
 	at := o.before(first)
 	err := read(at.offset, writerFunc(func(p []byte) error {
@@ -93,7 +93,8 @@ func (o Outline) Read(read Source, first, last int) (lines []Line, err error) {
 // errorLine matches how compilers and crashing programs report. They stop soon after, so only a log's end is searched.
 var errorLine = regexp.MustCompile(`(?i)\b(error|fatal|panic)(\[\w+\])?:|^\W*(ERROR|not ok)\b|^Traceback |\w(Error|Exception): |^\S+:\d+:\d+: `)
 
-// FirstError returns the number of the first of these lines that is in the last step and looks like an error; 0 if none is.
+// FirstError returns the number of the first of these lines that is in the last step and looks like an error, or 0 if
+// none is.
 func (o Outline) FirstError(lines []Line) int {
 	for _, l := range lines {
 		if n := len(o.Steps); n > 0 && l.Number <= o.Steps[n-1].First {

@@ -34,7 +34,7 @@ type search struct {
 	plain, folded []byte // buffers
 }
 
-// Search counts the lines that contain text, and lists at most so many of them after the first skip.
+// Search counts the lines that contain text, and lists a page of them: skip is the offset, and most the limit.
 func Search(read Source, text string, skip, most int) (Hits, error) {
 	s := &search{skip: skip, most: most, line: 1, ascii: len(text) == utf8.RuneCountInString(text)}
 	s.text = string(s.fold([]byte(text)))

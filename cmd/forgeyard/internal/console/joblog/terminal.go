@@ -1,4 +1,5 @@
-// What a terminal makes of one line: colours, carriage returns and erasing. Every other control sequence is dropped.
+// This file interprets a line as a terminal would: colours, carriage returns and erasing. Every other control sequence
+// is dropped.
 
 package joblog
 
@@ -13,7 +14,7 @@ import (
 // Span is text in one style.
 type Span struct {
 	Text  string
-	Class string // of the style sheet: f0 to f7 for the colour, g0 to g7 for the background, bold, dim, italic, underline
+	Class string // Class holds CSS classes: f0 to f7 for the colour, g0 to g7 for the background, bold, dim, italic and underline.
 }
 
 const escape = 0x1b

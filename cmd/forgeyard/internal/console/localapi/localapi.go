@@ -20,7 +20,7 @@ import (
 // inProcess hands requests to the API's handler. Their context names the caller.
 type inProcess struct{ api http.Handler }
 
-// NewClient returns a client that collects each answer whole. Copy is for large ones.
+// NewClient returns a client that buffers each response. Use Copy for large ones.
 func NewClient(api http.Handler) *client.Client {
 	c, _ := client.NewWithTransport([]string{"http://localhost"}, inProcess{api}) // fails only without an endpoint
 	return c
@@ -50,7 +50,7 @@ var errCut = errors.New("the artifact store's answer was cut short")
 type streamed struct {
 	answer
 	to  io.Writer
-	err error // of to
+	err error // err is the error from writing to the destination.
 }
 
 func (s *streamed) Write(p []byte) (n int, err error) {
@@ -72,7 +72,7 @@ func Copy(ctx context.Context, api http.Handler, path string, w io.Writer) (err 
 	out := &streamed{answer: answer{header: http.Header{}, status: http.StatusOK}, to: w}
 	defer func() {
 		switch cause := recover(); {
-		case cause != nil && cause != http.ErrAbortHandler: // that is how a handler cuts its answer
+		case cause != nil && cause != http.ErrAbortHandler: // A handler aborts its response with ErrAbortHandler.
 			panic(cause)
 		case out.err != nil:
 			err = out.err
