@@ -1,4 +1,4 @@
-// When a daemon makes requests to a bucket although nobody uses it.
+// This file tests when a daemon makes requests to a bucket although nobody uses it.
 
 package storesite
 

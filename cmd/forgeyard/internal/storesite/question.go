@@ -1,5 +1,6 @@
-// Asking through the store whether another site uses it. The two sites may share nothing else. A question needs no
-// clock, and unlike a heartbeat it writes nothing while nobody asks.
+// This file finds out whether another site uses the store, by writing a question into the store and waiting for an
+// answer. The two sites may share nothing else. Unlike a heartbeat, this needs no clock and writes nothing while nobody
+// asks.
 
 package storesite
 
@@ -18,10 +19,11 @@ const (
 	answerNote   = "answer"
 )
 
-// How long a question waits. In a directory, every daemon looks for one each second.
+// These constants set how long to wait for an answer. In a directory store, every daemon checks for a question once a
+// second.
 const (
 	Patience = 2500 * time.Millisecond
-	// Glance is for a plan, which a client awaits for three seconds at most.
+	// Glance is the wait during a plan, because a client waits at most three seconds for a plan.
 	Glance = 1200 * time.Millisecond
 
 	lookEvery = 100 * time.Millisecond
@@ -37,8 +39,9 @@ const (
 // RecoveryTimeout is the time that a client should allow a recovery, including its wait for another site's answer.
 const RecoveryTimeout = time.Minute + bucketPatience
 
-// pollsBucket reports whether a daemon that last read the question so long ago must read it again. Every daemon polls, because a
-// clone of some machines takes the others for its own, and because the leader may be the one that cannot reach the bucket.
+// pollsBucket reports whether a daemon must read the question again, given the time since its last read. Every daemon
+// polls, because a clone of some machines takes the others for its own, and because the leader may be the one that
+// cannot reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
 	// Below feature version 9, a copy of this site may run the previous release, which waits only for Patience.
 	return feature < fsm.Feature9 || since >= bucketPoll
@@ -55,7 +58,7 @@ type answer struct {
 	Process  fsm.IncarnationID `json:"process"`
 }
 
-// ask returns a daemon that uses the store and is not among own; "" when none answers in time.
+// ask returns a daemon that uses the store and is not among own, or "" if none answers in time.
 func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.IncarnationID, patience time.Duration) (user string, err error) {
 	q := question{ID: rand.Text(), From: own()}
 	if err := writeNote(ctx, notes, questionNote, q); err != nil {
@@ -108,7 +111,7 @@ func (k *Keeper) Answer(ctx context.Context) {
 	})
 }
 
-// answerOnce answers the standing question, unless it is this site's own or has the id in answered.
+// answerOnce answers the pending question, unless it is this site's own or has the id in answered.
 func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
 	var q question
 	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {

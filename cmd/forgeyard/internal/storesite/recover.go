@@ -1,4 +1,5 @@
-// `cluster recover store`: the operator makes the store at cas.url this site's, also an empty one.
+// This file implements `cluster recover store`, which assigns the store at cas.url to this site, even if the store is
+// empty.
 
 package storesite
 
@@ -41,14 +42,14 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
 	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
 	var cause *cluster.Error
-	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty { // not errors.Is: an outage has the same code
+	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty { // errors.Is would also match an outage, which has the same code.
 		err = nil
 	}
 	p.Needed = p.Store.Site != own.StoreSite
 	return p, err
 }
 
-// Recover makes the store this site's. A repetition changes nothing.
+// Recover assigns the store to this site. It is idempotent.
 func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (model.StoreRecovery, error) {
 	if !strings.EqualFold(strings.TrimSpace(req.Confirm), k.Self.Cluster.String()) {
 		return model.StoreRecovery{}, errUnconfirmed
@@ -60,7 +61,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	if err := Refusal(p.Store, model.StoreChoices{TakeStore: req.TakeStore}); err != nil {
 		return p, err
 	}
-	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // without a Site, so it claims
+	blobs, err := artifact.Open(ctx, k.URL, k.Self.Cluster, artifact.Options{}) // Without a Site, Open claims an empty store.
 	if err != nil {
 		return p, err
 	}
@@ -70,7 +71,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	if err := errors.Join(notesErr, keptErr); err != nil {
 		return p, err
 	}
-	// The first use makes the kept area's directories, which daemons that knew the lost store take for granted.
+	// The first use makes the kept area's directories, which daemons that used the lost store assume to exist.
 	if _, err := kept.Stat(ctx, artifact.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
 		return p, err
 	}

@@ -1,8 +1,6 @@
-// Package storesite keeps two sites of one cluster, such as the living one and a restored dump, from sharing an artifact
+// Package storesite keeps two sites of one cluster, such as the live one and a restored dump, from sharing an artifact
 // store. The store's note "site" names the one database and generation that may delete in it, and running daemons
 // answer whoever asks through the store whether it is in use.
-//
-// This file: a daemon's part, which decides about claiming and deleting.
 package storesite
 
 import (
@@ -24,7 +22,8 @@ const siteNote = "site"
 
 const (
 	databaseTimeout = 2 * time.Second
-	// aloneFor is how long the silence of other sites is trusted, so that a collection does not ask for every batch.
+	// aloneFor is how long to cache the result that no other site answered, so that garbage collection does not ask for
+	// every batch.
 	aloneFor = time.Minute
 )
 
@@ -41,7 +40,7 @@ type record struct {
 	Highest fsm.Generation `json:"highest_generation"`
 }
 
-// readNote leaves into unchanged when the note is missing or damaged. Either way it names nobody.
+// readNote decodes a note. A missing or damaged note names no site, and leaves the destination unchanged.
 func readNote[T record | question | answer](ctx context.Context, notes artifact.Notes, name string, into *T) error {
 	text, err := notes.ReadNote(ctx, name)
 	var note T
@@ -59,8 +58,8 @@ func writeNote[T record | question | answer](ctx context.Context, notes artifact
 	return notes.WriteNote(ctx, name, append(text, '\n'))
 }
 
-// CopyName gives the copy of a store the site that its source names, so that a recovery can take the copy over as it would take
-// the source. A copy that names a site already stays as it is.
+// CopyName copies the "site" note from a store to its copy, so that a recovery can take over the copy as it would the
+// original. A copy that already names a site is not changed.
 func CopyName(ctx context.Context, to, from artifact.Store) error {
 	source, unknownSource := artifact.NotesIn(from)
 	target, unknownTarget := artifact.NotesIn(to)
@@ -103,7 +102,7 @@ func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.St
 	return s, err
 }
 
-// Earlier releases did not set had_store; the rows that name blobs tell it instead.
+// Earlier releases did not set had_store, so claimSQL also looks for rows that refer to blobs.
 const claimSQL = `
 UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
  WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)
@@ -124,7 +123,7 @@ func (k *Keeper) MayClaim(ctx context.Context) error {
 		Hinted("mount it, or correct cas.url; if it is lost for good, begin an empty one: forgeyard cluster recover store")
 }
 
-// row is what the database knows of itself and its store.
+// row is the database's record of its own site and its store.
 type row struct {
 	model.StoreSite
 	hadStore, mayClaim bool
@@ -140,7 +139,7 @@ func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
 
 // Owns returns ErrOtherSite unless the store names this site. It first writes the name if the database has the right to.
 func (k *Keeper) Owns(ctx context.Context) error {
-	own, err := k.readRow(ctx) // before the note, which another daemon writes before it gives up the right
+	own, err := k.readRow(ctx) // Read the row before the note, because another daemon writes the note before it gives up the right to claim.
 	if err != nil {
 		return err
 	}
@@ -168,7 +167,7 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 	return k.remember(ctx, own)
 }
 
-// remember gives up the right to claim, or a dump of this database would carry it to another site.
+// remember gives up the right to claim. Otherwise a dump of this database would carry it to another site.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
 		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
@@ -216,10 +215,10 @@ func (k *Keeper) Follow(ctx context.Context) {
 		everySecond(ctx, func() { k.probeIfDue(ctx) }) // The probe calls Owns.
 		return
 	}
-	settled := ^fsm.Generation(0) // so the first look does not wait for a view
+	settled := ^fsm.Generation(0) // An impossible value makes the first check run without waiting for a view.
 	everySecond(ctx, func() {
 		if generation := k.View().Generation; generation != settled {
-			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // which is a finding
+			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // ErrOtherSite is reported as a finding.
 				settled = generation
 			}
 		}

@@ -199,7 +199,7 @@ func TestAStoreOfThePreviousRelease(t *testing.T) {
 	require.NoError(t, newSite(t, id, "file://"+dir, false).open().Owns(ctx), "the upgraded site names itself")
 }
 
-func TestAnEmptyPlaceIsClaimedOnlyOnce(t *testing.T) {
+func TestEmptyStoreIsClaimedOnlyOnce(t *testing.T) {
 	for name, history := range map[string]string{
 		"this release":         "UPDATE coordination.content_store SET had_store = true",
 		"the previous release": `INSERT INTO forge.releases (project, version, files, created_by) VALUES ('app', '1', '[{}]', 'test')`,

@@ -34,21 +34,23 @@ var (
 	errEmpty      = artifact.ErrUnavailable.Because("the artifact store has no marker: is it mounted?")
 )
 
-// Surveyor looks at the places that a site shares with its earlier and other selves.
+// Surveyor inspects the artifact store and the publishers, which a site shares with its earlier generations and its
+// copies.
 type Surveyor struct {
 	Cluster    fsm.ClusterID
 	URL        string // cas.url; "" when there is no store
 	Publishers pointers.Publishers
-	Processes  func() []fsm.IncarnationID // of this site; nil when none runs
+	Processes  func() []fsm.IncarnationID // Processes lists this site's daemons. It is nil if none is running.
 }
 
-// onlyLooking is the artifact.Site of a look at a store.
-type onlyLooking struct{}
+// nonClaimingSite is an artifact.Site for inspecting a store without claiming it.
+type nonClaimingSite struct{}
 
-func (onlyLooking) MayClaim(context.Context) error  { return errEmpty }
-func (onlyLooking) MayDelete(context.Context) error { return ErrOtherSite }
+func (nonClaimingSite) MayClaim(context.Context) error  { return errEmpty }
+func (nonClaimingSite) MayDelete(context.Context) error { return ErrOtherSite }
 
-// Survey changes nothing that lasts. A place that does not answer is a note: a disaster may have taken it too.
+// Survey inspects the store and the publishers without any lasting change. One that does not answer causes only a note,
+// because the disaster may have destroyed it too.
 func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) model.StoreSurvey {
 	timeout := patience + time.Second
 	if patience >= Patience {
@@ -89,7 +91,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	if s.URL == "" {
 		return out, nil
 	}
-	blobs, err := artifact.Open(ctx, s.URL, s.Cluster, artifact.Options{Site: onlyLooking{}})
+	blobs, err := artifact.Open(ctx, s.URL, s.Cluster, artifact.Options{Site: nonClaimingSite{}})
 	if err != nil {
 		return out, err
 	}
@@ -120,7 +122,7 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	return out, nil
 }
 
-// Refusal is why the store may not be taken; nil when it may.
+// Refusal returns the reason why the store may not be taken over, or nil if it may.
 func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	switch {
 	case c.TakeStore:

@@ -1,4 +1,4 @@
-// Asking and telling the witnesses: the peers and PostgreSQL.
+// This file exchanges a node's progress with its witnesses, which are its peers and PostgreSQL.
 
 package bootwitness
 
@@ -20,14 +20,14 @@ const (
 	askTimeout      = 300 * time.Millisecond
 	startTimeout    = time.Second // for telling the voters of a start
 	databaseTimeout = 2 * time.Second
-	tellEvery       = 250 * time.Millisecond // at most
+	tellEvery       = 250 * time.Millisecond // the minimum interval between reports
 	retryEvery      = 2 * time.Second
 )
 
 // request is answered with the progress that the peer remembers of the sender.
 type request struct {
 	Start store.NodeProgress `cbor:"1,keyasint"`
-	Now   store.NodeProgress `cbor:"2,keyasint"` // zero: only ask
+	Now   store.NodeProgress `cbor:"2,keyasint"` // Now is zero in a request that only asks.
 }
 
 func (w *Witness) handle(_ context.Context, from transport.Peer, body []byte) (any, error) {
@@ -48,7 +48,7 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	var known store.NodeProgress
 	err := w.cfg.Endpoint.Call(ctx, peer, transport.FamilyControl, methodProgress, request{Start: w.start, Now: now}, &known)
 	switch {
-	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // an older build witnesses nothing
+	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // An older build does not record its peers' progress.
 		return nil
 	case err == nil:
 		w.judge("node "+peer.String(), known)
@@ -56,8 +56,8 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	return err
 }
 
-// progress is what the witnesses are told. It is zero until the cluster has committed this process as the node's, so
-// that a refused copy leaves no trace which would stop the original.
+// progress returns what to report to the witnesses. It is zero until the cluster has committed this process as the
+// node's, so that a refused copy leaves no trace which would stop the original.
 func (w *Witness) progress() store.NodeProgress {
 	v, self := w.node.View(), w.node.Self()
 	if m, _ := v.Member(self.Node); m.Incarnation != self.Incarnation || m.Role == fsm.Observer || !w.count() {
@@ -81,7 +81,7 @@ func (w *Witness) count() bool {
 	return w.counted && !w.stopped.Load()
 }
 
-// Run asks the witnesses and keeps them informed until ctx ends. While the view stands still it sends nothing.
+// Run asks the witnesses and keeps them informed until ctx ends. While the view is unchanged it sends nothing.
 func (w *Witness) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { w.follow(ctx, w.tellPeers(askTimeout)) })
@@ -89,7 +89,8 @@ func (w *Witness) Run(ctx context.Context) error {
 		var told store.NodeProgress
 		w.follow(ctx, func(ctx context.Context, now store.NodeProgress) bool {
 			if now.Founded != 0 && told.Founded == 0 {
-				// The voters hear of a start first. A start that only PostgreSQL knew would go unnoticed while it is away.
+				// Report a start to the voters first. A start recorded only in PostgreSQL would go unnoticed while
+				// PostgreSQL is down.
 				w.tellPeers(startTimeout)(ctx, now)
 			}
 			ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
@@ -137,7 +138,7 @@ func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.N
 		if !tell(ctx, now) {
 			retry = time.After(retryEvery)
 		}
-		if now.Founded != 0 || retry != nil { // the start itself is told without a pause
+		if now.Founded != 0 || retry != nil { // The start itself is reported without delay.
 			select {
 			case <-ctx.Done():
 			case <-time.After(tellEvery):

@@ -1,8 +1,6 @@
 // Package bootwitness keeps a node from voting with a data directory that was restored from a copy. Each node tells its
 // peers and PostgreSQL its boot count, term and log index once they are on disk. At a start it asks them, and stops if
 // an earlier process of its own had come further than the directory.
-//
-// This file: the comparison and its verdicts.
 package bootwitness
 
 import (
@@ -35,19 +33,20 @@ var (
 	}
 )
 
-// Config is what a Witness is made of.
+// Config configures a Witness.
 type Config struct {
 	Files    raftnode.Files
 	Store    *store.Store
 	Endpoint *transport.Endpoint
 	Logger   *slog.Logger
-	Stop     func(error) // ends the daemon
+	Stop     func(error) // Stop stops the daemon.
 }
 
-// Witness is one node's part: it asks and tells others of this node, and remembers what they tell of themselves.
+// Witness reports this node's progress to the others, compares it with their records, and records their progress in
+// turn.
 type Witness struct {
 	cfg   Config
-	boots raftnode.Boots // as this process found them
+	boots raftnode.Boots // boots is the record that this process read at its start.
 
 	// Set by Bind.
 	node  *raftnode.Node
@@ -55,14 +54,14 @@ type Witness struct {
 
 	stopped  atomic.Bool
 	read     chan struct{} // closed after the first attempt to read PostgreSQL
-	compared sync.Map      // of fsm.NodeID: the peers that were asked
+	compared sync.Map      // compared holds the fsm.NodeID of each peer that was asked.
 
 	file    sync.Mutex // held over a write of the boot count, so nothing else may wait for it
 	counted bool       // this start is counted on disk
 
 	mu                        sync.Mutex
 	peers                     map[fsm.NodeID]store.NodeProgress
-	firstRefusal, lastRefusal time.Time // as a duplicate
+	firstRefusal, lastRefusal time.Time // when peers rejected this process as a duplicate
 }
 
 // Open reads the boot count, and refuses a directory that an earlier start found to be an old copy.
@@ -92,7 +91,7 @@ func (w *Witness) Bind(node *raftnode.Node) {
 	w.cfg.Endpoint.Handle(transport.FamilyControl, methodProgress, w.handle)
 }
 
-// behind reports whether a process that began at start lacks what an earlier one had.
+// behind reports whether the progress at this process's start is behind that of an earlier process.
 func behind(start, earlier store.NodeProgress) bool {
 	return earlier.Founded == start.Founded && earlier.Incarnation != start.Incarnation &&
 		(earlier.Boots > start.Boots || earlier.Term > start.Term || earlier.Index > start.Index)
@@ -101,7 +100,7 @@ func behind(start, earlier store.NodeProgress) bool {
 // judge stops the daemon if what a witness knows shows that the directory is old.
 func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
-	case w.start.Founded == 0: // the leader judges a member that comes without any state
+	case w.start.Founded == 0: // The leader decides about a member that starts without any state.
 	case known.Founded > w.start.Founded:
 		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node is from before that", known.Founded))
 	case behind(w.start, known):
@@ -112,7 +111,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 		}
 		w.file.Lock()
 		defer w.file.Unlock()
-		// Remembered, or a later start that reaches no witness would vote.
+		// Save the verdict. Otherwise a later start that reaches no witness would vote.
 		w.cfg.Stop(errors.Join(outdated(evidence), w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count, Outdated: evidence})))
 	}
 }
@@ -142,7 +141,7 @@ func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 	return nil
 }
 
-// Refused hears that a peer refused this process because an earlier one with its identity answers.
+// Refused handles a peer's rejection of this process because an earlier one with the same identity still answers.
 func (w *Witness) Refused(err *transport.Error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

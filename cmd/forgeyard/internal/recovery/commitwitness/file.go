@@ -16,7 +16,7 @@ import (
 
 const witnessFile = "witness.json"
 
-// Load reads what a node remembered of its database; nothing when it has no file yet.
+// Load reads a node's saved record of acknowledged commits. It returns the zero value if there is no file yet.
 func Load(dataDir string) (known store.Witnessed, err error) {
 	path := filepath.Join(dataDir, witnessFile)
 	text, err := os.ReadFile(path)

@@ -18,10 +18,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// lossPatience is how long on_loss: Continue waits for a server that holds everything.
+// lossPatience is how long on_loss: Continue waits for a server that has all acknowledged commits.
 const lossPatience = 3 * time.Second
 
-// Config is what the module uses besides its host.
+// Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Witness        *Witness
 	Recovery       dbrecovery.Recovery
@@ -57,7 +57,8 @@ func Module(host module.Host, cfg Config) module.Module {
 	return m
 }
 
-// continueOnLoss recovers, on the leader, a database that lacks commits. Another system still waits for an operator.
+// continueOnLoss recovers, on the leader, a database that lacks commits. A different PostgreSQL system still requires
+// an operator.
 func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.Recovery) error {
 	tick := time.NewTicker(lossPatience)
 	defer tick.Stop()

@@ -1,6 +1,5 @@
-// Package commitwitness shares and saves what PostgreSQL has acknowledged, so that a server which lacks commits is refused.
-//
-// This file: one node's copy.
+// Package commitwitness shares and saves what PostgreSQL has acknowledged, so that a server which lacks commits is
+// refused.
 package commitwitness
 
 import (
@@ -23,7 +22,9 @@ const methodWitness = "witness"
 
 const (
 	askPeersTimeout = 300 * time.Millisecond
-	saveEvery       = 900 * time.Millisecond // at most; below the roles' second, so that an idle daemon needs no timer for it
+	// This minimum interval between saves is below the roles' one-second interval, so that an idle daemon needs no
+	// timer for it.
+	saveEvery = 900 * time.Millisecond
 )
 
 // Witness is this node's copy of what PostgreSQL has acknowledged.
@@ -73,7 +74,7 @@ func (w *Witness) Learn(text []byte) {
 	}
 }
 
-// followGeneration voids the witness when a recovery has committed a new generation.
+// followGeneration resets the witness when a recovery has committed a new generation.
 func (w *Witness) followGeneration(ctx context.Context) error {
 	host := w.host.Load()
 	changed, stop := host.Coordination.Changes()

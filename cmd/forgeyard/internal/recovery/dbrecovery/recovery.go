@@ -1,7 +1,5 @@
-// Package dbrecovery is `cluster recover database`: it accepts a PostgreSQL server that lacks commits, or is another
-// system, under a new generation in PostgreSQL and in Raft.
-//
-// This file: plan, recovery and routes.
+// Package dbrecovery implements `cluster recover database`. It accepts a PostgreSQL server that lacks commits, or is a
+// different system, by starting a new generation in PostgreSQL and in Raft.
 package dbrecovery
 
 import (
@@ -52,14 +50,14 @@ type Recovery struct {
 	Migrate func(context.Context) error
 	// Reason, when set, makes a recovery needed whatever the database looks like.
 	Reason string
-	// LackedKeys returns those ids of keys for secrets that this daemon has no key for; it may be nil.
+	// LackedKeys, if set, returns those of the given secret key ids that this daemon does not have.
 	LackedKeys func(ids []string) []string
 	// Surveyor looks at the artifact store and the publishers.
 	Surveyor storesite.Surveyor
 	Choices  model.StoreChoices
 }
 
-// Plan changes nothing.
+// Plan reports what a recovery would do, without changing anything.
 func (r Recovery) Plan(ctx context.Context) (model.DatabaseRecovery, error) {
 	return r.plan(ctx, storesite.Glance)
 }
@@ -69,7 +67,7 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	if err != nil {
 		return model.DatabaseRecovery{}, err
 	}
-	v := r.Backend.View() // after the database, or a fence that was raised meanwhile would seem to be ahead
+	v := r.Backend.View() // Read the view after the database. Otherwise a fence raised in between would seem to be ahead of it.
 	p := model.DatabaseRecovery{
 		APIVersion: "forgeyard.dev/v1", Kind: "DatabaseRecovery", ClusterID: v.ClusterID, Database: db, Reason: cmp.Or(r.Reason, db.Problem),
 		From: v.Generation, To: max(v.Generation, db.Generation, db.HighestFence.Generation) + 1,
@@ -100,8 +98,8 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	return p, err
 }
 
-// Run recovers, on the leader: no other node may propose Raft's step. PostgreSQL comes first: if Raft's step is missing
-// the daemons still refuse the database, and running it again finishes the work.
+// Run performs the recovery. It must run on the leader, which alone may propose to Raft. PostgreSQL is changed first:
+// if the Raft step then fails, the daemons still refuse the database, and another Run finishes the work.
 func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	v := r.Backend.View()
 	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
@@ -133,7 +131,7 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 // the empty one that the previous release knows.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
-// The parameters of the routes, for their descriptions.
+// These describe the routes' parameters in the API reference.
 var (
 	generationParameter = access.Query[uint64]("generation", "The new generation; the next free one if absent.")
 )

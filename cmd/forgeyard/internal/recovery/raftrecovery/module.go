@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// Config is what the module uses besides its host.
+// Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Files raftnode.Files
 	Node  *raftnode.Node // nil in standalone mode

@@ -1,7 +1,7 @@
-// Package raftrecovery is what operators do about lost or damaged Raft state: `cluster recover quorum`,
-// `cluster snapshot` and `node reset`. It also compares the members' states.
+// Package raftrecovery implements the commands for lost or damaged Raft state: `cluster recover quorum`, `cluster
+// snapshot` and `node reset`. It also compares the members' states.
 //
-// This file: a stopped node's data directory, which is locked, audited and set aside but never deleted.
+// A stopped node's data directory is locked, audited and set aside but never deleted.
 package raftrecovery
 
 import (

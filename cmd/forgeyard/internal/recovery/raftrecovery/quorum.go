@@ -30,11 +30,11 @@ const epochMargin = 1000
 // Source is where the recovered state comes from, by default the node's own store, and what the operator chose.
 type Source struct {
 	Snapshot string // an exported file
-	SHA256   string // of that file
-	Database bool   // PostgreSQL alone
+	SHA256   string // SHA256 is the expected digest of Snapshot.
+	Database bool   // Database recovers from PostgreSQL alone.
 	model.StoreChoices
 
-	used fsm.Generation // the highest one in the backups of a restored fleet
+	used fsm.Generation // used is the highest generation in the backups of a restored fleet.
 }
 
 // Plan is the inventory, and what a recovery does or has done.
@@ -44,7 +44,7 @@ type Plan struct {
 	ClusterID  fsm.ClusterID     `json:"cluster_id"`
 	Node       string            `json:"node"`
 	Source     string            `json:"source"`
-	Position   raftnode.Position `json:"position"` // of the source
+	Position   raftnode.Position `json:"position"` // Position is the source's position in the Raft log.
 	Peers      []Peer            `json:"peers"`
 	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
 	Database   store.Inspection  `json:"database"`
@@ -53,13 +53,13 @@ type Plan struct {
 	To         fsm.Generation    `json:"to_generation"`
 	Epoch      fsm.Epoch         `json:"epoch"` // every new epoch is above it
 	Notes      []string          `json:"notes"`
-	Files      []string          `json:"files"`               // to be set aside
-	SetAside   string            `json:"set_aside,omitempty"` // where they are once it is done
+	Files      []string          `json:"files"`               // Files lists the files to set aside.
+	SetAside   string            `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
 
 	old, next *fsm.State
 }
 
-// Alive is the refusal of a recovery beside running members; nil when none runs.
+// Alive returns an error that refuses the recovery if other members are running, and nil otherwise.
 func (p Plan) Alive() error {
 	var alive []string
 	for _, peer := range p.Peers {
@@ -182,7 +182,8 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	return p, nil
 }
 
-// refound changes PostgreSQL first, which fences every old member. From then on a second run takes the next generation.
+// refound starts the new Raft history. It changes PostgreSQL first, which fences every old member. From then on a
+// second run takes the next generation.
 func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
@@ -192,7 +193,7 @@ func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoic
 	if p.SetAside, err = s.newAside(); err != nil {
 		return err
 	}
-	if source, err := export(p.old); err == nil { // what a second run imports if this one ends before the new store exists
+	if source, err := export(p.old); err == nil { // A second run imports this export if this run stops before the new store exists.
 		if err := WriteFile(filepath.Join(p.SetAside, "source.snapshot"), source.Content); err != nil {
 			return err
 		}

@@ -15,10 +15,10 @@ type Reset struct {
 	Kind       string   `json:"kind"`
 	Node       string   `json:"node"`
 	Files      []string `json:"files"`
-	SetAside   string   `json:"set_aside,omitempty"` // where they are once it is done
+	SetAside   string   `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
 }
 
-// PlanReset changes nothing. Certificates, the bundle cache and waiting audit records stay.
+// PlanReset lists what a reset would set aside. Certificates, the bundle cache and waiting audit records stay.
 func (s *Stopped) PlanReset() Reset {
 	return Reset{
 		APIVersion: apiVersion, Kind: "NodeReset", Node: s.files.Self.Name,
