@@ -15,11 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
-// Query chooses entries. Empty fields choose all.
+// Query selects entries. An empty field matches all entries.
 type Query struct {
-	Actor, Action, Target string // parts of the text
+	Actor, Action, Target string // These match substrings.
 	Since                 time.Time
-	Before                int64 // a Seq
+	Before                int64 // Before is an entry's Seq.
 	Limit                 int
 }
 
@@ -53,7 +53,7 @@ func (q Query) sql() string {
 // recent is the span whose records are few enough to read them all by their time, whatever the other filters are.
 const recent = 32 * 24 * time.Hour
 
-// List returns the stored entries; the first page begins with those that wait on this node.
+// List returns the stored entries; the first page begins with those still pending in this node's local file.
 func (l *Log) List(ctx context.Context, q Query) model.AuditList {
 	list := model.AuditList{APIVersion: "forgeyard.dev/v1", Kind: "AuditList", Entries: []model.AuditEntry{}}
 	if q.Before == 0 {
@@ -98,7 +98,7 @@ func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, 
 	return entries, rows.Err()
 }
 
-// The parameters of the routes, for their descriptions.
+// These describe the routes' parameters in the API reference.
 var (
 	actorParameter     = access.Query[string]("actor", "Only the acts of this caller.")
 	actionParameter    = access.Query[string]("action", "Only this action.")

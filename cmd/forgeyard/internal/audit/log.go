@@ -1,7 +1,5 @@
-// Package audit keeps the record of administrative acts: it writes them to PostgreSQL, holds them in an fsynced local
-// file while PostgreSQL is away, and lists them.
-//
-// This file: writing.
+// Package audit records and lists administrative actions. It writes them to PostgreSQL, and holds them in an fsynced
+// local file while PostgreSQL is unavailable.
 package audit
 
 import (
@@ -25,22 +23,22 @@ import (
 )
 
 const (
-	writeTimeout = 700 * time.Millisecond // an act must not wait long for a database that hangs
+	writeTimeout = 700 * time.Millisecond // An action must not wait long for a hung database.
 	retryEvery   = 2 * time.Second
 	maxText      = 1024     // bytes of each text of a record
 	maxPending   = 64 << 20 // bytes of the local file
 )
 
-// Config is what a Log is made of.
+// Config configures a Log.
 type Config struct {
 	Store  *store.Store                   // nil in an offline command, whose records wait for the daemon's next start
-	Dir    string                         // of the local file
-	Signer func() (fsm.NodeID, fsm.Epoch) // for records that name no node
+	Dir    string                         // Dir is the directory of the local file.
+	Signer func() (fsm.NodeID, fsm.Epoch) // Signer supplies the node and epoch for records that name no node.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Log is a cluster.Audit. Run it, so that waiting records reach PostgreSQL.
+// Log implements cluster.Audit. Call Run, so that pending records reach PostgreSQL.
 type Log struct {
 	cfg     Config
 	file    string
@@ -77,7 +75,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	return nil
 }
 
-// clip makes any text one that PostgreSQL stores, so that no spelling keeps an act out of the record.
+// clip truncates and sanitizes text for PostgreSQL, so that no input can keep an action out of the audit log.
 func clip(s string) string {
 	const cut = "…"
 	if text := store.Text(s, maxText+len(cut)); len(text) <= maxText {
@@ -174,7 +172,7 @@ func (l *Log) flush(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if info, err := os.Stat(l.file); err != nil || info.Size() != int64(size) {
-		return err // it has grown, and Record has asked for another round
+		return err // The file has grown, and Record has already requested another flush.
 	}
 	return os.Remove(l.file)
 }

@@ -14,21 +14,22 @@ import (
 // applyWait bounds the wait for this daemon to apply what the leader has committed.
 const applyWait = 2 * time.Second
 
-// Committer has the leader commit the commands of credentials. A daemon makes one.
+// Committer commits credential commands through the leader. Each daemon has one.
 type Committer struct {
 	backend cluster.Backend
 	call    *membership.LeaderCall[[]byte, uint64]
 }
 
-// NewCommitter registers the leader's side. control is nil on a standalone daemon.
+// NewCommitter returns a Committer and registers the handler that runs on the leader. control is nil on a standalone
+// daemon.
 func NewCommitter(backend cluster.Backend, control membership.Control) *Committer {
 	c := &Committer{backend: backend}
 	c.call = membership.NewLeaderCall(backend, control, "credentials", c.serve)
 	return c
 }
 
-// Commit returns once this daemon's own view shows the command. what names the act in the error of a fleet that has
-// not activated feature version 3.
+// Commit commits a command and waits for this daemon's view to show it. The argument what names the operation in the
+// error returned if feature version 3 is not active.
 func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command) error {
 	if err := cluster.RequireFeature(c.backend.View().View, fsm.Feature3, what); err != nil {
 		return err
@@ -48,7 +49,7 @@ func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command
 
 // serve runs on the leader, and returns the index of the entry.
 func (c *Committer) serve(ctx context.Context, proposal []byte) (uint64, error) {
-	p, _ := fsm.DecodeProposal(proposal) // without a command it is refused below
+	p, _ := fsm.DecodeProposal(proposal) // An invalid proposal has no command, and is rejected below.
 	switch p.Command.(type) {
 	case fsm.AddServiceToken, fsm.RemoveServiceToken, fsm.SetCutoff:
 		done, err := c.backend.Propose(ctx, p)

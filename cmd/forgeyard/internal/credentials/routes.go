@@ -33,7 +33,7 @@ func (t Tokens) Module() module.Module {
 			Method: http.MethodGet, Pattern: "/v1/tokens", Permission: access.ClusterRead, Handler: access.JSON(t.list),
 			Doc: &access.Doc{Summary: "List service tokens", Response: access.JSONOf[model.ServiceTokenList]()},
 		},
-		{ // With step-up, or a stolen token could make itself a successor with more permissions.
+		{ // This requires step-up. Otherwise a stolen token could create another with more permissions.
 			Method: http.MethodPost, Pattern: "/v1/tokens", Permission: access.ClusterManage, StepUp: true,
 			Audit: "token.create", Handler: access.JSON(t.create),
 			Doc: &access.Doc{Summary: "Create a service token", Request: access.JSONOf[model.ServiceTokenRequest](), Response: one},
@@ -60,7 +60,7 @@ func (t Tokens) list(http.ResponseWriter, *http.Request) (int, model.ServiceToke
 	return http.StatusOK, model.ServiceTokenList{APIVersion: apiVersion, Kind: "ServiceTokenList", Tokens: t.all()}, nil
 }
 
-// Check says what is wrong with a request, as an access.ErrBadRequest.
+// Check validates a request. Its error is an access.ErrBadRequest.
 func Check(in model.ServiceTokenRequest, custom []access.Permission) error {
 	signed := token.Request{Subject: in.Name, Permissions: in.Permissions, TTLSeconds: int64(token.MinLifetime / time.Second)}
 	switch size := len(join(in.Permissions, " ")); {

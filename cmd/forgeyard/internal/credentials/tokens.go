@@ -1,7 +1,5 @@
-// Package credentials serves and verifies service tokens. Raft holds a digest of each, so they work without
-// PostgreSQL and on every daemon, and no daemon's disk reveals one.
-//
-// This file: what a service token is, its verification, and doctor's warning.
+// Package credentials serves and verifies service tokens. Raft holds a digest of each, so they work without PostgreSQL
+// and on every daemon, and no daemon's disk reveals one.
 package credentials
 
 import (
@@ -24,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// MaxLifetime is the longest life of a service token: a year, also a leap year.
+// MaxLifetime is the longest lifetime of a service token: one year, allowing for a leap day.
 const MaxLifetime = 366 * 24 * time.Hour
 
 var errToken = &access.Fault{
@@ -37,10 +35,10 @@ type Tokens struct {
 	Backend   cluster.Backend
 	Committer *Committer
 	Now       func() time.Time
-	Custom    func() []access.Permission // of the daemon's modules
+	Custom    func() []access.Permission // Custom returns the permissions that the daemon's modules define.
 }
 
-// ID is the digest by which Raft knows a text.
+// ID returns the digest under which Raft stores a token.
 func ID(text string) fsm.CredentialID {
 	sum := sha256.Sum256([]byte(text))
 	return fsm.CredentialID(sum[:16])
@@ -58,7 +56,7 @@ func justCreated(text string, now time.Time) bool {
 	return err == nil && now.Sub(id.Timestamp()).Abs() < applyWait
 }
 
-// Verify returns who a token speaks for. Its errors are *access.Fault.
+// Verify returns the caller that a token authenticates. Its errors are *access.Fault.
 func (t Tokens) Verify(ctx context.Context, text string) (access.Caller, error) {
 	id := ID(text)
 	if justCreated(text, t.Now()) {

@@ -10,10 +10,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// protocolMin and protocolMax are what this build speaks with daemons.
+// protocolMin and protocolMax bound the protocol versions that this build can use with daemons.
 const protocolMin, protocolMax = 1, 1
 
-// Open returns an endpoint that leaves a daemon after it has been silent for idle.
+// Open returns an endpoint that disconnects from a daemon that has been silent for the duration idle.
 func Open(identity *pki.Identity, idle time.Duration, logger *slog.Logger) (*transport.Endpoint, error) {
 	conn, err := net.ListenUDP("udp", nil)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package firststart is the file that forgeyard init leaves in a data directory to say how the node becomes a member.
-// The daemon deletes it when that is done, so the same command line serves every start.
+// Package firststart handles the file that forgeyard init leaves in a data directory to say how the node becomes a
+// member. The daemon deletes it when that is done, so the same command line serves every start.
 package firststart
 
 import (
@@ -17,7 +17,7 @@ import (
 // File is the ticket's name in the data directory.
 const File = "first-start.json"
 
-// Ticket has one of its fields.
+// Ticket says how a node becomes a member. Only one of its fields is set.
 type Ticket struct {
 	Found   *Founding  `json:"found,omitempty"`
 	Join    *Joining   `json:"join,omitempty"`
@@ -45,7 +45,7 @@ type Joining struct {
 	Voter bool             `json:"voter"`
 }
 
-// Read returns the zero Ticket when there is none.
+// Read reads the ticket in a data directory. It returns the zero Ticket if there is none.
 func Read(dataDir string) (t Ticket, err error) {
 	path := filepath.Join(dataDir, File)
 	text, err := os.ReadFile(path)

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/module"
 )
 
-// CollectorConfig is what the collector uses besides its host.
+// CollectorConfig holds the collector's dependencies other than module.Host.
 type CollectorConfig struct {
 	Grace, Every time.Duration
 	SpareKept    bool // an embedder may keep blobs of its own in the kept area

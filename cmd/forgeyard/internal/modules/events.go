@@ -1,7 +1,5 @@
-// Package modules has the daemon modules of roles/events and roles/artifact, which are below roles/module and so
-// cannot make their own.
-//
-// This file: events and wake-ups.
+// Package modules provides the daemon modules of roles/events and roles/artifact. Those packages are below roles/module
+// in the import order, so they cannot define the modules themselves.
 package modules
 
 import (

@@ -58,7 +58,7 @@ type body struct {
 
 type media struct {
 	Schema *schema `json:"schema"`
-	Event  *schema `json:"x-event-data,omitempty"` // of each server-sent event
+	Event  *schema `json:"x-event-data,omitempty"` // Event is the schema of each server-sent event.
 }
 
 const (
@@ -93,7 +93,7 @@ func Describe(routes []access.Route, version string) Document {
 	}
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r access.Route) bool { return !Covers(r) })
 	answers := builder{all: doc.Components.Schemas}
-	for _, r := range routes { // first, because a request's schema must know whether an answer has its name
+	for _, r := range routes { // Responses come first, because a request's schema must not reuse a response schema's name.
 		answers.body("", docOf(r).Response)
 	}
 	requests := builder{all: doc.Components.Schemas, answers: maps.Clone(doc.Components.Schemas)}

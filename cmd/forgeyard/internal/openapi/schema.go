@@ -31,11 +31,11 @@ type schema struct {
 // schemas are the named structs that a document refers to.
 type schemas map[string]*schema
 
-// builder adds the schemas of answers, or those of requests. An answer has every field that is not omitted when
-// empty, and may gain fields. A request may have no unknown ones.
+// builder adds the schemas of either responses or requests. A response always has the fields that are not omitted when
+// empty, and may gain new ones. A request must not have unknown fields.
 type builder struct {
 	all     schemas
-	answers schemas // set for requests: the names that are taken
+	answers schemas // answers is set when building requests, and holds the names that responses use.
 }
 
 func (b builder) forRequests() bool { return b.answers != nil }
@@ -56,7 +56,7 @@ func (b builder) of(t reflect.Type) *schema {
 	case t == reflect.TypeFor[time.Duration]():
 		return &schema{Type: "integer", Format: "int64", Description: "Nanoseconds."}
 	case t.Implements(reflect.TypeFor[json.Marshaler]()):
-		return &schema{} // it writes what it likes
+		return &schema{} // The type has its own encoding, so any value is allowed.
 	case t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
 		return &schema{Type: "string", Enum: namesOf(t)}
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && t.Elem().PkgPath() == "":
@@ -96,8 +96,8 @@ func (b builder) orNull(t reflect.Type) *schema {
 	return s
 }
 
-// namesOf lists the texts of a small number that is written by name; nil for any other type. Such a type writes a
-// number without a name as Type(7).
+// namesOf lists the names of an integer enumeration that is encoded by name, and returns nil for any other type. An
+// enumeration formats an unnamed value as Type(7).
 func namesOf(t reflect.Type) (names []string) {
 	if t.Kind() != reflect.Uint8 && t.Kind() != reflect.Int32 || t == reflect.TypeFor[fsm.Role]() { // embedders add roles
 		return nil
@@ -125,7 +125,7 @@ func (b builder) object(t reflect.Type) *schema {
 		name += "Input"
 	}
 	if b.all[name] == nil {
-		b.all[name] = s // first, for a type that contains itself
+		b.all[name] = s // Register the schema first, because the type may be recursive.
 		b.addFields(s, t)
 	}
 	return &schema{Ref: "#/components/schemas/" + name}
@@ -156,7 +156,7 @@ func (b builder) addFields(s *schema, t reflect.Type) {
 		s.Properties[name] = field
 		optional := omitted || b.forRequests() && slices.Contains(optionalInRequests, qualified(t)+"."+name)
 		if optional && !omitted && field.Enum != nil {
-			field.Enum = append(slices.Clone(field.Enum), "") // as Go leaves it out
+			field.Enum = append(slices.Clone(field.Enum), "") // A Go client sends an unset value as "".
 		}
 		if !optional && !slices.Contains(s.Required, name) {
 			s.Required = append(s.Required, name)

@@ -17,7 +17,7 @@ var sourceFile []byte
 type source struct {
 	Comment string            `json:"comment,omitempty"`
 	Fields  map[string]string `json:"fields,omitempty"` // comments, by the field's Go name
-	Values  []string          `json:"values,omitempty"` // of a string type's constants
+	Values  []string          `json:"values,omitempty"` // Values holds the values of a string type's constants.
 }
 
 var sources = sync.OnceValue(func() (all map[string]source) {

@@ -1,4 +1,4 @@
-// Writes source.json from the packages that declare the API's documents, and checks that it is current.
+// This file generates source.json from the packages that declare the API's documents, and checks that it is current.
 
 package openapi
 

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Config is what the module uses besides its host.
+// Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Identity      *pki.Identity         // nil without a certificate
 	Raft          admin.Raft            // nil in standalone mode
@@ -30,7 +30,7 @@ type Config struct {
 	AwaitRequests func(context.Context) (unfinished int)
 }
 
-// Node is this daemon as the operations see it.
+// Node tracks whether this daemon is trusted and fit to lead.
 type Node struct {
 	Operator *admin.Operator
 
@@ -61,7 +61,7 @@ func Module(host module.Host, cfg Config) (module.Module, *Node) {
 		m.Checks = []module.Check{{Name: "membership", Ask: n.isServingMember}}
 	}
 	if id := cfg.Identity; id != nil {
-		id.SetRevoked(host.Coordination.View().Revoked) // before the agents' port and the API open
+		id.SetRevoked(host.Coordination.View().Revoked) // This must precede opening the agents' port and the API.
 		m.Services = append(m.Services, actors.Service{Name: "trust", Run: n.followTrust}, actors.Service{Name: "expiry", Run: func(ctx context.Context) error {
 			id.WarnOfExpiry(ctx, host.Logger, host.Now)
 			return nil
@@ -132,8 +132,8 @@ func (n *Node) checkOwnCertificate() {
 	}
 }
 
-// Unfit says why this node may neither lead nor own a role; "" when it may. A
-// failed log store and an unreadable log entry are the engine's to handle: it hands over by itself.
+// Unfit returns why this node may neither lead nor own a role, or "" if it may. It does not cover a failed log store or
+// an unreadable log entry, after which the engine transfers leadership by itself.
 func (n *Node) Unfit() string {
 	if code := n.distrust.Load(); code != nil && n.cfg.Admission != nil {
 		return "its certificate is not valid (" + *code + ")"
@@ -147,13 +147,14 @@ func (n *Node) Unfit() string {
 	return ""
 }
 
-// isServingMember takes a drained or removed node out of load balancers. It still answers requests.
+// isServingMember is a readiness check that takes a drained or removed node out of load balancers. The node still
+// answers requests.
 func (n *Node) isServingMember(context.Context) error {
 	if n.cfg.Removal.removed.Load() {
 		return membership.ErrRemoved
 	}
 	view := n.host.Coordination.View()
-	if view.Confirmed.IsZero() { // what it has read from its own disk may lack its drain
+	if view.Confirmed.IsZero() { // A view read only from the local disk may not include a drain yet.
 		return errors.New("no leader has confirmed this node's view since its start")
 	}
 	if m, _ := view.Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {

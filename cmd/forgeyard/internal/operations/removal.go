@@ -11,15 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Removal ends a removed daemon, which could otherwise go on serving agents and a view that never changes.
-// It exists before the module, because the first handshake may bring the news.
+// Removal stops a removed daemon, which could otherwise go on serving agents and a view that never changes. It exists
+// before the module, because the first handshake may report the removal.
 type Removal struct {
-	End     func(error) // ends the daemon
+	End     func(error) // End stops the daemon.
 	removed atomic.Bool
 }
 
-// Refused hears a peer's refusal: a removed node no longer receives the log. Only a member is believed, or a removed
-// node could stop the others.
+// Refused handles a peer's rejection, which is how a removed node finds out, since it no longer receives the log. Only
+// members are trusted, because otherwise a removed node could stop the others.
 func (r *Removal) Refused(backend cluster.Backend, peer pki.Subject, err *transport.Error) {
 	node, isNode := peer.NodeID()
 	if !err.Remote || err.Code != transport.CodeRemoved || !isNode {

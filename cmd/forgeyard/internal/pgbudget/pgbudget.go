@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-// Budget is what a fleet needs and has. Every daemon counts in full, because the sessions of a dead one stay open for a minute
-// while the others take over its work.
+// Budget compares the connections that a fleet needs with those available. Every daemon counts in full, because the
+// sessions of a dead one stay open for a minute while the others take over its work.
 type Budget struct {
 	Available int // Available includes the connections that the daemons hold now.
 	Daemons   int

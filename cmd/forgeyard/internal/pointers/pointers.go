@@ -1,4 +1,4 @@
-// Package pointers reads what the publishers say of the channels, for recoveries and findings. It writes nothing.
+// Package pointers reads the channels' pointers from their publishers, for recoveries and findings. It writes nothing.
 package pointers
 
 import (
@@ -55,7 +55,7 @@ func secret(ref config.SecretRef) (string, error) {
 	return strings.TrimSpace(string(userinput.Text(text))), err
 }
 
-// Pointer is what one publisher says of one channel.
+// Pointer is the result of reading one channel's pointer from one publisher.
 type Pointer struct {
 	Channel   store.Channel
 	Publisher string

@@ -21,9 +21,9 @@ type Filter struct {
 	dir       string
 	patterns  []pattern
 	gitignore bool
-	ignored   map[string]bool // by git
+	ignored   map[string]bool // ignored holds the paths that git ignores.
 
-	// Uploaded lists what git ignores but the filter let through; of a directory, only itself.
+	// Uploaded lists what git ignores but the filter let through. A directory is listed without its contents.
 	Uploaded []string
 	// Unused lists the patterns that have matched nothing so far.
 	Unused []string

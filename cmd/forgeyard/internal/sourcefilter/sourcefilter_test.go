@@ -1,4 +1,4 @@
-// What --exclude and --gitignore leave out, with the real git.
+// This file tests what --exclude and --gitignore leave out, with the real git.
 
 package sourcefilter
 
