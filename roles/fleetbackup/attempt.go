@@ -110,7 +110,7 @@ func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin 
 	return origin, nil
 }
 
-// measure returns the figures that can raise a doubt.
+// measure returns the figures that can indicate a loss of data.
 func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err error) {
 	size = measures{At: m.Time, DumpBytes: m.Files[dumpFile].Size}
 	if was := cmp.Or(a.results.Baseline, &size); max(was.DumpBytes, size.DumpBytes) > smallDump {
@@ -140,7 +140,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	if r.Origin.Fleet != "" { // before feature version 8 nothing could end a fork
+	if r.Origin.Fleet != "" { // Before feature version 8, a fork could not be resolved.
 		r.Fork = outcome.Fork.Description
 	}
 	if doubt != "" {
@@ -192,7 +192,7 @@ func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
 	return repo.client(&a.restic, a.workDir())
 }
 
-// fenced is a repository that deletes nothing for a daemon which another attempt has overtaken.
+// fenced wraps a repository, and refuses to delete once another attempt has taken over the lease.
 type fenced struct {
 	restic.Repository
 	renew func(context.Context) error
@@ -207,7 +207,7 @@ func (f fenced) Forget(ctx context.Context, snapshots []restic.Snapshot) error {
 
 // exportState waits for a leader's confirmation, so that an election does not fail the backup.
 func (a *attempt) exportState(ctx context.Context) (model.SnapshotExport, error) {
-	const tries = 10 // of two seconds each
+	const tries = 10 // Each try takes up to two seconds.
 	for range tries {
 		if export, err := a.cfg.Export(ctx); err != nil || export.Current {
 			return export, err

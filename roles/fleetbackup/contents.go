@@ -44,12 +44,12 @@ type manifest struct {
 	Format   int                 `json:"format"`
 	Time     time.Time           `json:"time"` // when the dump began
 	Platform string              `json:"platform"`
-	Dumper   int                 `json:"pg_dump"` // its major version
-	Token    string              `json:"token"`   // as in the dump's forge.fleet_backup
+	Dumper   int                 `json:"pg_dump"` // Dumper is the major version of pg_dump.
+	Token    string              `json:"token"`   // Token matches the one in the dump's forge.fleet_backup.
 	Files    map[string]fileInfo `json:"files"`
-	Store    *storeSize          `json:"store,omitempty"` // after the dump; absent unless the store is a directory
+	Store    *storeSize          `json:"store,omitempty"` // Store is measured after the dump. It is nil unless the store is a directory.
 
-	// A restore cannot ask the lost fleet whether this backup was in doubt, so the snapshot says so itself.
+	// Loss describes suspected data loss. It is stored in the snapshot, because a restore cannot ask the lost fleet.
 	Loss       string `json:"loss,omitempty"`
 	BeforeLoss string `json:"before_loss,omitempty"` // the id of the last snapshot that was not in doubt
 }
@@ -196,7 +196,7 @@ func walkBlobs(ctx context.Context, store string, visit func(path string) error)
 			if err == nil {
 				info, err = entry.Info()
 			}
-			if err == nil && info.Mode().IsRegular() && len(entry.Name()) == 2*sha256.Size-2 { // its folder has the first two digits
+			if err == nil && info.Mode().IsRegular() && len(entry.Name()) == 2*sha256.Size-2 { // The digest's first two digits are the folder's name.
 				size.Blobs, size.Bytes, err = size.Blobs+1, size.Bytes+info.Size(), visit(path)
 			}
 			if errors.Is(err, fs.ErrNotExist) {
@@ -236,7 +236,7 @@ func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 type sparingWriter struct {
 	file          *os.File
 	size, allowed int64
-	err           error // a program that writes here reports only its broken pipe
+	err           error // err keeps the cause, because the writing program reports only a broken pipe.
 }
 
 func (w *sparingWriter) Write(p []byte) (n int, _ error) {

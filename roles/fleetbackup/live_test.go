@@ -1,4 +1,4 @@
-// Which releases of a dump are live.
+// This file tests which releases of a dump are live.
 
 package fleetbackup
 

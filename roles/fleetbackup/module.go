@@ -1,6 +1,7 @@
 // Package fleetbackup writes and reads the snapshots from which `forgeyard fleet restore` brings a whole fleet back.
 //
-// Each hour one daemon dumps PostgreSQL, exports Raft's state, and lets restic copy both with the artifact store. A snapshot
+// Each hour one daemon dumps PostgreSQL, exports Raft's state, and lets restic copy both with the artifact store. A
+// snapshot
 // has the host name "fleet" and these files, which are a stored format:
 //
 //	state/manifest.json  the digests of the other files in state, and what a restore checks
@@ -11,10 +12,9 @@
 //	state/forgeyard      the daemon's binary
 //	store/               the artifact store, if it is a directory
 //
-// A lease in PostgreSQL excludes other backups, and the deletions of garbage collection. An exclusive scope of Raft would
+// A lease in PostgreSQL excludes other backups, and the deletions of garbage collection. An exclusive scope of Raft
+// would
 // stay with a daemon that has died until a person removed that daemon, and the fleet would take no backup meanwhile.
-//
-// This file: the module, and the loop that takes the lease.
 package fleetbackup
 
 import (
@@ -41,24 +41,24 @@ const (
 	timeLimit     = 12 * time.Hour
 	pollInterval  = 10 * time.Second
 	leaseTime     = 30 * time.Second
-	// handicap lets other daemons go first if this one is likely to fail.
+	// handicap is a delay that lets other daemons go first if this one is likely to fail.
 	handicap = 2 * pollInterval
 )
 
 var errLeaseLost = errors.New("the backup's lease in PostgreSQL could not be renewed")
 
-// Config is what the module uses besides its host.
+// Config holds the module's dependencies other than module.Host.
 type Config struct {
 	Owner     config.DSN         // the setting postgres.owner
 	Keys      []config.SecretRef // the setting secrets.keys
 	StoreDir  string             // "" unless the artifact store is a directory
 	Build     string
-	Installed bool // by forgeyard init; other fleets get no advice to set up a backup
+	Installed bool // Installed is set for a fleet from forgeyard init. Only those are advised to set up a backup.
 	// Export returns Raft's state. It is nil in standalone mode.
 	Export func(context.Context) (model.SnapshotExport, error)
 }
 
-// service is one daemon's part in the backup.
+// service takes the fleet's backups on one daemon.
 type service struct {
 	host   module.Host
 	cfg    Config
@@ -68,8 +68,8 @@ type service struct {
 	restic restic.Program
 	tools  toolFinder
 
-	last   atomic.Pointer[time.Time] // of the newest snapshot, as read last
-	binary fileInfo                  // of the copy in the work folder; only the loop uses it
+	last   atomic.Pointer[time.Time] // last caches the time of the newest snapshot.
+	binary fileInfo                  // binary describes the copy in the work folder. Only the loop uses it.
 }
 
 // Module makes the module. lastBackup returns the time of the newest snapshot, or the zero time, without waiting.
@@ -114,7 +114,8 @@ func (s *service) read(ctx context.Context) (row, error) {
 	return r, err
 }
 
-// backUpIfDue returns only errors that it cannot record. The failure of a backup is stored, and becomes a finding.
+// backUpIfDue takes a backup if one is due. It returns only errors that it cannot record. The failure of a backup is
+// stored, and becomes a finding.
 func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	r, err := s.read(ctx)
 	if err != nil || !r.due() {
@@ -139,7 +140,7 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	next := interval
 	if failure != nil {
 		r.Results.Origin = a.results.Origin
-		a.results = r.Results // an attempt without a snapshot accepts nothing
+		a.results = r.Results // Without a snapshot, a request to accept a loss has no effect.
 		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
 	}
 	if a.results.Problem != "" {

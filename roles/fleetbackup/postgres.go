@@ -131,7 +131,7 @@ func libpqVariables(dsn string) (map[string]string, error) {
 	return env, nil
 }
 
-// run runs one of the programs. Its error has the program's own words.
+// run runs one of the programs. Its error includes the program's error output.
 func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.Writer, name string, args ...string) error {
 	env, err := libpqVariables(dsn)
 	if err != nil {

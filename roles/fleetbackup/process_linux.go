@@ -4,5 +4,6 @@ package fleetbackup
 
 import "syscall"
 
-// endsWithParent uses SIGINT, on which restic removes its lock and pg_restore rolls back.
+// endsWithParent makes a child get SIGINT when this process dies. restic then removes its lock, and pg_restore rolls
+// back.
 func endsWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGINT} }

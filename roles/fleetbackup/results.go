@@ -1,4 +1,4 @@
-// What the fleet remembers of its backups, and what it concludes from that.
+// This file defines the stored results of the fleet's backups, and the findings derived from them.
 
 package fleetbackup
 
@@ -26,7 +26,8 @@ const (
 	checkInterval = 7 * day
 	overdueAfter  = 3 * interval
 	maxListed     = 100
-	// smallDump is the size below which a dump may halve without a doubt, as it does when old events and runs are pruned.
+	// smallDump is the size below which a dump may halve without suggesting data loss, as it does when old events and
+	// runs are pruned.
 	smallDump = 32 << 20
 )
 
@@ -37,22 +38,22 @@ const (
 	movedAdvice  = "if this is the real fleet, run: forgeyard fleet backup --accept"
 )
 
-// results is the column of that name.
+// results is the content of the results column of forge.fleet_backup.
 type results struct {
 	Snapshots []model.FleetSnapshot `json:"snapshots,omitempty"`
 	Problem   string                `json:"problem,omitempty"`
-	Baseline  *measures             `json:"baseline,omitempty"` // of the last snapshot that was not in doubt
+	Baseline  *measures             `json:"baseline,omitempty"` // Baseline describes the last snapshot without suspected data loss.
 	CheckedAt time.Time             `json:"checked_at,omitzero"`
 	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
 
 	// The following are stored from feature version 8 on.
-	Origin restic.Origin `json:"origin,omitzero"` // of the last attempt
+	Origin restic.Origin `json:"origin,omitzero"` // Origin is that of the last attempt.
 	Fork   string        `json:"fork,omitempty"`  // describes the other histories in the repository
 }
 
-// measures are the figures of a snapshot that can raise a doubt.
+// measures are the figures of a snapshot that can indicate a loss of data.
 type measures struct {
-	Snapshot     string `json:"snapshot,omitempty"` // its id
+	Snapshot     string `json:"snapshot,omitempty"` // the snapshot's id
 	Bytes        int64  `json:"bytes"`
 	DumpBytes    int64  `json:"dump_bytes"`
 	LostReleases int    `json:"lost_releases"`

@@ -98,7 +98,7 @@ func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
 	if r.Running {
 		doc.RunningOn = r.Node
 	}
-	if r.Moved { // nobody must wait for a request
+	if r.Moved { // No backup will run, so report every request as served.
 		doc.Problem, doc.Served = movedProblem+"; "+movedAdvice, r.Requested
 	}
 	return http.StatusOK, doc, err

@@ -195,7 +195,7 @@ func TestRepositoryCannotRunCommands(t *testing.T) {
 	require.Error(t, Repository{"s3:https://s3.example.org/b", map[string]string{"RESTIC_PASSWORD": "x", "RESTIC_PASSWORD_COMMAND": "id"}}.Check())
 }
 
-func TestPrunedReleasesRaiseNoDoubt(t *testing.T) {
+func TestPrunedReleasesAreNotTakenForDataLoss(t *testing.T) {
 	r := results{Baseline: &measures{DumpBytes: 500 << 20, ReleaseBytes: 400 << 20}}
 	require.Empty(t, r.loss(measures{DumpBytes: 100 << 20, pruned: true}))
 	require.NotEmpty(t, r.loss(measures{DumpBytes: 100 << 20}), "the fleet has not deleted them")

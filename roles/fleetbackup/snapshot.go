@@ -26,14 +26,14 @@ import (
 // Snapshot is a verified backup in a local folder.
 type Snapshot struct {
 	model.FleetSnapshot
-	Platform   string         // of the binary, such as linux/amd64
+	Platform   string         // Platform is the binary's platform, such as linux/amd64.
 	PostgreSQL int            // the major version of pg_dump
 	Generation fsm.Generation // the highest one in any snapshot of this fleet
-	Others     string         // describes the newest other snapshots
+	Others     string         // Others describes the newest other snapshots.
 	Newer      string         // the id of the fleet's newest snapshot, unless that is this one
 
 	Raft, Folder, SecretKeys []byte
-	Binary                   string // its path
+	Binary                   string // Binary is the path of the fetched binary.
 
 	client   restic.Client
 	manifest manifest
