@@ -1,4 +1,5 @@
-// The API's side: the same certificates over TCP, where a client may show one, and a client knows only the authority.
+// This file configures TLS for the HTTP API, where client certificates are optional and a client knows only the
+// authority.
 
 package pki
 
@@ -10,11 +11,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ServerTLS is the API listener's configuration: TLS 1.3 with this node's
-// newest certificate, or its API certificate. A client may show a certificate, and proves then that it
-// has the key; whether it is acceptable is VerifyClient's answer for every
-// request, because a refused handshake could not say why, and a certificate
-// runs out while its connection stays open. Nothing is resumed.
+// ServerTLS returns the API listener's configuration: TLS 1.3 with this node's newest certificate or its API
+// certificate, and without session resumption. If a client presents a certificate, the handshake proves only that it
+// holds the key. VerifyClient checks the certificate on every request, because a failed handshake could not report the
+// reason, and a certificate can expire while its connection is open.
 func (i *Identity) ServerTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: i.serverCertificate, ClientAuth: tls.RequestClientCert,
@@ -22,8 +22,8 @@ func (i *Identity) ServerTLS() *tls.Config {
 	}
 }
 
-// VerifyClient judges the certificate of an API client: as Verify, but every
-// kind is a subject, and what a kind may do is the caller's business.
+// VerifyClient checks the certificate of an API client. It is like Verify, but accepts every kind of subject. The
+// caller decides what each kind may do.
 func (i *Identity) VerifyClient(chain []*x509.Certificate, now time.Time) (Subject, error) {
 	return i.check(chain, Expect{Purpose: AsClient, Now: now})
 }
@@ -56,7 +56,7 @@ func ParseAuthorities(caPEM []byte) (*Authorities, error) {
 	return a, nil
 }
 
-// clusterOf reads whose authority a certificate is.
+// clusterOf returns the cluster to which an authority's certificate belongs.
 func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != uriScheme {
 		return fsm.ClusterID{}, ErrFiles.Because("the certificate is not the authority of a cluster")
@@ -71,21 +71,19 @@ func clusterOf(c *x509.Certificate) (fsm.ClusterID, error) {
 // Cluster is the cluster of the authorities.
 func (a *Authorities) Cluster() fsm.ClusterID { return a.cluster }
 
-// ClientTLS is the configuration of an API client: the server must be a node of
-// the cluster, whatever its address. Certificates of nodes name no host, so the
-// standard check of the host's name cannot apply; this one takes its place. own
-// is the client's certificate, nil for none.
+// ClientTLS returns the configuration of an API client. Node certificates have no host name, so it instead verifies
+// that the server is a node of the cluster, at any address. own is the client's certificate, or nil.
 func (a *Authorities) ClientTLS(own *tls.Certificate, now func() time.Time) *tls.Config {
 	c := &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", "http/1.1", wantsNode},
 		InsecureSkipVerify: true, // replaced by VerifyConnection, which runs on every handshake
 		VerifyConnection: func(s tls.ConnectionState) error {
-			_, err := judge(a.cluster, a.roots, s.PeerCertificates, Expect{Purpose: AsServer, Kind: KindNode, Now: now()})
+			_, err := verifyCertificate(a.cluster, a.roots, s.PeerCertificates, Expect{Purpose: AsServer, Kind: KindNode, Now: now()})
 			return err
 		},
 	}
 	if own != nil {
-		// Always shown: the server sends no list of authorities to choose by.
+		// Always present the certificate, because the server sends no list of acceptable authorities.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
 	}
 	return c

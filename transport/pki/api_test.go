@@ -1,4 +1,4 @@
-// The API's side of certificates: whom a server takes for whom, and which server a client believes.
+// This file tests how the API's server identifies clients, and which servers a client trusts.
 
 package pki_test
 

@@ -90,7 +90,7 @@ func (a *apiCertificate) reload() error {
 
 var hostName = regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
 
-// CheckHost refuses what is neither a DNS name nor an IP address.
+// CheckHost returns an error unless host is a DNS name or an IP address.
 func CheckHost(host string) error {
 	if net.ParseIP(host) == nil && (len(host) > 253 || !hostName.MatchString(host)) {
 		return fmt.Errorf("%q is neither a host name nor an IP address", host)

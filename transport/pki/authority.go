@@ -28,8 +28,8 @@ const (
 	CAKeyFile = "ca.key"
 )
 
-// How long certificates live unless the caller says otherwise, and how far back
-// they begin, so that a clock that is behind does not refuse a fresh one.
+// These are the default lifetimes of certificates, and how far they are backdated, so that a slow clock does not reject
+// a new one.
 const (
 	AuthorityLifetime   = 10 * 365 * 24 * time.Hour
 	CertificateLifetime = 365 * 24 * time.Hour
@@ -59,7 +59,7 @@ type Authority struct {
 	bundle  []*x509.Certificate // all of ca.crt: during a rotation the old and the new authority
 }
 
-// AuthorityOptions vary a new authority. The zero value mints a cluster id and lasts AuthorityLifetime.
+// AuthorityOptions configure a new authority. The zero value generates a cluster id and lasts AuthorityLifetime.
 type AuthorityOptions struct {
 	Cluster  fsm.ClusterID
 	Validity Validity

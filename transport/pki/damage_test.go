@@ -1,4 +1,4 @@
-// Certificates, keys and authorities that changed on the disk: refused by their owner or by everybody else, never another identity.
+// This file tests that damaged certificates, keys and authorities are rejected, and never yield a different identity.
 
 package pki_test
 
@@ -22,7 +22,7 @@ func TestDamagedFiles(t *testing.T) {
 	a := authority(t, filepath.Join(t.TempDir(), "ca"))
 	subject := pki.Node(a.Cluster(), nodeID())
 	mine, peer := issue(t, a, subject), issue(t, a, pki.Node(a.Cluster(), nodeID()))
-	other, err := peer.Identity(a) // how a sound peer sees this one
+	other, err := peer.Identity(a) // Check how an undamaged peer sees this identity.
 	require.NoError(t, err)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, name := range []string{"cert", "key", "ca"} {
@@ -53,7 +53,7 @@ func TestDamagedFiles(t *testing.T) {
 			_, seen := other.Verify([]*x509.Certificate{id.Leaf()}, expect(pki.KindNode, pki.AsServer))
 			_, sees := id.Verify([]*x509.Certificate{peer.Certificate}, expect(pki.KindNode, pki.AsServer))
 			if seen != nil || sees != nil {
-				useless++ // no connection comes about
+				useless++ // No connection is possible.
 				continue
 			}
 			require.True(t, bytes.Equal(mine.Certificate.Raw, id.Leaf().Raw), "%s: %s", name, how)

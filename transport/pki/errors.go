@@ -46,8 +46,8 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	return &c
 }
 
-// The reasons for which a certificate is refused. FY-CERT-003 is the warning
-// that a certificate runs out soon; it refuses nothing.
+// These are the reasons for rejecting a certificate. FY-CERT-003 is not among them, because it only warns of an
+// approaching expiry.
 var (
 	ErrMissing = &Error{
 		Code: "FY-CERT-001", Message: "the peer showed no certificate", Hint: "every peer needs a certificate of this cluster: forgeyard pki issue",

@@ -1,4 +1,4 @@
-// Files: certificate pairs are written once, privately, key first.
+// This file writes certificates and keys as private files, and never overwrites one.
 
 package pki
 

@@ -16,9 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
-// Identity is what a process shows to its peers and trusts in them. New
-// handshakes see replaced files at once; a replacement that cannot be used, or
-// that names another subject, is ignored and LastError tells why.
+// Identity holds a process's certificate, its key and the authorities that it trusts. New handshakes see replaced files
+// at once; a replacement that cannot be used, or that names another subject, is ignored and LastError tells why.
 type Identity struct {
 	certFile, keyFile, caFile string // empty when made from memory
 
@@ -71,7 +70,7 @@ func (i *Issued) Identity(ca *Authority) (*Identity, error) {
 	return NewIdentity(i.CertPEM, i.KeyPEM, ca.CertPEM())
 }
 
-// Subject is who this process is.
+// Subject returns the subject of this process's certificate.
 func (i *Identity) Subject() Subject { return i.cur.Load().subject }
 
 // Leaf is the certificate now in use.
@@ -102,7 +101,7 @@ func (i *Identity) ResetKey(label string) [32]byte {
 	return [32]byte(mac.Sum(nil))
 }
 
-// LastError is why the files on disk are not in use, or nil.
+// LastError returns why the files on disk are not in use, or nil.
 func (i *Identity) LastError() error {
 	if e := i.lastErr.Load(); e != nil {
 		return e

@@ -1,4 +1,4 @@
-// The authority, the identity and the judgement of certificates.
+// This file tests authorities, identities and the verification of certificates.
 
 package pki_test
 
@@ -267,7 +267,7 @@ func FuzzParseSubject(f *testing.F) {
 	})
 }
 
-func TestOwnCertificateIsJudgedAsPeersWould(t *testing.T) {
+func TestOwnCertificateIsVerifiedAsPeersWould(t *testing.T) {
 	a, stranger := authority(t, ""), authority(t, "")
 	node := pki.Node(a.Cluster(), nodeID())
 	own := func(i *pki.Issued, trusted *pki.Authority) *pki.Identity {

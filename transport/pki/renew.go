@@ -156,10 +156,11 @@ func replaceFiles(files ...replacement) error {
 	return nil
 }
 
-// stage keeps the old file's mode and owner: the daemon may run as another user than the operator.
+// stage writes the new file with the old one's mode and owner, because the daemon may run as another user than the
+// operator.
 func (f replacement) stage() error {
 	staged := f.path + ".new"
-	_ = os.Remove(staged) // left by an interrupted run; writeNew reports one that stays
+	_ = os.Remove(staged) // Remove a leftover of an interrupted run. If that fails, writeNew reports it.
 	if err := writeNew(staged, f.data); err != nil {
 		return err
 	}

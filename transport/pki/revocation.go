@@ -53,10 +53,10 @@ func (i *Identity) revokedNow() revokedSet {
 	return nil
 }
 
-// check is judge followed by the revocation list.
+// check verifies a chain, and then checks it against the revocation list.
 func (i *Identity) check(chain []*x509.Certificate, want Expect) (Subject, error) {
 	m, revoked := i.fresh(), i.revokedNow()
-	s, err := judge(m.subject.Cluster, m.roots, chain, want)
+	s, err := verifyCertificate(m.subject.Cluster, m.roots, chain, want)
 	if err != nil || len(revoked) == 0 {
 		return s, err
 	}
@@ -97,7 +97,7 @@ func (i *Identity) TrustedAuthorities() []*x509.Certificate {
 	return append([]*x509.Certificate(nil), i.fresh().authorities...)
 }
 
-// IssuerOf returns the id of the trusted authority that signed a certificate; zero when none did.
+// IssuerOf returns the id of the trusted authority that signed a certificate, or zero when none did.
 func (i *Identity) IssuerOf(c *x509.Certificate) fsm.CertificateID {
 	for _, ca := range i.cur.Load().authorities {
 		if c.CheckSignatureFrom(ca) == nil {

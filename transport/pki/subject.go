@@ -1,4 +1,4 @@
-// Subject: who a certificate speaks for, written as its only URI SAN.
+// This file defines Subject, the holder of a certificate, which is stored as its only URI SAN.
 
 package pki
 
@@ -15,8 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Kind is what a certificate's holder is. The kinds have separate purposes:
-// none is accepted in another's place.
+// Kind is the type of a certificate's holder. No kind is accepted in place of another.
 type Kind string
 
 // The kinds of certificate holder.
@@ -44,7 +43,7 @@ func Node(c fsm.ClusterID, n fsm.NodeID) Subject {
 	return Subject{Cluster: c, Kind: KindNode, ID: n.String()}
 }
 
-// NodeID gives the node's id; false unless the subject is a node.
+// NodeID returns the node's id, or false if the subject is not a node.
 func (s Subject) NodeID() (fsm.NodeID, bool) {
 	if s.Kind != KindNode {
 		return fsm.NodeID{}, false
@@ -114,21 +113,20 @@ func SubjectOf(c *x509.Certificate) (Subject, error) {
 	if err != nil {
 		return Subject{}, ErrSAN.Wrap(err, "the certificate's name cannot be read")
 	}
-	if !carries(c, s) {
+	if !hasExactName(c, s) {
 		return Subject{}, ErrSAN.Because("the certificate carries another spelling of %s, or another name beside it", s)
 	}
 	return s, nil
 }
 
-// oidNames is the extension of subject alternative names (RFC 5280, section 4.2.1.6), tagURI a name of it.
+// oidNames is the extension of subject alternative names (RFC 5280, section 4.2.1.6), and tagURI marks a URI in it.
 var oidNames = asn1.ObjectIdentifier{2, 5, 29, 17}
 
 const tagURI = 6
 
-// carries reports whether the certificate's names are the subject's text and
-// nothing else, byte for byte: the parsed URI has lost what other spellings
-// differ in, and the parser passes over names of kinds that it does not know.
-func carries(c *x509.Certificate, s Subject) bool {
+// hasExactName reports whether the certificate's only name is exactly the subject's text. It compares raw bytes, because
+// parsing normalizes URIs and skips names of unknown kinds.
+func hasExactName(c *x509.Certificate, s Subject) bool {
 	want, err := asn1.Marshal([]asn1.RawValue{{Class: asn1.ClassContextSpecific, Tag: tagURI, Bytes: []byte(s.String())}})
 	return err == nil && slices.ContainsFunc(c.Extensions, func(e pkix.Extension) bool {
 		return e.Id.Equal(oidNames) && bytes.Equal(e.Value, want)

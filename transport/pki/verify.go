@@ -1,4 +1,4 @@
-// Verify: the one judgement of a peer's certificate, before anything of the peer is read.
+// This file verifies a peer's certificate, which happens before any of the peer's data is read.
 
 package pki
 
@@ -27,10 +27,10 @@ type Expect struct {
 	Now     time.Time // the time at which the certificate must be valid
 }
 
-// Verify judges a peer's certificate chain, leaf first: exactly one name, of
-// this cluster, of the expected kind and id, signed by a trusted authority,
-// valid now, issued for the purpose, not revoked. The error is an *Error. The checks of the
-// names come first only because their reasons say more; none is optional.
+// Verify checks a peer's certificate chain, which starts with the leaf. The leaf must have exactly one name, with this
+// cluster and the expected kind and id. It must also be signed by a trusted authority, currently valid, issued for the
+// purpose, and not revoked. The names are checked first only because their errors are more informative. The error is an
+// *Error.
 func (i *Identity) Verify(chain []*x509.Certificate, want Expect) (Subject, error) {
 	s, err := i.check(chain, want)
 	if err == nil && want.Kind == "" {
@@ -39,8 +39,8 @@ func (i *Identity) Verify(chain []*x509.Certificate, want Expect) (Subject, erro
 	return s, err
 }
 
-// judge is every check; an empty Kind or ID in want accepts any.
-func judge(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x509.Certificate, want Expect) (Subject, error) {
+// verifyCertificate performs all checks except for revocation. An empty Kind or ID in want matches any value.
+func verifyCertificate(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x509.Certificate, want Expect) (Subject, error) {
 	if len(chain) == 0 {
 		return Subject{}, ErrMissing
 	}
@@ -63,9 +63,8 @@ func judge(cluster fsm.ClusterID, roots *x509.CertPool, chain []*x509.Certificat
 	return s, nil
 }
 
-// Usable judges this process's own certificate as its peers will, so that a
-// certificate nobody would accept ends the start and not, silently, every
-// handshake. The error is an *Error.
+// Usable verifies this process's own certificate as its peers will, so that a bad certificate fails at startup rather
+// than silently in every handshake. The error is an *Error.
 func (i *Identity) Usable(kind Kind, now time.Time) error {
 	_, err := i.Verify([]*x509.Certificate{i.Leaf()}, Expect{Purpose: AsClient, Kind: kind, Now: now})
 	return err
