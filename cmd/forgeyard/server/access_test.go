@@ -1,4 +1,4 @@
-// Who is let through: tokens, certificates, and what they may do. Each refusal has its status and its code.
+// This file tests authentication and authorization, including the status and code of each rejection.
 
 package server
 
@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// gate is a server that wants to know who calls, and everything to get in.
+// gate is a server that requires authentication, together with credentials for it.
 type gate struct {
 	*servertest.Cluster
 	base string
@@ -52,7 +52,7 @@ func newGate(t *testing.T) *gate {
 	return g
 }
 
-func TestWhoIsLetThrough(t *testing.T) {
+func TestCallersAreAuthenticatedAndAuthorized(t *testing.T) {
 	g := newGate(t)
 	elsewhere, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func TestWhoIsLetThrough(t *testing.T) {
 		cert   *tls.Certificate
 		header []string
 		status int
-		want   string // a code, or who calls
+		want   string // an error code, or the caller's name
 	}{
 		"nothing":             {nil, nil, 401, "FY-AUTH-001"},
 		"token":               {nil, []string{good}, 200, "token:ci"},
@@ -199,7 +199,7 @@ func TestCertificateIsReplacedWhileServing(t *testing.T) {
 }
 
 // Off loopback nothing is served in plain text, whatever else is configured.
-func TestOffLoopback(t *testing.T) {
+func TestPlainHTTPIsRefusedOffLoopback(t *testing.T) {
 	g := newGate(t)
 	node, err := g.CA.Issue(pki.Node(fsm.ClusterID{}, fsm.NodeID(ulid.Make())), pki.Validity{})
 	require.NoError(t, err)
@@ -214,7 +214,7 @@ func TestOffLoopback(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Tokens alone close a loopback listener too, and then local callers need one.
+// If tokens are configured, even callers on loopback need one.
 func TestTokensOnLoopback(t *testing.T) {
 	g := newGate(t)
 	dir := t.TempDir()
@@ -282,7 +282,7 @@ func TestHeaderAndContentType(t *testing.T) {
 		"body too large":           {"/x", "application/json", 101, 0, 413, "FY-API-003"},
 		"large header":             {"/x", "application/json", 2, MaxHeader - 1000, 200, ""},
 		"header too large":         {"/x", "application/json", 2, MaxHeader, 431, "FY-API-012"},
-		"header too large for all": {"/x", "application/json", 2, 4 * MaxHeader, 431, ""}, // net/http answers, without a document
+		"header too large for all": {"/x", "application/json", 2, 4 * MaxHeader, 431, ""}, // net/http responds itself, without an error document
 	} {
 		t.Run(name, func(t *testing.T) {
 			resp, body := send(t, http.DefaultClient, "POST", base+c.path, func(r *http.Request) {

@@ -43,13 +43,13 @@ func bindPrivately(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("administration socket: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // empty by now, or of no use
+	defer func() { _ = os.RemoveAll(dir) }() // The directory is empty or no longer needed.
 	inner := filepath.Join(dir, "s")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: inner, Net: "unix"})
 	if err != nil {
 		return nil, fmt.Errorf("administration socket: %w", err)
 	}
-	l.SetUnlinkOnClose(false) // it knows the inner path only
+	l.SetUnlinkOnClose(false) // The listener knows only the temporary path.
 	if err := errors.Join(os.Chmod(inner, 0o600), os.Rename(inner, path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("administration socket: %w", err), l.Close())
 	}

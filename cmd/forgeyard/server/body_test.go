@@ -1,4 +1,4 @@
-// The one limit of a request's body: the configured one, below and above what is used without a configuration.
+// This file tests that the configured body limit applies, whether it is below or above the default.
 
 package server
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// TestBodyLimit: a body of the limit's size passes, one byte more is refused
-// with the limit in its answer, whatever the byte is, on both listeners.
+// On both listeners, a body of exactly the limit is accepted. Any further byte is rejected with an error that states
+// the limit.
 func TestBodyLimit(t *testing.T) {
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var v string
@@ -58,7 +58,8 @@ func TestBodyLimit(t *testing.T) {
 	}
 }
 
-// TestBodyIsUnicode: text that a decoder would silently replace is refused, wherever it stands; what only looks like it passes.
+// Invalid Unicode, which a decoder would silently replace, is rejected anywhere in a body. Similar valid text is
+// accepted.
 func TestBodyIsUnicode(t *testing.T) {
 	var got []string
 	read := func(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +88,7 @@ func TestBodyIsUnicode(t *testing.T) {
 	}
 }
 
-// TestRepeatedKeyIsRefused: a decoder would make one command out of two.
+// A decoder would merge repeated keys, and so turn two commands into one.
 func TestRepeatedKeyIsRefused(t *testing.T) {
 	type job struct {
 		Name  string            `json:"name"`
@@ -114,7 +115,7 @@ func TestRepeatedKeyIsRefused(t *testing.T) {
 	}
 }
 
-// TestNullElementIsRefused: a decoder would make an empty argument of it. A field that is null is one that is not given.
+// A decoder would turn a null element into an empty argument. A null field counts as absent.
 func TestNullElementIsRefused(t *testing.T) {
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var got []struct {

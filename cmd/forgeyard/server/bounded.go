@@ -1,4 +1,5 @@
-// A collector that cannot hold up a scrape: asked in its own goroutine, one at a time, and left out when it is late.
+// This file keeps a slow collector from delaying a scrape. Each runs in its own goroutine, one call at a time, and is
+// omitted if it is late.
 
 package server
 
@@ -13,8 +14,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// CollectTimeout is how long a scrape waits for one collector: PostgreSQL being
-// down must not hide the figures that tell so. Collectors are asked side by side.
+// CollectTimeout is how long a scrape waits for each collector, so that a PostgreSQL outage cannot hide the metrics
+// that report it. Collectors run concurrently.
 const CollectTimeout = time.Second
 
 type boundedCollector struct {
@@ -23,10 +24,10 @@ type boundedCollector struct {
 	log   *slog.Logger
 
 	mu  sync.Mutex
-	now *collection // the one that runs; nil when none does
+	now *collection // the running collection, or nil
 }
 
-// collection is one asking of the collector; metrics may be read once ended is closed.
+// collection is one call of the collector; metrics may be read once ended is closed.
 type collection struct {
 	ended   chan struct{}
 	metrics []prometheus.Metric
@@ -36,8 +37,8 @@ type collection struct {
 // Describe passes the descriptions through.
 func (b *boundedCollector) Describe(ch chan<- *prometheus.Desc) { b.inner.Describe(ch) }
 
-// Collect passes the figures on, or none when they are late. A collector that
-// still works for an earlier scrape is waited for, not asked a second time.
+// Collect forwards the collector's metrics, or none if it times out. If a call from an earlier scrape is still running,
+// Collect waits for that one.
 func (b *boundedCollector) Collect(ch chan<- prometheus.Metric) {
 	timer := time.NewTimer(CollectTimeout)
 	defer timer.Stop()
@@ -63,7 +64,7 @@ func (b *boundedCollector) running() *collection {
 	return b.now
 }
 
-// begin joins the asking that runs or starts one. Metrics.settle waits for its goroutine.
+// begin joins the running collection, or starts one. Metrics.settle waits for its goroutine.
 func (b *boundedCollector) begin() *collection {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,8 +83,7 @@ func (b *boundedCollector) begin() *collection {
 	return run
 }
 
-// gather asks a collector and reads every value: a value that is computed when
-// it is read would otherwise be computed by the scrape, without a bound.
+// gather calls a collector and reads every value. Otherwise the scrape would evaluate lazy values, without a timeout.
 func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 	ch, done := make(chan prometheus.Metric), make(chan struct{})
 	go func() {
@@ -100,7 +100,7 @@ func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 		<-done
 	}()
 	c.Collect(ch)
-	return // not "metrics, nil": the reader is still at work
+	return // A bare return is needed, because the reader is still appending to metrics.
 }
 
 // value is a metric that was read.
@@ -123,7 +123,7 @@ func read(m prometheus.Metric) (v value) {
 	return v
 }
 
-// Desc and Write make a prometheus.Metric.
+// Desc implements prometheus.Metric.
 func (v value) Desc() *prometheus.Desc { return v.desc }
 
 func (v value) Write(out *dto.Metric) error {

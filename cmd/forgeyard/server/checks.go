@@ -1,4 +1,5 @@
-// Readiness checks: named, run side by side, each with a timeout, cached so that probes cannot load what they probe.
+// This file runs readiness checks concurrently, each with a timeout. Results are cached, so that probes cannot overload
+// what they check.
 
 package server
 
@@ -16,19 +17,19 @@ import (
 // Bounds of readiness checks.
 const (
 	CheckTimeout = time.Second // for one check
-	CheckMaxAge  = time.Second // a result this old is asked for again
+	CheckMaxAge  = time.Second // how long a result is cached
 )
 
-// The answers that the set itself gives.
+// These errors come from Checks itself rather than from a check.
 var (
 	ErrStopping = errors.New("this daemon is stopping")
 	ErrNoAnswer = errors.New("no answer in time")
 )
 
-// Check is one named question; nil is good.
+// Check is a named readiness check, which returns nil on success.
 type Check = module.Check
 
-// Result is the last answer of a check.
+// Result is the latest result of a check.
 type Result struct {
 	Name string
 	Err  error
@@ -38,22 +39,22 @@ type Result struct {
 // Checks holds the readiness checks of a daemon. Safe for concurrent use.
 type Checks struct {
 	now  func() time.Time
-	wait sync.WaitGroup // the askers
+	wait sync.WaitGroup // waits for the running checks
 
 	mu       sync.Mutex
 	checks   []Check
 	cached   []Result
-	asking   []chan struct{} // per check: closed when its asker has answered; nil when none asks
-	uncached []string        // names of the checks that every probe asks
+	asking   []chan struct{} // one for each check: closed when it returns, and nil while it is not running
+	uncached []string        // the names of the checks that run on every probe
 	draining bool
 }
 
-// NewChecks makes a set of checks, asked in the order given.
+// NewChecks returns a set of the given checks, in that order.
 func NewChecks(now func() time.Time, checks ...Check) *Checks {
 	return &Checks{now: now, checks: checks, cached: make([]Result, len(checks)), asking: make([]chan struct{}, len(checks))}
 }
 
-// Uncache has every probe ask the named check, whose answer must not be a second old. Probes at the same time still share one answer.
+// Uncache makes the named check run on every probe. Concurrent probes still share one result.
 func (c *Checks) Uncache(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,9 +68,8 @@ func (c *Checks) Drain() {
 	c.draining = true
 }
 
-// Run returns the answers, none older than CheckMaxAge plus CheckTimeout. It
-// takes at most CheckTimeout, also when a check ignores its context; such a
-// check counts as failed and is not asked again until it has answered.
+// Run returns the results, none older than CheckMaxAge plus CheckTimeout. It takes at most CheckTimeout, even if a
+// check ignores its context; such a check counts as failed and is not run again until it has returned.
 func (c *Checks) Run(ctx context.Context) []Result {
 	ctx, cancel := context.WithTimeout(ctx, CheckTimeout)
 	defer cancel()
@@ -94,8 +94,8 @@ func (c *Checks) Run(ctx context.Context) []Result {
 	return results
 }
 
-// ask starts an asker for every check whose answer is too old and returns what
-// to wait for. Callers at the same time share the askers.
+// ask starts every check whose result is too old, and returns the channels to wait on. Concurrent callers share the
+// running checks.
 func (c *Checks) ask() []chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,8 +116,8 @@ func (c *Checks) ask() []chan struct{} {
 	return waits
 }
 
-// answer asks one check. It does not end with the request that caused it: a
-// prober that hung up must not leave a failure in the cache for others.
+// answer runs one check. It does not use the request's context, because a client that disconnects must not leave a
+// failure in the cache.
 func (c *Checks) answer(i int, check Check) {
 	ctx, cancel := context.WithTimeout(context.Background(), CheckTimeout)
 	defer cancel()
@@ -138,8 +138,8 @@ func guarded(ctx context.Context, check Check) (err error) {
 	return check.Ask(ctx)
 }
 
-// settle waits for the askers until ctx ends. The goroutine that waits ends with
-// the last asker, however late that is.
+// settle waits until the running checks return or ctx is done. Its goroutine lives until the last check returns,
+// however late that is.
 func (c *Checks) settle(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {

@@ -14,8 +14,8 @@ import (
 // ErrRequestsCut is part of the error of [Server.Close] if requests were still running at its deadline.
 var ErrRequestsCut = errors.New("requests were cut off")
 
-// Close stops accepting, ends streams at once, gives other requests until ctx
-// ends or StopTimeout, cuts the rest, and returns after every serving goroutine ended.
+// Close stops accepting, ends streams at once, gives other requests until ctx ends or StopTimeout, aborts the rest, and
+// returns after every serving goroutine has exited.
 func (s *Server) Close(ctx context.Context) error {
 	requests, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()
@@ -27,7 +27,7 @@ func (s *Server) Close(ctx context.Context) error {
 	}
 	stopping.Wait()
 	s.wait.Wait()
-	s.cfg.Ready.Drain() // nobody asks from now on
+	s.cfg.Ready.Drain() // No readiness check starts after this.
 	// The checks get their own timeout, because a slow request may have used up that of the requests.
 	checks, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()

@@ -1,4 +1,4 @@
-// Bodies and answers: how much a request may send, and the deadlines of those that take longer than a request.
+// This file limits the size of request bodies, and sets the deadlines of uploads and streams.
 
 package server
 
@@ -16,13 +16,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// errBusy (FY-API-013): as many uploads, or streams, as this daemon serves at a time are under way.
+// errBusy means that the daemon has reached its limit of concurrent uploads or streams.
 var errBusy = &access.Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-API-013", Message: "this daemon serves too many requests of this kind already",
 	Hint: "try again, or ask another daemon",
 }
 
-// limit bounds the body and demands its type before anything of it is read.
+// limit bounds the body's size and checks its content type before it is read.
 func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Handler {
 	most := max(s.cfg.MaxBody, route.LargeBody)
 	if route.Upload > 0 {
@@ -40,8 +40,8 @@ func (s *Server) limit(route access.Route, web bool, next http.Handler) http.Han
 	})
 }
 
-// flow gives uploads and streams their own deadlines. It stands behind the
-// guard: nobody unknown can hold a connection for longer than a request.
+// flow gives uploads and streams their own deadlines. It runs after guard, so an unauthenticated client cannot hold a
+// connection beyond the ordinary deadlines.
 func (s *Server) flow(route access.Route) http.Handler {
 	switch {
 	case route.Stream:
@@ -59,8 +59,8 @@ func (s *Server) flow(route access.Route) http.Handler {
 	return route.Handler
 }
 
-// admit lets as many in as there are places. Who holds one may do so for long,
-// so nobody waits for another's: the client asks again, or another daemon.
+// admit limits concurrent requests to the capacity of places. A slot may be held for a long time, so further requests
+// are rejected rather than queued, and the client retries here or at another daemon.
 func admit(places chan struct{}, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -73,8 +73,8 @@ func admit(places chan struct{}, next http.Handler) http.Handler {
 	})
 }
 
-// stream lets an answer last until its client leaves or the server stops. The
-// read deadline goes, because when it passes net/http ends the request's context.
+// stream lets a response continue until the client disconnects or the server stops. It clears the read deadline,
+// because net/http would cancel the request's context when that expires.
 func (s *Server) stream(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
@@ -85,16 +85,16 @@ func (s *Server) stream(next http.Handler) http.Handler {
 			access.WriteError(w, err)
 			return
 		}
-		w.Header().Set("X-Accel-Buffering", "no") // or nginx holds lines back until its buffer is full
+		w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx holds lines back until its buffer is full.
 		ended := make(chan struct{})
 		stop := context.AfterFunc(s.stopping, func() {
 			defer close(ended)
 			cancel()
-			_ = out.extend() // a write that hangs on a stalled client ends with it; a connection that is gone needs none
+			_ = out.extend() // This unblocks a write to a stalled client. An error means that the connection is gone.
 		})
 		defer func() {
 			if !stop() {
-				<-ended // it must not touch the answer after this handler
+				<-ended // The callback must not touch the response after this handler returns.
 			}
 		}()
 		next.ServeHTTP(out, r.WithContext(ctx))
@@ -102,8 +102,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 	})
 }
 
-// streamWriter gives each write its own deadline, and counts the client when the
-// answer turns out to be events.
+// streamWriter gives each write its own deadline, and counts the client if the response is an event stream.
 type streamWriter struct {
 	http.ResponseWriter
 	control  *http.ResponseController
@@ -131,7 +130,7 @@ func (w *streamWriter) leave() {
 	}
 }
 
-// WriteHeader begins the answer.
+// WriteHeader begins the response.
 func (w *streamWriter) WriteHeader(status int) {
 	w.begin()
 	w.ResponseWriter.WriteHeader(status)
@@ -189,16 +188,15 @@ func upload(next http.Handler) http.Handler {
 	})
 }
 
-// uploadBody moves the deadlines along with the bytes.
+// uploadBody extends the deadlines as bytes arrive.
 type uploadBody struct {
 	io.ReadCloser
 	control *http.ResponseController
 	had     int64 // bytes read
 }
 
-// extend gives the next read d, and the answer WriteTimeout after it and what
-// storing the bytes so far takes. At the end of the body the read deadline goes:
-// see stream.
+// extend allows d for the next read. The response gets WriteTimeout more, plus the time needed to store the bytes read
+// so far. At the end of the body the read deadline is cleared; see stream.
 func (b *uploadBody) extend(d time.Duration) error {
 	read, now := time.Time{}, time.Now()
 	if d > 0 {

@@ -58,8 +58,8 @@ func streaming(h http.HandlerFunc) access.Route {
 	return r
 }
 
-// A stream outlives the deadlines of requests, and ends with the server in less
-// than a second, with a last word; over HTTP/1.1 and HTTP/2.
+// Over HTTP/1.1 and HTTP/2, a stream outlives the request deadlines. At shutdown it can write once more, and closes
+// within a second.
 func TestStreamsEndWithTheServer(t *testing.T) {
 	g := newGate(t)
 	issued, err := g.CA.Issue(pki.Node(g.CA.Cluster(), [16]byte{1}), pki.Validity{})
@@ -193,8 +193,7 @@ func (l *pipeListener) client() *http.Client {
 	}}}
 }
 
-// Deadlines in virtual time: an ordinary request is cut, a stream and a slow
-// upload are not, an upload that stalls is.
+// An ordinary request and a stalled upload time out, but a stream and a slow upload do not.
 func TestDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tick := make(chan string)
@@ -238,7 +237,8 @@ func TestDeadlines(t *testing.T) {
 		require.Equal(t, 500, status, "an upload that stalls is cut")
 		require.ErrorIs(t, cut, os.ErrDeadlineExceeded)
 		cut = nil
-		// No byte is due at the deadline itself: one that meets the closing connection fails at the client, which then sees no answer.
+		// Avoid sending a byte exactly at the deadline. It would hit the closing connection, and the client would not
+		// see the response.
 		status, err = slowly(l, "/plain", 3, ReadTimeout*2/5)
 		require.NoError(t, err)
 		require.Equal(t, 500, status)
@@ -274,8 +274,8 @@ func slowly(l *pipeListener, path string, n int, pause time.Duration) (int, erro
 	return resp.StatusCode, resp.Body.Close()
 }
 
-// Whoever may upload cannot take the daemon's memory with many uploads, nor the
-// connections of everybody else; a place is free again when its holder has left.
+// Concurrent uploads are limited, so that one client cannot exhaust memory or connections. A slot is freed when its
+// client leaves.
 func TestUploadsAreBounded(t *testing.T) {
 	inside, leave := make(chan struct{}), make(chan struct{})
 	up := route("POST", "/up", func(w http.ResponseWriter, r *http.Request) {
@@ -313,8 +313,7 @@ func TestUploadsAreBounded(t *testing.T) {
 	require.Equal(t, 200, resp.StatusCode)
 }
 
-// A large upload is answered although storing it takes longer, once it has come,
-// than an ordinary request may.
+// A large upload gets its response even if storing it takes longer than an ordinary request may.
 func TestLargeUploadIsAnsweredLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 64 << 20

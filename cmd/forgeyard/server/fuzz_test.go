@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Whatever host a browser would have dialled for a URL with this authority, it was this machine.
+// Every accepted Host header must be one that a browser would resolve to this machine.
 func FuzzHost(f *testing.F) {
 	for name, h := range map[string]string{
 		"localhost": "localhost:7480", "IPv4": "127.0.0.1:7480", "IPv6": "[::1]:7480", "own": "10.0.0.1:7480", "configured": "Yard.example", "foreign": "evil.example:7480",
@@ -46,8 +46,8 @@ func FuzzHost(f *testing.F) {
 	})
 }
 
-// What a page of another site can send without asking first changes nothing: its
-// bodies are of three types, and its requests carry its origin.
+// A cross-site request that needs no preflight must change nothing. It has one of three content types, and carries its
+// origin.
 func FuzzCrossSite(f *testing.F) {
 	corpus.Add(f, "our console", "http://localhost:7480", "same-origin", "application/json")
 	corpus.Add(f, "another site", "http://evil.example", "cross-site", "application/json")

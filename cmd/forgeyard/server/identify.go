@@ -1,4 +1,5 @@
-// Who calls: a bearer token, a client certificate, or on an open loopback listener whoever runs on this machine.
+// This file identifies callers by bearer token or client certificate, or as local processes on an open loopback
+// listener.
 
 package server
 
@@ -18,19 +19,19 @@ import (
 // Access is how callers on the API's listener prove who they are. With no
 // identity, no verifier and no logins every local process is trusted with everything.
 type Access struct {
-	Identity      *pki.Identity   // serve TLS with it and accept admin certificates of its cluster; nil: plain HTTP
-	Tokens        *token.Verifier // nil: no signed token is accepted
+	Identity      *pki.Identity   // Identity enables TLS and its cluster's admin certificates. Nil means plain HTTP.
+	Tokens        *token.Verifier // If Tokens is nil, no signed token is accepted.
 	Hosts         []string        // names of this machine besides its addresses
 	PublicMetrics bool            // /metrics needs no permission
 
-	ServiceTokens Bearer // nil: none is accepted
-	Logins        Bearer // nil: people do not sign in at a provider
+	ServiceTokens Bearer // If ServiceTokens is nil, no service token is accepted.
+	Logins        Bearer // Logins is nil unless users sign in at an identity provider.
 }
 
 // Bearer verifies one kind of bearer token.
 type Bearer func(ctx context.Context, text string) (access.Caller, error)
 
-// The refusals of callers. 401: it is not known who calls; 403: it is, and that is not enough.
+// These errors reject a caller, with 401 if it is not authenticated, and with 403 if it lacks permission.
 var (
 	errUnknown = &access.Fault{
 		Status: http.StatusUnauthorized, Code: "FY-AUTH-001", Message: "this daemon wants to know who calls",
@@ -45,14 +46,14 @@ var (
 
 func (a Access) open() bool { return a.Identity == nil && a.Tokens == nil && a.Logins == nil }
 
-// identify names the caller of a request. A token is a choice made for this
-// request, so it goes before the certificate of the connection; one that is
-// refused is never made good by the other. The error is an *access.Fault.
+// identify authenticates a request. A token is specific to the request, so it takes precedence over the connection's
+// certificate, and a rejected token does not fall back to the certificate. The error is an *access.Fault.
 func (a Access) identify(r *http.Request, now time.Time) (access.Caller, error) {
 	header := r.Header["Authorization"]
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	switch bearer := len(header) == 1 && strings.EqualFold(scheme, "Bearer"); {
-	case bearer && a.ServiceTokens != nil && strings.HasPrefix(text, token.ServicePrefix): // also on an open listener, so that it can be tried out
+	// An open listener verifies them too, so that they can be tested.
+	case bearer && a.ServiceTokens != nil && strings.HasPrefix(text, token.ServicePrefix):
 		return a.ServiceTokens(r.Context(), text)
 	case bearer && a.Logins != nil && strings.HasPrefix(text, token.LoginPrefix):
 		return a.Logins(r.Context(), text)

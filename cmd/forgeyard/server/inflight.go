@@ -19,7 +19,8 @@ type inFlight struct {
 	running map[chan struct{}]bool
 }
 
-// track leaves out streams, which never end, and cluster administration, which includes the drain itself.
+// track registers a route's running requests. It skips streams, which never end, and cluster administration, which
+// includes the drain itself.
 func (f *inFlight) track(route access.Route, next http.Handler) http.Handler {
 	if route.Stream || strings.HasPrefix(route.Pattern, "/v1/cluster/") {
 		return next

@@ -1,4 +1,4 @@
-// Metrics: the figures of this process under /metrics, in a registry of its own.
+// This file serves the process's metrics at /metrics, from a private registry.
 
 package server
 
@@ -27,9 +27,8 @@ type Metrics struct {
 	streams  prometheus.Gauge
 }
 
-// NewMetrics makes a registry with the figures of the process, the build and
-// the API, and further collectors, each bounded by CollectTimeout. Two
-// collectors with the same figure are an error.
+// NewMetrics makes a registry with the metrics of the process, the build and the API, and further collectors, each
+// bounded by CollectTimeout. Two collectors with the same metric are an error.
 func NewMetrics(v Version, log *slog.Logger, more ...prometheus.Collector) (*Metrics, error) {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
@@ -78,7 +77,7 @@ func (m *Metrics) observe(route access.Route, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begun, method := time.Now(), route.Method
 		if method == "" {
-			method = "other" // of the caller's choice, so without a bound
+			method = "other" // Callers choose the method, so the label's values would be unbounded.
 		}
 		out := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		panicked := true

@@ -1,4 +1,4 @@
-// Figures: what is counted, and that no collector can hold up a scrape.
+// This file tests the server's metrics, and that no collector can delay a scrape.
 
 package server
 

@@ -1,4 +1,4 @@
-// Mounting: a route becomes a handler that lets nobody through but those whom its permission names. Default is deny.
+// This file turns routes into handlers that admit only callers with the route's permission. The default is to deny.
 
 package server
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// errMethod (FY-API-009): the path exists, the method does not.
+// errMethod means that the path exists but does not support the method.
 var errMethod = &access.Fault{Status: http.StatusMethodNotAllowed, Code: "FY-API-009", Message: "this path does not have that method"}
 
 // unmatched is the label under which requests that no route takes are counted.
@@ -60,7 +60,7 @@ func (s *Server) mountable(r access.Route) error {
 	case r.Method == http.MethodGet && slices.Contains([]string{"/livez", "/readyz", "/health", "/status"}, r.Pattern):
 		return nil
 	case r.Method == http.MethodGet && slices.Contains([]string{"/{$}", "/console/signin", "/console/assets/{file}"}, r.Pattern):
-		return nil // the way to the sign-in; none says anything of the fleet
+		return nil // These lead to the sign-in, and reveal nothing about the fleet.
 	case slices.Contains([]string{
 		"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout",
 	}, r.Method+" "+r.Pattern):
@@ -112,7 +112,7 @@ func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access
 		}
 	}
 	if !web {
-		return access.NewCaller(access.BySocket, "", "", s.permissions()...), nil // whoever could open it
+		return access.NewCaller(access.BySocket, "", "", s.permissions()...), nil // Anyone who can open the socket is an administrator.
 	}
 	c, err := s.cfg.Access.identify(r, s.cfg.Now())
 	if err == nil && (c.Means == access.ByLoopback || c.Means == access.ByCertificate) {
@@ -126,7 +126,7 @@ func (s *Server) permissions() []access.Permission {
 	return append(access.Permissions(), s.cfg.Custom...)
 }
 
-// deny answers a refusal. The log line has the reason, never a credential.
+// deny responds with a rejection. The log line has the reason, never a credential.
 func (s *Server) deny(w http.ResponseWriter, r *http.Request, route access.Route, err error) {
 	if status, _ := access.Explain(err); status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="forgeyard"`)

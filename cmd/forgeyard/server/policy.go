@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// errStepUp (FY-AUTH-020): the act is too dangerous for a bearer token or an anonymous local caller.
+// errStepUp means that the action is too dangerous for a bearer token or an anonymous local caller.
 var errStepUp = &access.Fault{
 	Status: http.StatusForbidden, Code: "FY-AUTH-020", Message: "this act needs the administration socket or an admin certificate",
 	Hint: "on a daemon's host add --endpoint unix://PATH (the setting admin.socket); elsewhere add --cert and --cert-key",
@@ -39,7 +39,8 @@ func (s *Server) refusal(w http.ResponseWriter, r *http.Request, route access.Ro
 	return nil
 }
 
-// permitted demands the route's permission: plain, or with a scope that covers what the request is about.
+// permitted checks that the caller has the route's permission, either unrestricted or with a scope that covers the
+// requested resource.
 func permitted(w http.ResponseWriter, r *http.Request, route access.Route, caller access.Caller) error {
 	switch p := route.Permission; {
 	case caller.May(p):
@@ -93,7 +94,7 @@ func (s *Server) audited(action string, next http.Handler) http.Handler {
 			}
 			record.Detail = strings.TrimPrefix(note.Detail+"; "+doc.Error.Code+": "+doc.Error.Message, "; ")
 		}
-		// A caller that hangs up must not keep its act out of the record.
+		// A caller must not be able to avoid the audit record by disconnecting.
 		if err := s.cfg.Audit.Record(context.WithoutCancel(r.Context()), record); err != nil {
 			s.cfg.Logger.Error("audit record lost", "action", record.Action, "actor", record.Actor, "target",
 				record.Target, "outcome", record.Outcome, "error", err)

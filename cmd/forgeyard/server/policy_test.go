@@ -48,7 +48,7 @@ func TestRouteAttributes(t *testing.T) {
 	admin := c.Client(t, servertest.Certificate(t, c.CA, pki.Subject{Kind: pki.KindAdmin, ID: "root"}, pki.Validity{}))
 	for _, want := range []struct {
 		path       string
-		permission access.Permission // of a token; none: the admin certificate
+		permission access.Permission // the token's permission; if empty, the admin certificate is used
 		status     int
 		action     string
 		outcome    string

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The parameters of the routes, for their descriptions.
+// These describe the routes' parameters in the API reference.
 var (
 	verboseParameter = access.Query[bool]("verbose", "List every check.")
 	excludeParameter = access.Query[[]string]("exclude", "Checks to leave out.")
@@ -58,9 +58,8 @@ func (s *Server) own() []access.Route {
 // must not make a supervisor restart the whole fleet.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) { plain(w, http.StatusOK, "ok\n") }
 
-// readyz says whether this daemon should receive traffic. Machines use the
-// status; ?verbose lists the checks, without reasons, because it is public;
-// ?exclude=NAME leaves a check out of the verdict, as for a load balancer that
+// readyz says whether this daemon should receive traffic. Programs use the status code; ?verbose lists the checks,
+// without reasons, because it is public; ?exclude=NAME leaves a check out of the verdict, as for a load balancer that
 // wants daemons also while PostgreSQL is down.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
@@ -96,5 +95,5 @@ func plain(w http.ResponseWriter, status int, text string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write([]byte(text)) // the client is gone: nobody is left to tell
+	_, _ = w.Write([]byte(text)) // An error means that the client has disconnected.
 }

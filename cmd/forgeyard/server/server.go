@@ -1,8 +1,6 @@
-// Package server is the daemon's HTTP side: it mounts the routes that other packages export on the API's listener and on
-// the administration socket, and lets a request reach its handler only after everything it must pass first. DESIGN.md
-// tells in which order.
-//
-// This file: construction, serving and stopping.
+// Package server implements the daemon's HTTP server. It mounts other packages' routes on the API's listener and on the
+// administration socket, and applies authentication, authorization and limits before a request reaches its handler.
+// DESIGN.md gives their order.
 package server
 
 import (
@@ -26,14 +24,14 @@ import (
 // Bounds of the server.
 const (
 	HeaderTimeout = 5 * time.Second        // to receive a request's header
-	ReadTimeout   = 30 * time.Second       // to receive a whole request; of an upload, between two reads
-	WriteTimeout  = 60 * time.Second       // to handle and answer it; of an upload, after its last byte and access.StoreTime
+	ReadTimeout   = 30 * time.Second       // to receive a whole request, or between two reads of an upload
+	WriteTimeout  = 60 * time.Second       // to handle a request; for an upload, it starts access.StoreTime after the last byte
 	StreamTimeout = 10 * time.Second       // for one write to a stream's client
 	StreamEnd     = 500 * time.Millisecond // for a stream's last write once stopping began
 	IdleTimeout   = 2 * time.Minute        // between requests of a connection
 	MaxHeader     = 32 << 10               // bytes
-	MaxUploads    = 16                     // at a time: the check of one may need a hundred MiB
-	MaxStreams    = 2048                   // at a time, of events, logs and outputs together
+	MaxUploads    = 16                     // concurrent uploads; verifying one may need 100 MiB
+	MaxStreams    = 2048                   // concurrent streams of events, logs and outputs
 	StopTimeout   = 5 * time.Second        // for running requests once stopping began
 	LastBytes     = 200 * time.Millisecond // for clients to take the last answers
 )
@@ -44,7 +42,7 @@ const (
 	maxSmallUploads = 128
 )
 
-// ErrNotLoopback (FY-API-010): the API's address can be reached from other machines, in plain text.
+// ErrNotLoopback (FY-API-010) means that the API's address can be reached from other machines, in plain text.
 var ErrNotLoopback = &access.Fault{
 	Status: http.StatusForbidden, Code: "FY-API-010", Message: "without TLS the API listens on loopback only",
 	Hint: "submitting a run is remote code execution; set api.tls, or use 127.0.0.1 and an SSH tunnel, or the administration socket",
@@ -58,8 +56,8 @@ type Config struct {
 	Routes     []access.Route
 	Custom     []access.Permission    // further permissions that routes may name
 	Private    []access.Route         // further routes, on the administration socket alone
-	Ready      *Checks                // what /readyz asks; nil is always ready
-	Collectors []prometheus.Collector // further figures for /metrics, each given CollectTimeout
+	Ready      *Checks                // the checks of /readyz; if nil, the server is always ready
+	Collectors []prometheus.Collector // further metrics for /metrics, each given CollectTimeout
 	Version    Version
 	MaxBody    int64 // bytes of a request body; 0 is access.MaxBody
 	Logger     *slog.Logger
@@ -79,26 +77,25 @@ type Server struct {
 	cfg      Config
 	origin   *http.CrossOriginProtection
 	metrics  *Metrics
-	shared   []access.Route // on both listeners
-	handler  http.Handler   // of the TCP listener
-	internal http.Handler   // of ServeInternal
-	admin    http.Handler   // of the administration socket
+	shared   []access.Route // the routes of both listeners
+	handler  http.Handler   // serves the TCP listener
+	internal http.Handler   // serves ServeInternal
+	admin    http.Handler   // serves the administration socket
 	servers  []*http.Server
 	wait     sync.WaitGroup
 	failed   chan error
-	uploads  chan struct{} // a place each
+	uploads  chan struct{} // a semaphore for uploads
 	small    chan struct{} // the same for small uploads
-	streams  chan struct{} // a place each
+	streams  chan struct{} // a semaphore for streams
 
-	stopping context.Context // ends when Close begins: streams end with it
+	stopping context.Context // canceled when Close begins, which stops the streams
 	stop     context.CancelFunc
 	active   active
 	inFlight inFlight
 }
 
-// New checks the configuration and builds the mux. A route that conflicts with
-// another or that nobody is kept from, and a plain TCP address that is not
-// loopback, are errors.
+// New checks the configuration and builds the mux. It rejects conflicting routes, routes that are unintentionally
+// public, and plain HTTP on an address other than loopback.
 func New(cfg Config) (*Server, error) {
 	if cfg.Listen == nil && cfg.Admin == nil {
 		return nil, errors.New("server: no listener")
@@ -162,7 +159,7 @@ func (s *Server) Failed() <-chan error { return s.failed }
 func (s *Server) serve(l net.Listener, h http.Handler, web bool) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: HeaderTimeout, ReadTimeout: ReadTimeout, WriteTimeout: WriteTimeout,
-		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader, // net/http's own refusal has no document; wrap's comes first
+		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader, // wrap's lower limit applies first, because net/http sends no error document
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	run := srv.Serve

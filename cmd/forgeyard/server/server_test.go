@@ -1,4 +1,4 @@
-// What a request passes before its handler, what errors become, and how serving ends.
+// This file tests what a request passes before its handler, what errors become, and how serving ends.
 
 package server
 
@@ -295,7 +295,7 @@ func TestCloseLetsRequestsFinish(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
-func TestCloseCutsRequestsAtItsBound(t *testing.T) {
+func TestCloseAbortsRequestsAfterItsTimeout(t *testing.T) {
 	entered, left := make(chan struct{}), make(chan struct{})
 	s, base, _ := serve(t, Config{Routes: []access.Route{route("GET", "/x", func(_ http.ResponseWriter, r *http.Request) {
 		close(entered)

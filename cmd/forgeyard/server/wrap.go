@@ -1,5 +1,5 @@
-// What every request passes before its route: an id, panic recovery, the bound of its header, and where a browser can
-// reach the listener the checks against requests that it was tricked into sending.
+// This file has the middleware for all requests: request ids, panic recovery, the header limit, and protection against
+// forged browser requests.
 
 package server
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// The faults of a request's form.
+// These errors reject malformed requests.
 var (
 	errHost = &access.Fault{
 		Status: http.StatusMisdirectedRequest, Code: "FY-API-007", Message: "the Host header does not name this machine",
@@ -133,13 +133,13 @@ func headerSize(r *http.Request) int {
 // address, the address at which the connection arrived, or a configured name.
 func (s *Server) ownName(r *http.Request) bool {
 	host, port, err := net.SplitHostPort(r.Host)
-	if err != nil { // for want of a port perhaps, and of nothing else
+	if err != nil { // Only a missing port is acceptable.
 		host, port, err = net.SplitHostPort(r.Host + ":")
 	}
 	if err != nil || strings.Trim(port, "0123456789") != "" {
 		return false
 	}
-	// An IPv6 address has brackets, and nothing else has; the split, which takes them off, has seen that there are both.
+	// Only IPv6 addresses have brackets. SplitHostPort has already checked that they are paired, and removed them.
 	if strings.HasPrefix(r.Host, "[") != strings.Contains(host, ":") {
 		return false
 	}
@@ -155,8 +155,8 @@ func (s *Server) ownName(r *http.Request) bool {
 	return strings.EqualFold(host, "localhost")
 }
 
-// checkType demands the content type that a route takes. What a page of another
-// site can send without asking first is neither JSON nor an upload.
+// checkType requires the route's content type. A cross-site request without a preflight can be neither JSON nor an
+// upload.
 func checkType(r *http.Request, upload bool) error {
 	if r.ContentLength == 0 {
 		return nil

@@ -1,4 +1,4 @@
-// Package servertest makes what callers of the API prove themselves with: a cluster's authority, its certificates and its tokens.
+// Package servertest creates credentials for tests of the API: a cluster's authority, certificates and tokens.
 package servertest
 
 import (
@@ -19,11 +19,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Cluster is one cluster's means of proof, and a node of it that serves the API.
+// Cluster holds a test cluster's credentials, and the identity of the node that serves the API.
 type Cluster struct {
 	CA       *pki.Authority
 	Node     pki.Subject
-	Identity *pki.Identity // the node's
+	Identity *pki.Identity // the serving node's identity
 	Signer   token.Signer
 	Tokens   *token.Verifier // knows the signer's key
 }
@@ -60,7 +60,7 @@ func (c *Cluster) Client(t testing.TB, own *tls.Certificate) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-// Certificate is issued by an authority, which may be another cluster's.
+// Certificate issues a certificate from ca, which may belong to another cluster.
 func Certificate(t testing.TB, ca *pki.Authority, s pki.Subject, v pki.Validity) *tls.Certificate {
 	t.Helper()
 	issued, err := ca.Issue(s, v)
@@ -70,7 +70,7 @@ func Certificate(t testing.TB, ca *pki.Authority, s pki.Subject, v pki.Validity)
 	return &pair
 }
 
-// Claims are good for an hour, and for reading runs as "ci"; change spoils them.
+// Claims returns claims that let "ci" read runs for an hour, as modified by change.
 func (c *Cluster) Claims(change func(*token.Claims)) token.Claims {
 	now := time.Now().Truncate(time.Second)
 	claims := token.Claims{RegisteredClaims: jwt.RegisteredClaims{
@@ -83,7 +83,7 @@ func (c *Cluster) Claims(change func(*token.Claims)) token.Claims {
 	return claims
 }
 
-// Token is signed with the cluster's key; see Claims.
+// Token returns the result of Claims, signed with the cluster's key.
 func (c *Cluster) Token(t testing.TB, change func(*token.Claims)) string {
 	t.Helper()
 	text, err := c.Signer.Sign(c.Claims(change))
