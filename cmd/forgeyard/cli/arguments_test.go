@@ -1,4 +1,4 @@
-// What a wrong command line is told: what was expected, and what to type instead.
+// This file tests that usage errors say what was expected and what to type instead.
 
 package cli
 

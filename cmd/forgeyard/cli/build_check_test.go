@@ -1,4 +1,4 @@
-// What build check says of a file whose releases would surprise.
+// This file tests what build check says of a file whose releases would surprise.
 
 package cli
 

@@ -1,4 +1,4 @@
-// forgeyard config check|example|show: the configuration, without a daemon.
+// This file implements forgeyard config check|example|show: the configuration, without a daemon.
 
 package cli
 
@@ -18,7 +18,7 @@ func (a *app) configCommand() *cobra.Command {
 	return c
 }
 
-// ConfigCheck is what config check answers.
+// ConfigCheck is the output of config check.
 type ConfigCheck struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
@@ -77,7 +77,7 @@ func (a *app) configExampleCommand() *cobra.Command {
 	}
 }
 
-// ConfigShow is what config show answers.
+// ConfigShow is the output of config show.
 type ConfigShow struct {
 	APIVersion string          `json:"apiVersion"`
 	Kind       string          `json:"kind"`

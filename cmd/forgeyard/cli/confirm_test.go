@@ -1,4 +1,4 @@
-// Reading that may hang for ever ends with the command's context.
+// This file tests that a blocked read returns when the command's context is canceled.
 
 package cli
 

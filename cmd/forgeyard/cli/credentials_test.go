@@ -1,4 +1,4 @@
-// What is said of a file with credentials that cannot be read.
+// This file tests the error for an unreadable credentials file.
 
 package cli
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// Whoever may not read a file needs no other one: it would be as unreadable.
-func TestUnreadableFileNeedsNoOtherOne(t *testing.T) {
+// A permission error must not suggest creating another file, which would be just as unreadable.
+func TestPermissionErrorDoesNotSuggestANewFile(t *testing.T) {
 	_, missing := os.Open(t.TempDir() + "/ca.crt")
 	require.Error(t, missing)
 	require.Equal(t, "make one", shell.Readable(missing, "make one"))

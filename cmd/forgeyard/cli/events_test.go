@@ -1,4 +1,4 @@
-// Events: as lines and as documents, of daemons that are lost again and again, until a run ends.
+// This file tests the events command: its formats, reconnecting to daemons, and following a run to its end.
 
 package cli
 
@@ -47,7 +47,7 @@ func TestEventsOfARun(t *testing.T) {
 	require.Equal(t, shell.ExitUsage, s.code)
 }
 
-func TestEventsGoOnAfterCuts(t *testing.T) {
+func TestEventsResumeAfterDisconnects(t *testing.T) {
 	t.Parallel()
 	const events, cuts = 400, 100
 	rng, left := rand.New(rand.NewPCG(7, 7)), cuts
@@ -57,7 +57,7 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		run := waiting()
-		if left < cuts/2 { // half of the cuts hit a run that goes on, half what is left of it
+		if left < cuts/2 { // Half of the disconnects happen during the run, and half after it.
 			run.State = runner.RunSucceeded
 		}
 		access.WriteJSON(w, http.StatusOK, run)
@@ -67,7 +67,7 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 		cut := 1 << 20
 		if left > 0 {
 			left--
-			cut = rng.IntN(1200) // in the middle of an id, of data, of what is between
+			cut = rng.IntN(1200) // Cut inside an id, inside data, or between them.
 		}
 		mu.Unlock()
 		serveEvents(w, r, events, cut)
@@ -90,7 +90,7 @@ func TestEventsGoOnAfterCuts(t *testing.T) {
 	require.Equal(t, events-1, n)
 }
 
-// Only a daemon can say that all is shown.
+// Only the daemon can confirm that all events were sent.
 func TestSilenceIsNotTheEndOfEvents(t *testing.T) {
 	t.Parallel()
 	held := fleet{"GET /v1/events": func(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +104,7 @@ func TestSilenceIsNotTheEndOfEvents(t *testing.T) {
 	}
 }
 
-func TestCtrlCEndsEventsWell(t *testing.T) {
+func TestCtrlCStopsEventsCleanly(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	f := fleet{"GET /v1/events": func(w http.ResponseWriter, r *http.Request) {

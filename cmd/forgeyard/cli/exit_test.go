@@ -202,7 +202,7 @@ func TestInterrupted(t *testing.T) {
 	require.Equal(t, shell.ExitInterrupted, code, errs.String())
 }
 
-// Nobody has to type before Ctrl-C is heard.
+// Ctrl-C interrupts a prompt without further input.
 func TestInterruptedWhileReading(t *testing.T) {
 	single := healthy()
 	single.Quorum.VotersTotal, single.Members = 1, single.Members[:1]

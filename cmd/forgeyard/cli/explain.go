@@ -1,4 +1,4 @@
-// forgeyard explain CODE: the offline catalogue.
+// This file implements forgeyard explain CODE: the offline catalogue.
 
 package cli
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// Explanation is what explain answers.
+// Explanation is the output of explain.
 type Explanation struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -70,7 +70,7 @@ func (a *app) explainCode(code string) error {
 	}})
 }
 
-// family is a code without its number. Of another family a code that looks alike means something else.
+// family returns a code without its number. Similar codes of different families are unrelated.
 func family(code string) string { return code[:max(0, strings.LastIndexByte(code, '-'))] }
 
 func (a *app) listCodes() error {

@@ -1,4 +1,4 @@
-// The stand-in for a fleet: documents as a daemon answers them, and a terminal made of buffers.
+// This file has a fake fleet that serves fixed documents, and a terminal made of buffers.
 
 package cli
 
@@ -197,7 +197,7 @@ func everything() fleet {
 	return f
 }
 
-// answered decodes a JSON error from standard error.
+// problem decodes a JSON error from standard error.
 func (s *screen) problem(t *testing.T) access.Problem {
 	t.Helper()
 	var d access.Document

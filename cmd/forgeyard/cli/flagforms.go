@@ -23,7 +23,7 @@ func acceptUsualForms(c *cobra.Command) {
 		case kind == "duration":
 			f.Value = durationFlag{f.Value}
 			if f.DefValue == "0s" {
-				f.DefValue = "0" // or help would show it: pflag knows "0s" as zero only for its own type
+				f.DefValue = "0" // Otherwise help would show the default, because pflag hides "0s" only for its own type.
 			}
 		case kind == "stringSlice":
 			f.Value = listFlag{f.Value}

@@ -1,4 +1,4 @@
-// forgeyard fleet backup.
+// This file implements forgeyard fleet backup.
 
 package cli
 

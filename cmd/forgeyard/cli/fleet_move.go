@@ -1,4 +1,4 @@
-// forgeyard fleet move.
+// This file implements forgeyard fleet move.
 
 package cli
 

@@ -1,4 +1,4 @@
-// forgeyard fleet restore.
+// This file implements forgeyard fleet restore.
 
 package cli
 

@@ -67,7 +67,8 @@ func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int
 	})
 }
 
-// isTrusted asks before it sets, or each start, and each try before an activation, would leave an audit record.
+// isTrusted marks the agent as trusted if necessary. It checks first, because otherwise every start and every retry
+// would write an audit record.
 func isTrusted(ctx context.Context, daemon *client.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

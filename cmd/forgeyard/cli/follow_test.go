@@ -91,7 +91,7 @@ func TestWait(t *testing.T) {
 	}
 }
 
-func TestWaitEndsOnAnAnswerThatWillNotChange(t *testing.T) {
+func TestWaitStopsOnAPermanentError(t *testing.T) {
 	url := fleet{"POST /v1/runs": run(runner.RunRunning)}.serve(t)
 	s := invoke(t, []string{url}, nil, "run", "submit", "--wait", "--", "true")
 	require.Equal(t, shell.ExitFailed, s.code)

@@ -1,4 +1,4 @@
-// Help: cobra's layout, folded to the terminal, with the flags that every command has told once.
+// This file adapts cobra's help: it wraps text to the terminal, and lists the global flags only once.
 
 package cli
 
@@ -14,13 +14,13 @@ import (
 // helpWidth is how many columns help takes at most; a narrower terminal gets its own width.
 const helpWidth = 80
 
-// sharedFlags stands in a command's help for the flags that all have.
+// sharedFlags replaces the list of global flags in a command's help.
 const sharedFlags = `{{if .HasAvailableInheritedFlags}}
 
 Flags of every command (-o, --endpoint, --timeout, …): forgeyard --help{{end}}`
 
-// fitHelp takes the inherited flags out of cobra's template, and folds what is
-// longer than the terminal is wide: 0 columns are an unknown width.
+// fitHelp removes the inherited flags from cobra's template, and wraps text to the terminal. columns is 0 if the width
+// is unknown.
 func fitHelp(root *cobra.Command, columns int) {
 	width := helpWidth
 	if columns > 0 {
@@ -31,14 +31,14 @@ func fitHelp(root *cobra.Command, columns int) {
 	from := strings.Index(t, "{{if .HasAvailableInheritedFlags}}")
 	to := strings.Index(t, "{{if .HasHelpSubCommands}}")
 	if from < 0 || to < from {
-		return // another layout: complete, if long
+		return // Keep an unknown template, which is long but complete.
 	}
 	t = strings.TrimRight(t[:from], "\n") + sharedFlags + t[to:]
 	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1) // it must fit a nested group, too
 	root.SetUsageTemplate(strings.ReplaceAll(t, ".LocalFlags.FlagUsages", fmt.Sprintf(".LocalFlags.FlagUsagesWrapped %d", width)))
 }
 
-// foldTexts folds the long text of a command and of all below it.
+// foldTexts wraps the long descriptions of a command and its subcommands.
 func foldTexts(c *cobra.Command, width int) {
 	c.Long = fold(c.Long, width)
 	for _, sub := range c.Commands() {
@@ -46,8 +46,8 @@ func foldTexts(c *cobra.Command, width int) {
 	}
 }
 
-// fold sets a text anew in lines of at most width columns, of which a longer
-// word alone takes more. Empty lines stay: they part paragraphs.
+// fold rewraps text to at most width columns. It does not split longer words, and keeps the empty lines between
+// paragraphs.
 func fold(text string, width int) string {
 	paragraphs := strings.Split(text, "\n\n")
 	for i, paragraph := range paragraphs {

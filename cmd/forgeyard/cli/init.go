@@ -1,4 +1,4 @@
-// forgeyard init: the database, the authority and a folder for each machine, in one command.
+// This file implements forgeyard init: the database, the authority and a folder for each machine, in one command.
 
 package cli
 
@@ -155,7 +155,7 @@ func (a *app) initCommand() *cobra.Command {
 	return c
 }
 
-// checkInit refuses what is wrong before anything is written, and completes the paths.
+// checkInit validates the options before anything is written, and completes the paths.
 func (a *app) checkInit(f *setup.Init) (err error) {
 	if err := a.checkDatabaseFlags(&f.Database); err != nil {
 		return err

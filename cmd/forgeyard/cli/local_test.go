@@ -177,7 +177,7 @@ func TestPromoteAsksBeforeTwoVoters(t *testing.T) {
 	require.Zero(t, s.code, "a voter changes nothing, so nothing is asked")
 }
 
-// commands that main adds; the tests stand in for them.
+// stubs returns placeholders for the commands that main adds.
 func stubs() Deps {
 	stub := func(use string) *cobra.Command {
 		return &cobra.Command{Use: use, Short: use, RunE: func(*cobra.Command, []string) error { return nil }}
@@ -262,7 +262,7 @@ func TestHelpListsWhatExists(t *testing.T) {
 	require.Contains(t, s.out.String(), "forgeyard")
 }
 
-// Whatever help says fits the terminal, with the texts of the commands that live elsewhere.
+// All help fits the terminal, including that of commands from other packages.
 func TestHelpFitsTheTerminal(t *testing.T) {
 	const columns = 80
 	deps := func() Deps {
@@ -301,7 +301,7 @@ func TestFold(t *testing.T) {
 	require.Equal(t, "a\nlonger-than-wide\nb", fold("a longer-than-wide b", 8))
 }
 
-// Commands that are made elsewhere say what they take as those of this package do.
+// Commands from other packages report usage errors in the same way as this package's.
 func TestCobraErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes cobra.PositionalArgs

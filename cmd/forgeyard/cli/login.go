@@ -1,4 +1,4 @@
-// forgeyard login, logout and session revoke: sessions of people.
+// This file implements forgeyard login, logout and session revoke: sessions of people.
 
 package cli
 
@@ -95,7 +95,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 	}
 	a.Note("then paste the code that it shows, and press Enter:")
 	return shell.UntilInterrupted(ctx, func() (string, error) {
-		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // the last line may lack its end
+		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // The last line may lack a newline.
 		if line = strings.TrimSpace(line); line == "" {
 			return "", &shell.Refusal{Message: "no code was given", Hint: "run forgeyard login again"}
 		}
@@ -149,7 +149,7 @@ func (a *app) codeFromBrowser(ctx context.Context, page, challenge string) (stri
 	}
 }
 
-// openBrowser does its best; the link is printed anyway.
+// openBrowser tries to open a link. It ignores errors, because the link is printed too.
 func (a *app) openBrowser(link string) {
 	program := a.IO.Getenv("BROWSER")
 	switch {
@@ -179,7 +179,8 @@ func (a *app) logoutCommand() *cobra.Command {
 				}
 			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Logout, model.LogoutRequest{Token: string(saved)})
-			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusUnauthorized { // it has ended already
+			// The session is already invalid.
+			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusUnauthorized {
 				doc, err = model.SessionRevocation{APIVersion: shell.APIVersion, Kind: "SessionRevocation", At: time.Now().UTC()}, nil
 			}
 			if err := a.ForgetLogin(); err != nil {

@@ -1,4 +1,4 @@
-// forgeyard monitoring rules|dashboard: the files for Prometheus and Grafana.
+// This file implements forgeyard monitoring rules|dashboard: the files for Prometheus and Grafana.
 
 package cli
 

@@ -109,8 +109,8 @@ func TestColour(t *testing.T) {
 	require.Equal(t, status("", false), coloured, "colour is never the only carrier")
 }
 
-// Nothing that a daemon or a job says may steer the terminal.
-func TestNoEscapeFromOutside(t *testing.T) {
+// Output from a daemon or a job must not be able to control the terminal.
+func TestRemoteTextCannotControlTheTerminal(t *testing.T) {
 	f := everything()
 	s := degraded()
 	s.Reasons, s.ClusterName, s.Members[0].Name = []string{"evil \x1b[2J\a"}, "a\x1b]0;b\a", "x\ny\u202e"

@@ -1,4 +1,5 @@
-// forgeyard pki init and issue: the cluster's certificate authority, run on the operator's machine.
+// This file implements forgeyard pki init and issue: the cluster's certificate authority, run on the operator's
+// machine.
 
 package cli
 
@@ -26,7 +27,7 @@ func (a *app) pkiCommand() *cobra.Command {
 	return c
 }
 
-// Issued is what the pki commands answer.
+// Issued is the output of the pki commands.
 type Issued struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`

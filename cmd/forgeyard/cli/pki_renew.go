@@ -1,4 +1,4 @@
-// forgeyard pki renew, extend, revoke and issue api.
+// This file implements forgeyard pki renew, extend, revoke and issue api.
 
 package cli
 
@@ -74,7 +74,7 @@ func drawIssued(p *shell.Painter, doc Issued) {
 	p.Line("  expires     %s", doc.Expires.Format(time.DateOnly))
 }
 
-// renewal is what pki renew answers.
+// renewal is the output of pki renew.
 type renewal struct {
 	APIVersion   string    `json:"apiVersion"`
 	Kind         string    `json:"kind"`
@@ -149,7 +149,7 @@ func (a *app) pkiExtendCommand() *cobra.Command {
 	return c
 }
 
-// extension is what pki extend answers.
+// extension is the output of pki extend.
 type extension struct {
 	APIVersion string    `json:"apiVersion"`
 	Kind       string    `json:"kind"`

@@ -1,4 +1,4 @@
-// forgeyard pki status and pki rotate: what the fleet trusts, and replacing the authority.
+// This file implements forgeyard pki status and pki rotate: what the fleet trusts, and replacing the authority.
 
 package cli
 
@@ -153,7 +153,7 @@ func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, erro
 // nextSteps says what follows a step of a rotation.
 type nextSteps struct {
 	byHand       string // what to do for a fleet that was set up by hand
-	fleetCommand string // what does the same for a fleet of forgeyard init
+	fleetCommand string // the equivalent command for a fleet from forgeyard init
 	outside      string // what that command leaves to do
 	step         string // the next step of the rotation, if there is one
 }
@@ -236,7 +236,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 	})
 }
 
-// printRotation shows one step; done takes the old and the new authority.
+// printRotation shows one step. done is a format that takes the old and the new authority.
 func (a *app) printRotation(doc admin.Rotated, done, dir string, next nextSteps) error {
 	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {

@@ -191,7 +191,7 @@ func TestWhyNamesTheFix(t *testing.T) {
 	require.Equal(t, "run "+waitingRun+" waits for nothing: all its jobs have ended\n", s.out.String())
 }
 
-func TestAgentActs(t *testing.T) {
+func TestCommandsThatChangeAnAgent(t *testing.T) {
 	for act, state := range map[string]runner.AgentState{
 		"drain": runner.AgentDraining, "undrain": runner.AgentReady, "quarantine": runner.AgentQuarantined, "release": runner.AgentReady,
 	} {
@@ -243,8 +243,8 @@ func TestCompletion(t *testing.T) {
 	require.Equal(t, ":4\n", out, "nothing is offered and nothing said")
 }
 
-// What every command has is told once.
-func TestSharedFlagsAreToldOnce(t *testing.T) {
+// The global flags are listed only once.
+func TestGlobalFlagsAreListedOnce(t *testing.T) {
 	root := New(stubs())
 	require.Contains(t, root.UsageString(), "--endpoint")
 	var walk func(*cobra.Command)

@@ -77,7 +77,7 @@ func TestRolesThatNobodyOffers(t *testing.T) {
 		"not offered by any member: ReleaseCoordinator, SchedulerLeader, DeploymentCoordinator\n")
 }
 
-// The actors of a daemon that does not run a role end with who does.
+// If a daemon does not run a role, its list of actors ends by naming the role's owner.
 func TestActorsNameTheOwner(t *testing.T) {
 	idle := forest()
 	idle.Actors = []actors.ActorInfo{{Path: "roles/SchedulerLeader", Kind: actors.KindRoleSupervisor, Role: fsm.SchedulerLeader, State: "running", StartedAt: when()}}

@@ -101,12 +101,12 @@ func TestExecSendsTheJob(t *testing.T) {
 	}}}, got)
 }
 
-// presser is a person who presses Ctrl-C.
+// presser simulates Ctrl-C.
 type presser chan os.Signal
 
 func (p presser) deliver() (<-chan os.Signal, func()) { return p, func() {} }
 
-func TestCtrlCAsksForTheEnd(t *testing.T) {
+func TestCtrlCCancelsTheRun(t *testing.T) {
 	t.Parallel()
 	keys := make(presser, 2)
 	var mu sync.Mutex
@@ -153,8 +153,7 @@ func TestTwoCtrlCsDetach(t *testing.T) {
 	require.Contains(t, s.err.String(), "left while it ends: forgeyard run show "+failedRun+"\n")
 }
 
-// TestCtrlCBeforeThereIsARun: whatever hangs on the way to a run, a press ends the
-// command, and it says whether there may be one.
+// Ctrl-C stops the command at any step before submission completes, and the command says whether a run may exist.
 func TestCtrlCBeforeThereIsARun(t *testing.T) {
 	t.Parallel()
 	source := t.TempDir()

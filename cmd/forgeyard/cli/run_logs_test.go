@@ -68,7 +68,7 @@ type cutter struct {
 	text string
 	mu   sync.Mutex
 	rng  *rand.Rand
-	cuts int // that are left
+	cuts int // the remaining disconnects
 	made map[string]int
 }
 
@@ -87,7 +87,7 @@ func (c *cutter) serve(w http.ResponseWriter, r *http.Request) {
 	switch kind {
 	case "refuse":
 		access.WriteError(w, cluster.ErrNoQuorum)
-	case "empty": // as a daemon that stops answers a log that has not begun
+	case "empty": // A stopping daemon responds this way for a log that has not begun.
 	case "abort":
 		serveLog(w, r, c.text, end)
 		_ = http.NewResponseController(w).Flush()
@@ -97,7 +97,7 @@ func (c *cutter) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestLogsGoOnAfterCuts(t *testing.T) {
+func TestLogsResumeAfterDisconnects(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	for i := range 3000 {
@@ -123,7 +123,7 @@ func TestLogsGoOnAfterCuts(t *testing.T) {
 	}
 }
 
-// A log that comes from another place than the one asked for would tear the output.
+// A response that starts at the wrong offset would corrupt the output.
 func TestLogFromTheWrongOffset(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, _ *http.Request) {
@@ -135,8 +135,8 @@ func TestLogFromTheWrongOffset(t *testing.T) {
 	require.Empty(t, s.out.String())
 }
 
-// Whoever keeps a log shall not take a part of it for all.
-func TestLogThatIsNotWholeSaysSo(t *testing.T) {
+// A user who saves a log must not mistake a part for the whole.
+func TestIncompleteLogIsReported(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Trailer", runner.LogShortTrailer)
@@ -186,7 +186,7 @@ func TestLogsFollowAttempts(t *testing.T) {
 	require.True(t, strings.HasSuffix(s.err.String(), "\nrun "+failedRun+" succeeded in 9.7 s\n"), s.err.String())
 }
 
-// Following ends with one line on standard error that says how it went; documents say it themselves.
+// Following a log ends with a summary on standard error. Structured output contains the result itself.
 func TestFollowedLogsEndWithAVerdict(t *testing.T) {
 	t.Parallel()
 	failed := run(runner.RunFailed)

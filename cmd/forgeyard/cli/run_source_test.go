@@ -1,4 +1,4 @@
-// What --source says about ignored files, and its size limit.
+// This file tests what --source says about ignored files, and its size limit.
 
 package cli
 

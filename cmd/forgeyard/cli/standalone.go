@@ -1,4 +1,4 @@
-// forgeyard standalone: set-up, a daemon and an agent on one machine, in one command.
+// This file implements forgeyard standalone: set-up, a daemon and an agent on one machine, in one command.
 
 package cli
 
@@ -108,7 +108,8 @@ func prepareHost(deps Deps, dir, endpoint string) error {
 	}))
 }
 
-// runTogether ends all when one ends. The daemon outlives the others, so that jobs can report their results.
+// runTogether runs the commands, and stops all of them when one returns. The daemon outlives the others, so that jobs
+// can report their results.
 func runTogether(ctx context.Context, daemon *cobra.Command, others []*cobra.Command) error {
 	othersCtx, stopOthers := context.WithCancel(ctx)
 	defer stopOthers()

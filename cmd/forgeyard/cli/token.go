@@ -1,4 +1,5 @@
-// forgeyard token keygen|issue: signing keys of the API's tokens, and tokens. The private key never leaves this process.
+// This file implements forgeyard token keygen|issue: signing keys of the API's tokens, and tokens. The private key
+// never leaves this process.
 
 package cli
 
@@ -26,7 +27,7 @@ func (a *app) tokenCommand() *cobra.Command {
 	return c
 }
 
-// SigningKey is what token keygen answers.
+// SigningKey is the output of token keygen.
 type SigningKey struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -35,7 +36,7 @@ type SigningKey struct {
 	Public     string `json:"public"`
 }
 
-// IssuedToken is what token issue answers; Token is empty when it went to a file.
+// IssuedToken is the output of token issue. Token is empty if it was written to a file.
 type IssuedToken struct {
 	APIVersion  string              `json:"apiVersion"`
 	Kind        string              `json:"kind"`
@@ -158,8 +159,8 @@ func (a *app) tokenRequest(f issueFlags) (s token.Signer, req token.Request, err
 	return s, req, nil
 }
 
-// printToken prints the token alone on standard output, so that a script can
-// take it; what it is goes to standard error.
+// printToken prints the token alone on standard output, so that a script can take it; its description goes to standard
+// error.
 func (a *app) printToken(doc IssuedToken) error {
 	if a.Format == shell.FormatTable || a.Format == shell.FormatWide {
 		if _, err := fmt.Fprintf(a.IO.Err, "token %s for %s, valid until %s\n", doc.ID, shell.Clean(doc.Subject),

@@ -1,4 +1,4 @@
-// forgeyard token create|list|revoke: service tokens.
+// This file implements forgeyard token create|list|revoke: service tokens.
 
 package cli
 
@@ -68,7 +68,7 @@ func (a *app) createToken(ctx context.Context, f issueFlags) error {
 	}
 	if f.out != "" {
 		if err := writePrivate(f.out, doc.Token+"\n"); err != nil {
-			_, kept := shell.Call1(ctx, a.App, (*client.Client).RevokeServiceToken, doc.ID) // nobody has its secret
+			_, kept := shell.Call1(ctx, a.App, (*client.Client).RevokeServiceToken, doc.ID) // Revoke the token, because nobody has its secret.
 			return errors.Join(err, kept)
 		}
 		doc.Token = ""

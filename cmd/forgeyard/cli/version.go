@@ -1,4 +1,4 @@
-// forgeyard version, and how a build describes itself.
+// This file implements forgeyard version, and how a build describes itself.
 
 package cli
 

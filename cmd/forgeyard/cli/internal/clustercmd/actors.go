@@ -1,4 +1,4 @@
-// forgeyard actors: the living actors and loops of one daemon.
+// forgeyard actors: the running actors and loops of one daemon.
 
 package clustercmd
 
@@ -30,7 +30,7 @@ func (a *app) actorsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(actorsResult(f, tree, a.elsewhere(c.Context(), f)))
+			return a.Print(actorsResult(f, tree, a.ownersElsewhere(c.Context(), f)))
 		},
 	}
 	c.Flags().BoolVar(&tree, "tree", false, "draw a tree instead of a table")
@@ -39,10 +39,9 @@ func (a *app) actorsCommand() *cobra.Command {
 	return c
 }
 
-// elsewhere says who runs the roles that the answering daemon has a place for
-// and does not run. It asks for the status only when there are such, and
-// only for people: without an answer nothing is said.
-func (a *app) elsewhere(ctx context.Context, f actors.Forest) []string {
+// ownersElsewhere names the owners of the roles that the answering daemon could run but does not. It fetches the status only
+// if there are such roles and the output is for people, and returns nothing if that fails.
+func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
 		runsRole := func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }
@@ -70,7 +69,7 @@ func (a *app) elsewhere(ctx context.Context, f actors.Forest) []string {
 	return hints
 }
 
-// addressOf says what to write for a member: the fleet does not tell where its members serve the API.
+// addressOf returns a placeholder for a member's API address, which the fleet does not publish.
 func (a *app) addressOf(member string) string {
 	if all := a.EndpointNames(); len(all) > 1 {
 		return "ADDRESS, one of " + strings.Join(all, ", ")

@@ -1,4 +1,4 @@
-// forgeyard actors --tree: each entry below its supervisor, with only what is worth a look.
+// This file implements forgeyard actors --tree: each entry below its supervisor, with only what is worth a look.
 
 package clustercmd
 

@@ -1,4 +1,4 @@
-// forgeyard audit list: who did what to the fleet.
+// This file implements forgeyard audit list: who did what to the fleet.
 
 package clustercmd
 

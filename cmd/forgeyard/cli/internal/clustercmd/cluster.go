@@ -1,4 +1,4 @@
-// forgeyard cluster status|members|roles: what the fleet says of itself.
+// This file implements forgeyard cluster status, members and roles.
 
 package clustercmd
 
@@ -100,7 +100,7 @@ func statusResult(s health.ClusterStatus) shell.Result {
 		}
 		p.Line("")
 		drawMembers(p, s.Members, s.Reasons)
-		if offered, _ := offer(s.RoleRows); len(offered) > 0 {
+		if offered, _ := splitRunnable(s.RoleRows); len(offered) > 0 {
 			p.Line("")
 			drawRoles(p, offered)
 		}
@@ -196,7 +196,7 @@ func postgresText(s health.PostgresStatus) string {
 	return strings.Join(parts, "; ")
 }
 
-// drawProblem says why the headline is not HEALTHY and what to do; it comes last, where the eye is.
+// drawProblem says why the headline is not HEALTHY and what to do. It comes last, where the user looks first.
 func drawProblem(p *shell.Painter, reasons []string, hint string) {
 	for _, r := range reasons {
 		p.Prose("why: %s", r)
@@ -213,7 +213,7 @@ func drawBanner(p *shell.Painter, h health.Headline) {
 	}
 }
 
-// drawProvenance ends every read: who says so, and how fresh it is.
+// drawProvenance prints which daemon answered, and how fresh its data is.
 func drawProvenance(p *shell.Painter, v health.Provenance) {
 	age := "never confirmed"
 	if v.FreshnessMS >= 0 {
@@ -250,9 +250,9 @@ func (a *app) membersCommand() *cobra.Command {
 	}
 }
 
-// drawMembers draws the table. told are the reasons that are shown anyway. The
-// reason of a member is long, so it goes first, to a line of its own: the facts
-// of an outage stay in the table.
+// drawMembers draws the table of members. told lists the reasons that are already shown elsewhere. In a narrow terminal
+// the long reason column is dropped first and printed on separate lines, so that the facts of an outage stay in the
+// table.
 func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 	cols := []shell.Column{
 		{Head: "NAME"}, {Head: "STATE"}, {Head: "ROLE"}, {Head: "HEALTH"}, {Head: "LAG", Drop: 1}, {Head: "LAST CONTACT"},
@@ -282,7 +282,7 @@ func drawMembers(p *shell.Painter, rows []health.MemberRow, told []string) {
 		return
 	}
 	for _, m := range rows {
-		tells := func(r string) bool { // the name is a whole word of it
+		tells := func(r string) bool { // Match the member's name only as a whole word.
 			return strings.Contains(" "+r, " "+m.Name+" is ") && strings.Contains(r, m.Reason)
 		}
 		if m.Reason != "" && !slices.ContainsFunc(told, tells) {
@@ -315,7 +315,7 @@ func (a *app) rolesCommand() *cobra.Command {
 			}
 			return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 				drawBanner(p, l.Headline)
-				offered, others := offer(l.Roles)
+				offered, others := splitRunnable(l.Roles)
 				drawRoles(p, offered)
 				if len(others) > 0 {
 					p.Prose("not offered by any member: %s", strings.Join(others, ", "))
@@ -327,8 +327,8 @@ func (a *app) rolesCommand() *cobra.Command {
 	}
 }
 
-// offer parts the roles that some member can run from the names of those that none can.
-func offer(rows []health.RoleRow) (offered []health.RoleRow, others []string) {
+// splitRunnable splits the roles into those that some member can run, and the names of the rest.
+func splitRunnable(rows []health.RoleRow) (offered []health.RoleRow, others []string) {
 	for _, r := range rows {
 		if !r.Unregistered {
 			offered = append(offered, r)

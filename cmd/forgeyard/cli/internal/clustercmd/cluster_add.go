@@ -1,4 +1,4 @@
-// forgeyard cluster add|promote: let a node in, give it a vote.
+// This file implements forgeyard cluster add and promote, which admit a node and make it a voter.
 
 package clustercmd
 
@@ -172,7 +172,7 @@ func promoted(r membership.Promoted, before health.ClusterStatus) shell.Result {
 	}}
 }
 
-// tolerance is a row of a before/after table: what so many healthy voters survive.
+// tolerance returns a row of a before/after table, with the failures that this number of healthy voters can survive.
 func tolerance(label string, voters int) []shell.Cell {
 	return shell.Cells(label, fmt.Sprint(voters), fmt.Sprint(voters/2+1), fmt.Sprint((voters-1)/2))
 }

@@ -1,4 +1,4 @@
-// forgeyard cluster doctor: every check, with evidence and a fix for each finding.
+// This file implements forgeyard cluster doctor: every check, with evidence and a fix for each finding.
 
 package clustercmd
 

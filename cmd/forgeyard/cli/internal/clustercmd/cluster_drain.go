@@ -1,4 +1,5 @@
-// forgeyard cluster drain|undrain|remove|transfer-leader: show the plan, confirm, change, show before and after.
+// This file implements forgeyard cluster drain|undrain|remove|transfer-leader: show the plan, confirm, change, show
+// before and after.
 
 package clustercmd
 
@@ -161,7 +162,7 @@ func consequence(doing string, c admin.Change) string {
 	return strings.Join(append([]string{text}, c.Verdict.Warnings...), "; ")
 }
 
-// askFirst makes the change a moderate one: it takes y or --yes.
+// askFirst makes a change require confirmation, by y or --yes.
 func (a *app) askFirst(c *cobra.Command, f *fleetChange) *cobra.Command {
 	yes := c.Flags().Bool("yes", false, "do not ask")
 	f.confirm = func(ctx context.Context, plan admin.Change, _ *admin.Request) error {

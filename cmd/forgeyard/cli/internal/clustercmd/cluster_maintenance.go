@@ -1,4 +1,4 @@
-// forgeyard cluster maintenance|activate|trust.
+// This file implements forgeyard cluster maintenance|activate|trust.
 
 package clustercmd
 

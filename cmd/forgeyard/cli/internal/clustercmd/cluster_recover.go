@@ -1,4 +1,4 @@
-// forgeyard cluster recover, and its verb database.
+// This file implements forgeyard cluster recover, and its verb database.
 
 package clustercmd
 

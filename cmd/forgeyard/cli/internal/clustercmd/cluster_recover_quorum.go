@@ -1,4 +1,4 @@
-// forgeyard cluster recover quorum, which works offline on one node's data directory.
+// This file implements forgeyard cluster recover quorum, which works offline on one node's data directory.
 
 package clustercmd
 

@@ -1,4 +1,4 @@
-// forgeyard cluster recover store, and what all recoveries say of the artifact store.
+// This file implements forgeyard cluster recover store, and what all recoveries say of the artifact store.
 
 package clustercmd
 

@@ -1,4 +1,4 @@
-// forgeyard cluster snapshot list|export|import.
+// This file implements forgeyard cluster snapshot list|export|import.
 
 package clustercmd
 

@@ -1,4 +1,4 @@
-// The table of members where it is narrow: which reasons are told above it, and which below.
+// This file tests which reasons appear above and below the table of members in a narrow terminal.
 
 package clustercmd
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// A member's reason that the headline has told is not told again; that of another whose name ends alike is its own.
-func TestReasonsAreToldOnce(t *testing.T) {
+// A reason in the headline is not repeated. A member whose name has the same suffix still gets its own reason.
+func TestMemberReasonsArePrintedOnce(t *testing.T) {
 	const reason = "no contact for 42 s"
 	rows := []health.MemberRow{{Name: "node-a", Reason: reason}, {Name: "xnode-a", Reason: reason}}
 	for name, c := range map[string]struct {
@@ -42,7 +42,7 @@ func TestReasonsAreToldOnce(t *testing.T) {
 	}
 }
 
-// What the headline promises must hold for who submits work, not for consensus alone.
+// The headline must reflect whether users can submit work, and not only whether there is consensus.
 func TestHeadlineWithoutPostgres(t *testing.T) {
 	var s health.ClusterStatus
 	s.Headline, s.Quorum.CanLose = health.Degraded, 1

@@ -1,4 +1,4 @@
-// forgeyard cluster versions, and the version skew that cluster members shows.
+// This file implements forgeyard cluster versions, and the version skew that cluster members shows.
 
 package clustercmd
 
@@ -43,7 +43,7 @@ func (a *app) versionsCommand() *cobra.Command {
 	}
 }
 
-// skew is empty when the daemon is too old to report it.
+// skew fetches the version skew. It is empty if the daemon is too old to report it.
 func (a *app) skew(ctx context.Context) (r features.Report) {
 	if !a.Structured() {
 		r, _ = shell.Call(ctx, a.App, (*client.Client).Versions)

@@ -1,4 +1,4 @@
-// forgeyard cluster why|whatif|can-stop|history: questions about the fleet that change nothing.
+// This file implements forgeyard cluster why|whatif|can-stop|history: questions about the fleet that change nothing.
 
 package clustercmd
 

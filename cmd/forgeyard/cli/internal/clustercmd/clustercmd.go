@@ -1,6 +1,4 @@
 // Package clustercmd has the commands that operate a cluster.
-//
-// This file: what the command tree takes from here.
 package clustercmd
 
 import (

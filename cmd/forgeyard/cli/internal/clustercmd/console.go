@@ -1,4 +1,4 @@
-// forgeyard console: a link that signs a browser in.
+// This file implements forgeyard console: a link that signs a browser in.
 
 package clustercmd
 

@@ -1,4 +1,4 @@
-// forgeyard gc: what the garbage collection of stored bytes found, and starting one.
+// This file implements forgeyard gc: what the garbage collection of stored bytes found, and starting one.
 
 package clustercmd
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// gcTimeout bounds a collection that is waited for; --timeout does when it is given.
+// gcTimeout limits the wait for a collection, unless --timeout is given.
 const gcTimeout = 10 * time.Minute
 
 func (a *app) gcCommand() *cobra.Command {
@@ -96,7 +96,7 @@ func drawCollection(p *shell.Painter, d artifact.Collection, node string) {
 	p.Line("  leftovers   %d of interrupted calls", r.Leftovers)
 }
 
-// drawRetention tells how many rows left the database; tables that lost none are left out.
+// drawRetention prints how many rows were deleted from each table, and omits unchanged tables.
 func drawRetention(p *shell.Painter, r *artifact.Retention) {
 	if r == nil {
 		return

@@ -1,4 +1,4 @@
-// forgeyard migrate: the schema's versions, and the backfills and contract steps of an upgrade.
+// This file implements forgeyard migrate: the schema's versions, and the backfills and contract steps of an upgrade.
 
 package clustercmd
 
@@ -21,7 +21,7 @@ import (
 const (
 	migrationPoll = 250 * time.Millisecond
 	migrationWait = time.Hour // unless --timeout is given
-	// migrationRetry is how long an earlier error is taken to be that of the try before this request.
+	// migrationRetry is how long after a request a reported error is attributed to the previous attempt.
 	migrationRetry = 3 * time.Second
 )
 
@@ -106,7 +106,8 @@ func (a *app) migrateUpCommand() *cobra.Command {
 	return c
 }
 
-// followMigrations outlasts a failover, during which a step is blocked and a daemon may not answer.
+// followMigrations waits for the migrations. It tolerates a failover, during which a step is blocked and a daemon may
+// not answer.
 func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 	wait, began, shown := migrationWait, time.Now(), ""
 	if c.Flags().Changed("timeout") {

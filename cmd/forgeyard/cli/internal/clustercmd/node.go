@@ -1,4 +1,4 @@
-// forgeyard node reset.
+// This file implements forgeyard node reset.
 
 package clustercmd
 

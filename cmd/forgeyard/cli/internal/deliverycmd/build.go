@@ -1,4 +1,4 @@
-// forgeyard build: the command group, and list, show and why.
+// This file implements forgeyard build: the command group, and list, show and why.
 
 package deliverycmd
 
@@ -236,7 +236,7 @@ func (a *app) explainBuild(ctx context.Context, given []string, commit string) (
 		if err != nil {
 			return e, err
 		}
-		return shell.Call3(ctx, a.App, (*client.Client).WhyRef, repository, string(checkoutRef(ctx, "")), gitSays(ctx, "", "rev-parse", "HEAD"))
+		return shell.Call3(ctx, a.App, (*client.Client).WhyRef, repository, string(checkoutRef(ctx, "")), gitOutput(ctx, "", "rev-parse", "HEAD"))
 	case len(given) == 1 && isBuild(given[0]):
 		id, err := a.findBuild(ctx, given[0])
 		if err != nil {

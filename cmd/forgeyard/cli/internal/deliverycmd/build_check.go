@@ -1,4 +1,4 @@
-// forgeyard build check, and what the commands of builds read of the checkout that they run in.
+// This file implements forgeyard build check, and what the commands of builds read of the checkout that they run in.
 
 package deliverycmd
 
@@ -25,8 +25,8 @@ import (
 
 var errBuildFile = &access.Fault{Code: "FY-SRC-011", Message: "the build file is missing or invalid", Hint: "docs/builds.md describes the file"}
 
-// gitSays returns what git prints in a folder; "" if it fails.
-func gitSays(ctx context.Context, dir string, args ...string) string {
+// gitOutput returns what git prints in a folder; "" if it fails.
+func gitOutput(ctx context.Context, dir string, args ...string) string {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Dir = dir
 	out, err := cmd.Output()
@@ -36,12 +36,12 @@ func gitSays(ctx context.Context, dir string, args ...string) string {
 	return strings.TrimSuffix(string(out), "\n")
 }
 
-// checkoutRef returns the checkout's branch or, with a detached HEAD, its tag; "" if it has neither.
+// checkoutRef returns the checkout's branch or, with a detached HEAD, its tag, or "" if it has neither.
 func checkoutRef(ctx context.Context, dir string) model.Ref {
-	if ref := gitSays(ctx, dir, "symbolic-ref", "--quiet", "HEAD"); ref != "" {
+	if ref := gitOutput(ctx, dir, "symbolic-ref", "--quiet", "HEAD"); ref != "" {
 		return model.Ref(ref)
 	}
-	if tag := gitSays(ctx, dir, "describe", "--tags", "--exact-match"); tag != "" {
+	if tag := gitOutput(ctx, dir, "describe", "--tags", "--exact-match"); tag != "" {
 		return model.TagRef(tag)
 	}
 	return ""
@@ -54,7 +54,7 @@ func (a *app) checkoutRepository(ctx context.Context) (string, error) {
 		return "", err
 	}
 	slices.SortFunc(l.Repositories, func(x, y model.Repository) int { return len(y.Name) - len(x.Name) })
-	for line := range strings.Lines(gitSays(ctx, "", "remote", "--verbose")) {
+	for line := range strings.Lines(gitOutput(ctx, "", "remote", "--verbose")) {
 		_, location, _ := strings.Cut(strings.TrimSuffix(strings.TrimSuffix(strings.TrimSpace(line), " (push)"), " (fetch)"), "\t")
 		location = strings.ReplaceAll(strings.TrimSuffix(strings.TrimSuffix(location, "/"), ".git"), ":", "/")
 		for _, r := range l.Repositories {
@@ -92,7 +92,7 @@ func (a *app) buildCheckCommand() *cobra.Command {
 			if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 				dir = filepath.Dir(dir)
 			}
-			root := cmp.Or(gitSays(ctx, dir, "rev-parse", "--show-toplevel"), dir)
+			root := cmp.Or(gitOutput(ctx, dir, "rev-parse", "--show-toplevel"), dir)
 			path, file, err := readBuildFile(root)
 			if err != nil {
 				return err
@@ -114,11 +114,11 @@ func (a *app) buildCheckCommand() *cobra.Command {
 				change.Target = change.Ref.MergeQueue().Target
 			}
 			if base != "" {
-				common := gitSays(ctx, dir, "merge-base", "--end-of-options", base, "HEAD")
+				common := gitOutput(ctx, dir, "merge-base", "--end-of-options", base, "HEAD")
 				if common == "" {
 					return shell.Usagef("name a branch or a commit of this checkout", "--since %q shares no commit with HEAD", base)
 				}
-				change.Paths = new(nonEmpty(strings.Split(gitSays(ctx, dir, "diff", "-z", "--name-only", "--no-renames", common), "\x00")))
+				change.Paths = new(nonEmpty(strings.Split(gitOutput(ctx, dir, "diff", "-z", "--name-only", "--no-renames", common), "\x00")))
 			}
 			if err := model.CheckReleases(file.Select(change).Releases); err != nil {
 				return errBuildFile.Because("%s: release: %v", path, err)

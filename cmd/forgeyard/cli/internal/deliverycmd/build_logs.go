@@ -1,4 +1,4 @@
-// forgeyard build logs: the logs of a build's run.
+// This file implements forgeyard build logs: the logs of a build's run.
 
 package deliverycmd
 

@@ -15,12 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// pushPatience is longer than the default time between two polls of a repository.
-const pushPatience = 90 * time.Second
+// pushTimeout is longer than the default time between two polls of a repository.
+const pushTimeout = 90 * time.Second
 
 // readComingBuild is readBuild, but waits for a repository's next build, so that it may directly follow git push.
 func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, error) {
-	patience := pushPatience
+	patience := pushTimeout
 	if c.Flags().Changed("timeout") {
 		patience = a.Timeout
 	}
@@ -29,7 +29,7 @@ func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, erro
 		return b, err
 	}
 	if !a.comesNext(c, given) {
-		return a.readBuild(c, given) // it may just have come
+		return a.readBuild(c, given) // The build may have been created just now.
 	}
 	if !a.Structured() {
 		a.Note("waiting for the push that makes build %s", given)

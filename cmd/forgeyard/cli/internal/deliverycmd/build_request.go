@@ -1,4 +1,4 @@
-// forgeyard build start, rerun, approve and cancel, and waiting for a build.
+// This file implements forgeyard build start, rerun, approve and cancel, and waiting for a build.
 
 package deliverycmd
 

@@ -1,6 +1,4 @@
 // Package deliverycmd has the commands of repositories, builds, releases and deployments.
-//
-// This file: what the command tree takes from here.
 package deliverycmd
 
 import (

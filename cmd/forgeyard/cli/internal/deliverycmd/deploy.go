@@ -1,4 +1,4 @@
-// forgeyard deploy: the command group, and the commands that work on a bundle file.
+// This file implements forgeyard deploy: the command group, and the commands that work on a bundle file.
 
 package deliverycmd
 
@@ -44,7 +44,7 @@ func (a *app) deployCommand() *cobra.Command {
 		}
 		return showHelpOrSuggest(c, given)
 	}
-	c.SetFlagErrorFunc(func(failed *cobra.Command, err error) error { // as for: deploy shop/production --wait
+	c.SetFlagErrorFunc(func(failed *cobra.Command, err error) error { // This handles mistakes such as: deploy shop/production --wait
 		if given := failed.Flags().Args(); failed == c && meansApplication(c, given) {
 			return sendToShip(given)
 		}
@@ -53,7 +53,8 @@ func (a *app) deployCommand() *cobra.Command {
 	return c
 }
 
-// meansApplication reports whether the first argument of "deploy" is no misspelt subcommand.
+// meansApplication reports whether the first argument of "deploy" seems to name an application, rather than being a
+// misspelt subcommand.
 func meansApplication(c *cobra.Command, given []string) bool {
 	return len(given) > 0 && len(c.SuggestionsFor(given[0])) == 0
 }

@@ -1,4 +1,4 @@
-// forgeyard deploy abort and rollback, and following a deployment to its end.
+// This file implements forgeyard deploy abort and rollback, and following a deployment to its end.
 
 package deliverycmd
 
@@ -26,7 +26,7 @@ const (
 	rollingPoll    = 200 * time.Millisecond
 )
 
-// The ends of a deployment that was followed and did not go live. The kinds choose the exit codes.
+// These errors report a followed deployment that did not go live. Their kinds select the exit codes.
 var (
 	errDeployRefused = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-002", Hint: "nothing was changed; list every obstacle with: forgeyard deploy plan BUNDLE",
@@ -112,7 +112,7 @@ func checkRolledBack(d deploy.TargetDocument) error {
 	return fault.Because("deployment %s has stopped, but its rollback was not confirmed by %s", d.ID, strings.Join(unconfirmed, ", "))
 }
 
-// concludeDeployment follows a new target, prints its receipt, and turns every end but live into an error.
+// concludeDeployment follows a new target, prints its receipt, and turns every outcome other than live into an error.
 func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, detach bool) (err error) {
 	if detach {
 		return a.Print(targetResult(d))

@@ -81,7 +81,8 @@ func (a *app) loadArtifact(ctx context.Context, files []string, release string, 
 	return data, err
 }
 
-// releasedImage needs no upload: a release's files are in the same store as images.
+// releasedImage returns the bundle for an image in a release. It needs no upload, because a release's files are in the
+// same store as images.
 func (a *app) releasedImage(ctx context.Context, name string) ([]byte, error) {
 	project, rest, _ := strings.Cut(name, "/")
 	version, file, _ := strings.Cut(rest, "/")

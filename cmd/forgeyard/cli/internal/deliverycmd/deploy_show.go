@@ -1,4 +1,4 @@
-// forgeyard deploy status, list and receipt.
+// This file implements forgeyard deploy status, list and receipt.
 
 package deliverycmd
 

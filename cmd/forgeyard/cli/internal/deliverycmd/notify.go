@@ -1,4 +1,4 @@
-// forgeyard notify: the notifications that were sent, and a test of the receivers.
+// This file implements forgeyard notify: the notifications that were sent, and a test of the receivers.
 
 package deliverycmd
 

@@ -1,4 +1,4 @@
-// forgeyard release: the command group, and list, show and history.
+// This file implements forgeyard release: the command group, and list, show and history.
 
 package deliverycmd
 

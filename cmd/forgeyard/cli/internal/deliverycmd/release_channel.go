@@ -1,4 +1,4 @@
-// forgeyard release channel: create, change and list channels.
+// This file implements forgeyard release channel: create, change and list channels.
 
 package deliverycmd
 

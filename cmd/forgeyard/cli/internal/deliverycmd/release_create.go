@@ -1,4 +1,4 @@
-// forgeyard release create: from local files, from the outputs of a run, or both.
+// This file implements forgeyard release create: from local files, from the outputs of a run, or both.
 
 package deliverycmd
 

@@ -1,4 +1,4 @@
-// forgeyard release delete and prune.
+// This file implements forgeyard release delete and prune.
 
 package deliverycmd
 

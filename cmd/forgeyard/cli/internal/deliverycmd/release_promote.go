@@ -1,4 +1,5 @@
-// forgeyard release promote, approve, cancel, retry and rollback, and how a promotion is followed and drawn.
+// This file implements forgeyard release promote, approve, cancel, retry and rollback, and how a promotion is followed
+// and drawn.
 
 package deliverycmd
 

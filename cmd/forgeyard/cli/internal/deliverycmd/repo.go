@@ -1,4 +1,4 @@
-// forgeyard repo: the repositories that the fleet builds.
+// This file implements forgeyard repo: the repositories that the fleet builds.
 
 package deliverycmd
 

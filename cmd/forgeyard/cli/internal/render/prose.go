@@ -9,16 +9,15 @@ import (
 	"github.com/rivo/uniseg"
 )
 
-// Wrap folds one line at blanks, to lines of at most width columns; hang is how
-// far all but the first are indented. Width 0 is unlimited, a longer word alone
-// takes more, and what fits stays as it is. Colours take no columns.
+// Wrap breaks a line at spaces into lines of at most width columns, and indents all but the first by hang. A width of 0
+// is unlimited. Longer words are not split, text that fits is unchanged, and colour sequences take no columns.
 func Wrap(text string, width, hang int) string {
 	if width <= 0 || Columns(text) <= width {
 		return text
 	}
 	indent := strings.Repeat(" ", min(hang, width/3))
 	var b strings.Builder
-	column, words := 0, 0 // of the line that is written
+	column, words := 0, 0 // These describe the current line.
 	for rest := text; rest != ""; {
 		word := strings.TrimLeft(rest, " ")
 		blanks := rest[:len(rest)-len(word)]
@@ -36,7 +35,8 @@ func Wrap(text string, width, hang int) string {
 	return b.String()
 }
 
-// Columns is how much of a line a text takes. A Chinese character or an emoji takes two columns, and a combining accent none.
+// Columns returns the display width of text. A Chinese character or an emoji takes two columns, and a combining accent
+// none.
 func Columns(text string) int { return uniseg.StringWidth(SGR.ReplaceAllString(text, "")) }
 
 // label matches a prefix such as "why: ".

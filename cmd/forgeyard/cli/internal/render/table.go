@@ -94,7 +94,7 @@ func (s Style) fit(cols []Column, widths []int) []int {
 	return show
 }
 
-// Clean removes what could steer a terminal or break a row.
+// Clean removes characters that could control a terminal or break a row.
 func Clean(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 || r >= 0x200b && r <= 0x200f || r >= 0x2028 && r <= 0x202e ||

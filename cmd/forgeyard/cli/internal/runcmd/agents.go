@@ -1,4 +1,4 @@
-// forgeyard agents: who runs jobs, and what an operator does to one.
+// This file implements forgeyard agents, which lists and manages the agents.
 
 package runcmd
 

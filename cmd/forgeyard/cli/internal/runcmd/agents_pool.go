@@ -1,4 +1,4 @@
-// forgeyard agents pool.
+// This file implements forgeyard agents pool.
 
 package runcmd
 

@@ -1,4 +1,4 @@
-// forgeyard agents trust and untrust.
+// This file implements forgeyard agents trust and untrust.
 
 package runcmd
 

@@ -1,4 +1,4 @@
-// Completion of names in a shell: asked of the fleet, briefly and silently.
+// This file completes names in a shell. It queries the fleet with a short timeout, and prints no errors.
 
 package runcmd
 

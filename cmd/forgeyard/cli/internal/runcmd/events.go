@@ -1,4 +1,4 @@
-// forgeyard events: what happens in the fleet, as it happens.
+// This file implements forgeyard events: what happens in the fleet, as it happens.
 
 package runcmd
 
@@ -29,14 +29,14 @@ type Event struct {
 	Event      string          `json:"event"`
 	At         time.Time       `json:"at"`
 	Run        string          `json:"run,omitempty"`
-	Job        string          `json:"job,omitempty"` // id
+	Job        string          `json:"job,omitempty"` // the job's id
 	Data       json.RawMessage `json:"data,omitempty"`
 }
 
 // resyncEvent stands for events that are no longer there.
 const resyncEvent = "resync"
 
-// errEventsMissing (FY-EVENT-002): a daemon began to answer, and did not come to the end of what has happened.
+// errEventsMissing means that a daemon stopped responding before it had sent all past events.
 var errEventsMissing = &access.Fault{
 	Code: "FY-EVENT-002", Message: "not all events are shown: the rest did not come in time",
 	Hint: "an open transaction in PostgreSQL holds newer events back; wait for them with -f or a longer --timeout",
@@ -85,7 +85,7 @@ func (a *app) events(ctx context.Context, path, after, run string, follow bool) 
 		err = a.pastEvents(ctx, c, path, after)
 	}
 	if ctx.Err() != nil {
-		return shell.Verdict{Code: shell.ExitInterrupted} // how following ends well
+		return shell.Verdict{Code: shell.ExitInterrupted} // Ctrl-C is the normal way to stop following.
 	}
 	return err
 }
@@ -93,7 +93,8 @@ func (a *app) events(ctx context.Context, path, after, run string, follow bool) 
 // errRunEnded ends the following of a run.
 var errRunEnded = errors.New("the run has ended")
 
-// followEvents shows events as they come; those of a run until it has ended, and then what is left of them.
+// followEvents prints events as they arrive. For a run, it stops once the run has finished and its remaining events are
+// printed.
 func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, run string) error {
 	goOn := func() error {
 		if run != "" && a.hasEnded(ctx, run) {
@@ -116,11 +117,11 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 	return c.Events(ctx, &client.Events{Path: path, After: live.After, Past: true, Patience: shell.PollPatience, Each: a.event})
 }
 
-// pastEvents shows what has happened, and fails when the next of it does not come within the timeout.
+// pastEvents prints the past events. It fails if the next one does not arrive within the timeout.
 func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after string) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	var idle *time.Timer // from the first answer on: before it, the client can tell better what is wrong
+	var idle *time.Timer // It starts with the first response. Before that, the client's own errors are more precise.
 	opened := func() error {
 		if idle == nil {
 			idle = time.AfterFunc(a.Timeout, func() { stop(errEventsMissing) })
@@ -128,7 +129,7 @@ func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after stri
 		return nil
 	}
 	err := c.Events(ctx, &client.Events{Path: path, After: after, Past: true, Patience: a.Timeout, Opened: opened, Each: func(e client.Event) error {
-		idle.Stop() // a pager is no silence of the daemon
+		idle.Stop() // Time spent blocked on a pager must not count.
 		defer idle.Reset(a.Timeout)
 		return a.event(e)
 	}})

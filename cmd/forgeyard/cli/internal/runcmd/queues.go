@@ -1,4 +1,4 @@
-// forgeyard queues: how much waits, how long, and for which labels.
+// This file implements forgeyard queues: how much waits, how long, and for which labels.
 
 package runcmd
 

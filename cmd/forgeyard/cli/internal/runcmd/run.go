@@ -1,4 +1,4 @@
-// forgeyard run: the group, finding a run by what people type, and run list.
+// This file implements forgeyard run: the group, finding a run by what people type, and run list.
 
 package runcmd
 

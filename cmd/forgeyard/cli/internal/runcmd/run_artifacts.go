@@ -1,4 +1,4 @@
-// forgeyard run artifacts: what the jobs of a run have left behind, listed or fetched.
+// This file implements forgeyard run artifacts, which lists and downloads the outputs of a run's jobs.
 
 package runcmd
 
@@ -83,13 +83,14 @@ func (a *app) artifactsCommand() *cobra.Command {
 	return c
 }
 
-// subdirectory is where an output goes below --out: the less was named, the deeper.
+// subdirectory returns an output's path below --out. It includes the job and output names that the user did not
+// specify.
 func subdirectory(x runner.Artifact, named int) string {
 	parts := []string{PlainName(x.Job), PlainName(x.Name)}
 	return filepath.Join(parts[min(named, 3)-1:]...)
 }
 
-// PlainName makes one component of a path of a name that others chose.
+// PlainName turns an untrusted name into a single path component.
 func PlainName(name string) string {
 	s := url.PathEscape(name)
 	if strings.Trim(s, ".") == "" {
@@ -105,7 +106,7 @@ func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l ru
 	}
 	l.Artifacts = slices.DeleteFunc(l.Artifacts, func(x runner.Artifact) bool {
 		if len(named) == 1 {
-			return x.Job != named[0] && x.Job+"/"+x.Name != named[0] // as run show has it
+			return x.Job != named[0] && x.Job+"/"+x.Name != named[0] // run show prints JOB/NAME.
 		}
 		return x.Job != named[0] || x.Name != named[1]
 	})
@@ -199,8 +200,8 @@ func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runn
 	return os.Chmod(to, 0o644)
 }
 
-// download reads an output into f, from the beginning at the next daemon when
-// one is lost, and checks that it is the one that was listed.
+// download writes an output to f and verifies it against the listing. If a daemon fails, it starts over at the next
+// one.
 func download(ctx context.Context, c *client.Client, run string, x runner.Artifact, f *os.File) error {
 	return c.ReadOutput(ctx, run, x.Job, x.Name, func(r io.Reader) error {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {

@@ -1,4 +1,4 @@
-// forgeyard run exec: one command on some agent, as if it ran here.
+// This file implements forgeyard run exec: one command on some agent, as if it ran here.
 
 package runcmd
 
@@ -48,15 +48,15 @@ func (a *app) execCommand() *cobra.Command {
 	return c
 }
 
-// errDetached ends an exec whose run goes on.
+// errDetached means that exec has stopped following a run that continues.
 var errDetached = errors.New("detached")
 
-// exec submits a run of one job and stays with it.
+// exec submits a run of one job and follows it.
 func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	c, err := a.Client(ctx) // before presses are counted: reading its files may hang, and ends with ctx
+	c, err := a.Client(ctx) // Do this before catching Ctrl-C, because reading the client's files may hang until ctx is canceled.
 	if err != nil {
 		return err
 	}
@@ -91,8 +91,8 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 	return a.execVerdict(d, interrupted)
 }
 
-// submitUnlessPressed gives up packing, uploading and submitting at the first Ctrl-C;
-// pressed tells that one came when the run had been submitted all the same.
+// submitUnlessPressed packs, uploads and submits a run, and gives up at the first Ctrl-C. pressed reports a Ctrl-C that
+// came too late to prevent the submission.
 func (a *app) submitUnlessPressed(
 	work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags,
 ) (d runner.RunDocument, pressed bool, err error) {
@@ -109,13 +109,13 @@ func (a *app) submitUnlessPressed(
 	d, err = a.submit(submitting, c, spec, f)
 	giveUp()
 	wait.Wait()
-	if pressed && errors.Is(err, context.Canceled) { // else it ended by itself just then
-		err = shell.Verdict{Code: shell.ExitInterrupted} // submit has said what there may be
+	if pressed && errors.Is(err, context.Canceled) { // Otherwise the submission finished at the same moment.
+		err = shell.Verdict{Code: shell.ExitInterrupted} // submit has already said whether a run may exist.
 	}
 	return d, pressed, err
 }
 
-// execVerdict exits as the command did.
+// execVerdict returns the remote command's exit status as a verdict.
 func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 	if d.State == runner.RunSucceeded {
 		return nil
@@ -141,7 +141,8 @@ func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 	return shell.Verdict{Code: code}
 }
 
-// presses delivers each Ctrl-C. The end of ctx counts as one where nobody counts them.
+// presses returns a channel that receives each Ctrl-C. If the terminal does not report them, the cancellation of ctx
+// counts as one.
 func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	if a.IO.Interrupts != nil {
 		return a.IO.Interrupts()
@@ -158,8 +159,8 @@ func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	return ch, func() { close(done); once.Wait() }
 }
 
-// onPress asks for the run's end at the first press, which may have come early, and leaves at the second.
-// The function that it returns waits for it to end, once work has, and tells whether anybody pressed.
+// onPress cancels the run at the first Ctrl-C, or at once if early is set, and detaches at the second. Once work is
+// done, the returned function waits for the goroutine and reports whether Ctrl-C was pressed.
 func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool, run string, leave context.CancelCauseFunc) func() bool {
 	var pressed bool
 	var wg sync.WaitGroup
@@ -193,7 +194,7 @@ func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool
 	return func() bool { wg.Wait(); return pressed }
 }
 
-// cancelRun asks for the end of a run, or of one of its jobs. Asking twice does no harm.
+// cancelRun cancels a run or one of its jobs. It is idempotent.
 func (a *app) cancelRun(ctx context.Context, run, job, reason string) (d runner.RunDocument, err error) {
 	return shell.Call2(ctx, a.App, (*client.Client).CancelRun, run, runner.CancelRequest{Job: job, Reason: reason})
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// progress tells on standard error how a run goes, each thing once.
+// progress reports a run's progress on standard error, without repeating itself.
 type progress struct {
 	app   *app
-	quiet bool // no counts: its log is shown
+	quiet bool // omit the counts, because the log is shown
 	said  string
-	since time.Time // when anything last moved
-	asked time.Time // when the fleet was last asked why
+	since time.Time // when the run last changed
+	asked time.Time // when the reason for waiting was last fetched
 	shown time.Time // when the counts were last shown
 	why   string
 }
 
-// tell says what changed, and after a while of nothing why nothing does.
+// tell prints what has changed. If nothing changes for a while, it prints why the run is waiting.
 func (p *progress) tell(ctx context.Context, d runner.RunDocument) {
 	c := d.Counts
 	now := fmt.Sprintf("run %s: %d queued, %d running, %d done", d.ID, c.Blocked+c.Queued+c.Backoff, c.Leased, c.Total()-c.Open())
@@ -89,7 +89,7 @@ func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
 	return endOf(d)
 }
 
-// endOf is nil for a run that succeeded.
+// endOf returns the error for a finished run, or nil if the run succeeded.
 func endOf(d runner.RunDocument) error {
 	if d.State == runner.RunSucceeded {
 		return nil
@@ -97,7 +97,7 @@ func endOf(d runner.RunDocument) error {
 	return &shell.RunFailed{Message: ended(d)}
 }
 
-// ended is a run's end in one sentence: for how long it went, and what its jobs came to.
+// ended summarizes a finished run in one sentence, with its duration and its jobs' results.
 func ended(d runner.RunDocument) string {
 	text := fmt.Sprintf("run %s %s", d.ID, d.State)
 	if d.State == runner.RunCancelled {
@@ -140,9 +140,9 @@ func (a *app) followLogs(ctx context.Context, d runner.RunDocument, jobs []strin
 		err = a.document(d)
 	} else {
 		p := a.Painter()
-		p.Colour, p.Width = p.Colour && a.IO.ErrWidth > 0, a.IO.ErrWidth // it has a width if it is a terminal
+		p.Colour, p.Width = p.Colour && a.IO.ErrWidth > 0, a.IO.ErrWidth // Standard error has a width only if it is a terminal.
 		drawRun(p, d.Run)
-		if len(d.Jobs) > 1 { // their lines are among those of other jobs
+		if len(d.Jobs) > 1 { // The failed jobs' lines were interleaved with those of others.
 			drawFailures(p, d.Run)
 		}
 		_, err = fmt.Fprint(a.IO.Err, strings.TrimRight(p.String(), "\n")+"\n")

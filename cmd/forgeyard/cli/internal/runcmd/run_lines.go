@@ -1,4 +1,5 @@
-// Lines of logs: as they are in a pipe, tamed on a terminal, named by job when there are several, or as documents.
+// This file prints logs: unchanged to a pipe, sanitized on a terminal, prefixed by job if there are several, or as
+// documents.
 
 package runcmd
 
@@ -28,7 +29,7 @@ type LogLine struct {
 type logPrinter struct {
 	app   *app
 	run   string
-	width int // of the job's name before each line; 0 for none
+	width int // the width of the job name before each line, or 0 for no name
 	mu    sync.Mutex
 }
 
@@ -58,11 +59,11 @@ type logLines struct {
 	p       *logPrinter
 	job     string
 	attempt int
-	rest    []byte // of a line whose end has not come
+	rest    []byte // the buffered part of an unfinished line
 	open    bool   // a part of the line is shown already
 }
 
-// maxLogLine is after how many bytes a line without an end is shown as it is.
+// maxLogLine is the length in bytes at which an unfinished line is printed anyway.
 const maxLogLine = 64 << 10
 
 func (l *logLines) Write(b []byte) (int, error) {
@@ -88,14 +89,14 @@ func (l *logLines) Write(b []byte) (int, error) {
 	return len(b), l.eager()
 }
 
-// eager shows a line's beginning when only one log is shown: dots and prompts are waited for.
+// eager prints an unfinished line if only one log is shown, so that progress dots and prompts appear at once.
 func (l *logLines) eager() error {
 	if l.p.width > 0 || l.p.app.Structured() || len(l.rest) == 0 || bytes.ContainsAny(l.rest, "\x1b\r") || !utf8.Valid(l.rest) {
 		return nil
 	}
 	part := l.rest
 	l.rest, l.open = nil, true
-	_, err := io.WriteString(l.p.app.IO.Out, tame(string(part), false))
+	_, err := io.WriteString(l.p.app.IO.Out, sanitizeLog(string(part), false))
 	return err
 }
 
@@ -119,7 +120,7 @@ func (l *logLines) line(raw []byte) error {
 	l.open = false
 	p := a.Painter()
 	if a.IO.OutTTY {
-		text = tame(text, p.Colour)
+		text = sanitizeLog(text, p.Colour)
 	}
 	prefix := ""
 	if l.p.width > 0 {
@@ -149,9 +150,9 @@ func (a *app) document(doc any) error {
 	return err
 }
 
-// tame lets a job colour its lines, if colour is welcome, and nothing else:
-// it cannot move the cursor, set a title or overwrite what was said.
-func tame(text string, colour bool) string {
+// sanitizeLog removes a job's control sequences, except for colours if they are enabled. A job thus cannot move the cursor,
+// set the title or overwrite output.
+func sanitizeLog(text string, colour bool) string {
 	lines := strings.Split(strings.ReplaceAll(text, "\r", "\n"), "\n")
 	for i, line := range lines {
 		lines[i] = render.CleanLog(line, colour)

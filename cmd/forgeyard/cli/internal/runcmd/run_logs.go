@@ -1,4 +1,4 @@
-// forgeyard run logs: what the jobs of a run wrote, to its end or as it comes.
+// This file implements forgeyard run logs: what the jobs of a run wrote, to its end or as it comes.
 
 package runcmd
 

@@ -1,4 +1,4 @@
-// forgeyard run rerun: a finished run again, or only some of its jobs.
+// This file implements forgeyard run rerun: a finished run again, or only some of its jobs.
 
 package runcmd
 

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What help shows as a run's file must be one.
+// The sample in the help must be a valid run file.
 func TestSampleRun(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sample.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))

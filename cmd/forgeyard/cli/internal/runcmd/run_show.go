@@ -1,4 +1,4 @@
-// forgeyard run show: a run, its jobs, their attempts and what they left behind.
+// This file implements forgeyard run show: a run, its jobs, their attempts and what they left behind.
 
 package runcmd
 
@@ -49,7 +49,7 @@ func runResult(d runner.RunDocument, why string) shell.Result {
 	}}
 }
 
-// drawRun draws all but output.
+// drawRun draws a run without its jobs' output.
 func drawRun(p *shell.Painter, r runner.Run) {
 	p.Line("%s  %s  %s  submitted %s", runStateCell(p, shownState(r)), r.Name, r.ID, shell.Stamp(r.SubmittedAt))
 	drawOrigin(p, r)
@@ -70,10 +70,10 @@ func drawRun(p *shell.Painter, r runner.Run) {
 		p.Table(cols, rows)
 	}
 	drawAttempts(p, shown)
-	drawLeft(p, r)
+	drawOutputs(p, r)
 }
 
-// drawOrigin says where a run comes from, as far as it is told.
+// drawOrigin says where a run comes from, as far as that is known.
 func drawOrigin(p *shell.Painter, r runner.Run) {
 	var parts []string
 	if took := runTook(r); took != "" {
@@ -193,8 +193,8 @@ func drawAttempts(p *shell.Painter, jobs []runner.Job) {
 	}
 }
 
-// drawLeft lists the outputs of attempts that succeeded, and those that a failed job keeps always.
-func drawLeft(p *shell.Painter, r runner.Run) {
+// drawOutputs lists the outputs of attempts that succeeded, and those that a failed job keeps always.
+func drawOutputs(p *shell.Painter, r runner.Run) {
 	var rows [][]shell.Cell
 	jobs := slices.Clone(r.Jobs)
 	slices.SortStableFunc(jobs, func(a, b runner.Job) int { return cmp.Compare(urgency(b), urgency(a)) })

@@ -1,4 +1,4 @@
-// forgeyard run submit: from a file or from a command line.
+// This file implements forgeyard run submit: from a file or from a command line.
 
 package runcmd
 
@@ -57,7 +57,7 @@ func (f *runFlags) register(fl *pflag.FlagSet) {
 	fl.IntVar(&f.priority, "priority", 0, "-100 to 100, higher first")
 }
 
-// sampleRun is what help shows of a run's file; a test reads it as one.
+// sampleRun is the sample run file in the help. A test checks that it is valid.
 const sampleRun = `  jobs:
     - name: build
       run: go build -o app .
@@ -104,7 +104,7 @@ func (a *app) submitCommand() *cobra.Command {
 	return c
 }
 
-// afterSubmission says how long a command stays with the run that it has submitted.
+// afterSubmission says whether a command waits for the submitted run, or follows its logs.
 type afterSubmission struct{ wait, follow bool }
 
 func (s *afterSubmission) register(fl *pflag.FlagSet) {
@@ -185,7 +185,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 	return spec, a.complete(c, &spec, f)
 }
 
-// complete adds what flags say of any run, and checks the whole.
+// complete applies the flags that concern the whole run, and validates the result.
 func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error {
 	if f.source == "" && (f.gitignore || len(f.exclude) > 0) {
 		return shell.Usagef("add --source DIRECTORY", "--exclude and --gitignore filter a source, and none is given")
@@ -246,7 +246,7 @@ func jobNames(spec runner.RunSpec) []string {
 	return out
 }
 
-// FileHint is for a FILE that is none: perhaps a command was meant.
+// FileHint is the hint for a FILE argument that is not a file, and may have been meant as a command.
 const FileHint = "give the path of a file, or put -- before a command: forgeyard run submit -- COMMAND"
 
 func (a *app) readSpec(path string) (spec runner.RunSpec, err error) {

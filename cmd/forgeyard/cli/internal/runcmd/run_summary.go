@@ -1,4 +1,4 @@
-// What is said of a run in short: the jobs worth a row, which ones failed, and their last lines.
+// This file summarizes a run: its most relevant jobs, its failures, and their last lines.
 
 package runcmd
 
@@ -15,8 +15,8 @@ import (
 
 // Bounds of what is shown; -o wide, -o json and run logs have the rest.
 const (
-	allRowsUpTo = 30 // jobs, or outputs
-	maxRows     = 15 // of a run with more
+	allRowsUpTo = 30 // Up to this many jobs or outputs are listed in full.
+	maxRows     = 15 // A larger run gets at most this many rows.
 	maxTail     = 3  // jobs whose output is shown
 	tailLines   = 20
 	namedJobs   = 5
@@ -92,7 +92,7 @@ func drawFailures(p *shell.Painter, r runner.Run) {
 	}
 }
 
-// drawTails shows what the jobs that failed the run last wrote, and what the only job of a run did.
+// drawTails prints the last output of the jobs that failed the run, or of the run's only job.
 func drawTails(p *shell.Painter, jobs []runner.Job, run string) {
 	shown := 0
 	for _, j := range jobs {
@@ -118,8 +118,8 @@ func drawTail(p *shell.Painter, job string, lines []string, run string) {
 	}
 	for _, l := range lines {
 		l = strings.TrimRight(l, "\r")
-		l = l[strings.LastIndexByte(l, '\r')+1:] // of a progress bar, its last state
-		p.WriteString(strings.TrimRight("  "+tame(l, p.Colour), " ") + "\n")
+		l = l[strings.LastIndexByte(l, '\r')+1:] // Keep only the last state of a progress bar.
+		p.WriteString(strings.TrimRight("  "+sanitizeLog(l, p.Colour), " ") + "\n")
 	}
 }
 

@@ -36,7 +36,7 @@ type follower struct {
 	run     string
 	job     string              // "" for every job
 	newest  bool                // begin with the newest attempt of each job, not the first
-	strict  bool                // a log that cannot be read ends everything; else the run is followed without it
+	strict  bool                // fail if a log cannot be read, instead of continuing without it
 	starts  map[attemptOf]int64 // where a log begins to be shown, if not at 0
 	printer *logPrinter
 	note    func(format string, args ...any) // for people, on standard error
@@ -47,18 +47,18 @@ type follower struct {
 	ended   chan *tail
 }
 
-// tail is the following of one job.
+// tail is the state of following one job's log.
 type tail struct {
 	job     string
-	attempt int // that is shown, or was
+	attempt int // the attempt that is being shown, or was shown last
 	busy    bool
 	unread  bool               // its log, or a part of it, could not be read
 	later   time.Time          // when a later attempt was first seen
-	drain   context.CancelFunc // go on to the end of what is there, and wait no longer
+	drain   context.CancelFunc // stops waiting for more output once the existing log is read
 	err     error
 }
 
-// toEnd follows from the document d and returns the last one.
+// toEnd follows the run from the state d until its jobs finish, and returns the final state.
 func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunDocument, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	f.tails, f.ended = map[string]*tail{}, make(chan *tail)
@@ -87,7 +87,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 	}
 }
 
-// await waits for a tail's end or for a new look at the run.
+// await waits until a tail finishes or the run has been polled again.
 func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocument, error) {
 	t := time.NewTimer(p.Next)
 	defer t.Stop()
@@ -130,7 +130,7 @@ func (f *follower) wanted(d runner.RunDocument) []runner.Job {
 func (f *follower) over(d runner.RunDocument) bool {
 	wanted := f.wanted(d)
 	if (f.job == "" || len(wanted) == 0) && d.State == runner.RunRunning {
-		return false // also when a daemon that could not read what it had just stored answered without jobs
+		return false // This includes a response without jobs, from a daemon that could not read back a new run.
 	}
 	for _, j := range wanted {
 		t := f.tails[j.Name]
@@ -156,7 +156,7 @@ func (f *follower) missed(d runner.RunDocument) error {
 	return nil
 }
 
-// advance begins what can be shown, and ends the wait for an attempt whose job has a later one.
+// advance starts the tails that have a log to show, and stops waiting for attempts that have been superseded.
 func (f *follower) advance(ctx context.Context, d runner.RunDocument) {
 	for _, j := range f.wanted(d) {
 		t := f.tails[j.Name]

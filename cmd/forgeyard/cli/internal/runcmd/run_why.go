@@ -1,4 +1,5 @@
-// forgeyard run why: the chain from submission to a running process, with the links that hold a job up.
+// This file implements forgeyard run why: the chain from submission to a running process, with the links that hold a
+// job up.
 
 package runcmd
 
@@ -88,10 +89,10 @@ func whyResult(d scheduler.WhyDocument) shell.Result {
 type link struct {
 	name string
 	code scheduler.ReasonCode
-	fine string // what to say when it holds; "" for nothing
+	fine string // the text to print if the condition holds, if any
 }
 
-// links are in the order in which they come true.
+// links returns the conditions in the order in which a job meets them.
 func links(s scheduler.RoleState) []link {
 	owner := s.Owner
 	if owner == "" {
@@ -124,7 +125,7 @@ func drawWhy(p *shell.Painter, j scheduler.JobWhy, s scheduler.RoleState) {
 			drawLink(p, brokenMarkCell(p, *r), l.name, r.Message)
 			drawEvidence(p, *r)
 		case l.fine == "":
-		case l.moot(j):
+		case l.isIrrelevant(j):
 			drawLink(p, shell.Plain("--"), l.name, "nobody to ask")
 		default:
 			drawLink(p, p.Good("ok"), l.name, l.fine)
@@ -144,9 +145,9 @@ func reasonOf(j scheduler.JobWhy, code scheduler.ReasonCode) *scheduler.Reason {
 	return nil
 }
 
-// moot tells a link of which nothing can be said: the capacity of agents that
-// do not carry the labels, and the labels of no agents.
-func (l link) moot(j scheduler.JobWhy) bool {
+// isIrrelevant reports whether a condition is irrelevant: capacity if no agent has the labels, and labels if there are no
+// agents.
+func (l link) isIrrelevant(j scheduler.JobWhy) bool {
 	switch l.code {
 	case scheduler.WaitsForCapacity:
 		return reasonOf(j, scheduler.WaitsForLabels) != nil
@@ -161,7 +162,7 @@ func drawLink(p *shell.Painter, mark shell.Cell, name, text string) {
 	p.Hanging(18, "  %s%s %-10s %s", mark, strings.Repeat(" ", 4-len(mark.Text)), name, text)
 }
 
-// waits tells ordinary waiting from something that an operator should look at.
+// waits reports whether a reason is ordinary waiting, rather than a problem for an operator.
 func waits(r scheduler.Reason) bool {
 	switch r.Code {
 	case scheduler.WaitsForScheduler, scheduler.WaitsForLabels:
@@ -192,7 +193,7 @@ func drawEvidence(p *shell.Painter, r scheduler.Reason) {
 	}
 }
 
-// fixes are what a person may do about a chain.
+// fixes returns advice for a waiting job.
 func fixes(j scheduler.JobWhy) []string {
 	var out []string
 	add := func(format string, args ...any) {

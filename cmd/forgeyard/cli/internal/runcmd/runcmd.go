@@ -1,6 +1,4 @@
 // Package runcmd has the commands of runs, queues, agents and events.
-//
-// This file: what the command tree takes from here.
 package runcmd
 
 import (
