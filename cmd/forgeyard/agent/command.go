@@ -1,4 +1,4 @@
-// Package agent is `forgeyard agent`: a runner that executes what daemons lease to it.
+// Package agent implements `forgeyard agent`, which runs the jobs that daemons lease to it.
 package agent
 
 import (
@@ -24,11 +24,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// stopBound is what an agent has to end beyond its jobs' grace before its process ends
-// without it: its jobs' supervisors end with it.
+// stopBound is how long an agent may take to stop, beyond its jobs' grace period, before its process is forced to exit.
+// The jobs' supervisors exit with it.
 const stopBound = 20 * time.Second
 
-// logBound is how long the last lines of the log may take.
+// logBound is how long the process waits for its last log lines to be written.
 const logBound = time.Second
 
 // Command returns `forgeyard agent`.
@@ -47,7 +47,7 @@ func Command(build string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			ctx, shutDown := context.WithCancel(cmd.Context())
 			defer shutDown()
-			syscall.Umask(0o022) // sources keep their modes whatever started the agent; its own files are created private
+			syscall.Umask(0o022) // Source files must keep their modes under any inherited umask. The agent's own files are created private.
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
 				cfg.Logger.Warn("lines of this log are missing: nobody took them", "lines", lost)
 			})
@@ -63,7 +63,7 @@ func Command(build string) *cobra.Command {
 			watch.Enter("reading the certificate")
 			identity, err := pki.Load(cert, key, ca)
 			if err != nil {
-				return guided(err)
+				return withSetupHint(err)
 			}
 			if err := identity.Usable(pki.KindAgent, time.Now()); err != nil {
 				return err
@@ -83,7 +83,7 @@ func Command(build string) *cobra.Command {
 				watch.Enter("closing the socket")
 				err = errors.Join(err, endpoint.Close())
 			}()
-			// Every agent begins with another daemon, so that the loss of one daemon is noticed by some agents only.
+			// Shuffle the endpoints, so that the loss of one daemon affects only some agents.
 			rand.Shuffle(len(cfg.Endpoints), func(i, j int) {
 				cfg.Endpoints[i], cfg.Endpoints[j] = cfg.Endpoints[j], cfg.Endpoints[i]
 			})
@@ -137,8 +137,8 @@ func Command(build string) *cobra.Command {
 	return cmd
 }
 
-// guided tells whoever starts an agent without its files which ones it takes and what writes them.
-func guided(err error) error {
+// withSetupHint adds advice to the error of an agent that lacks its files: which ones it needs, and which command writes them.
+func withSetupHint(err error) error {
 	var unread *pki.Error
 	if !errors.As(err, &unread) || !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -147,10 +147,10 @@ func guided(err error) error {
 		Hinted("write them where ca.key is: forgeyard pki issue agent NAME; then name them here with --cert, --key and --ca, and daemons with --endpoints")
 }
 
-// How soon an agent leaves a silent daemon. When every agent hangs on a daemon
-// that died, nobody takes work until they have left: a crash may cost 3 s in all,
-// and idle, counted from the first probe that stays unanswered, and the keep-alive come
-// before the new link. One lost probe costs nothing, as QUIC repeats it within
-// milliseconds; an agent's machine that is too busy for 1.5 s costs a handshake and
-// a resync, while its jobs run on, for leases belong to the agent and not to the link.
+// idle is how long a daemon may be silent before an agent disconnects. If all agents are connected to a daemon that has
+// died, no work starts until they reconnect. A crash may cost 3 s in total, which must cover the keep-alive interval,
+// this timeout from the first unanswered probe, and the new connection.
+//
+// A short timeout is cheap. QUIC repeats a lost probe within milliseconds. A machine that stalls for 1.5 s needs a
+// handshake and a resync, but its jobs continue, because leases belong to the agent and not to the connection.
 const idle = 1500 * time.Millisecond

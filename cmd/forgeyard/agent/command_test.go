@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestWithoutFilesSaysWhatWritesThem(t *testing.T) {
+func TestErrorForMissingFilesSaysHowToCreateThem(t *testing.T) {
 	dir := t.TempDir()
 	cmd := Command("test")
 	cmd.SilenceErrors, cmd.SilenceUsage = true, true

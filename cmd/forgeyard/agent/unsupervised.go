@@ -1,4 +1,4 @@
-// How a harness makes the jobs of real agents cheap.
+// This file lets a test harness run jobs without supervisors, to save CPU time.
 
 package agent
 

@@ -1,5 +1,5 @@
-// Package asynclog writes a process's log in the background: a log that nobody reads, as a full pipe, a terminal that is
-// held or a disk that hangs, stops nothing but itself.
+// Package asynclog writes a process's log in the background, so that a full pipe, a paused terminal or a hung disk
+// cannot block the process.
 package asynclog
 
 import (
@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// queued is how many lines wait for their reader at most; further ones are dropped.
+// queued is the capacity of the queue, in lines. Further lines are dropped.
 const queued = 4096
 
-// Writer passes on what is written, a line at a time. Its methods may be called at any time.
+// Writer queues lines and writes them in the background. It is safe for concurrent use.
 type Writer struct {
 	out   io.Writer
 	lines chan line
@@ -28,8 +28,8 @@ type line struct {
 	last bool
 }
 
-// New starts a writer to out. When lines were dropped and out takes lines again, lost is
-// told how many; it may log.
+// New starts a Writer for out. If lines were dropped, it calls lost with their number once out accepts writes again.
+// lost may log.
 func New(out io.Writer, lost func(lines uint64)) *Writer {
 	w := &Writer{out: out, lines: make(chan line, queued), said: lost}
 	go w.run()
@@ -46,8 +46,8 @@ func (w *Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// Fd is the descriptor behind it, which tells a terminal from what is none; an invalid
-// one when there is none.
+// Fd returns the underlying file descriptor, so that callers can detect a terminal. It is invalid if there is no
+// underlying file.
 func (w *Writer) Fd() uintptr {
 	if f, ok := w.out.(interface{ Fd() uintptr }); ok {
 		return f.Fd()
@@ -55,13 +55,13 @@ func (w *Writer) Fd() uintptr {
 	return ^uintptr(0)
 }
 
-// Read reads nothing: who looks for a terminal asks for a file that can be read.
+// Read always returns io.EOF. It exists because terminal detection requires a readable file.
 func (w *Writer) Read([]byte) (int, error) { return 0, io.EOF }
 
 // Flush waits until what was written so far is out, but no longer than bound.
 func (w *Writer) Flush(bound time.Duration) { w.await(bound, false) }
 
-// Close is Flush, after which what is written goes nowhere.
+// Close flushes the log. Later writes are discarded.
 func (w *Writer) Close(bound time.Duration) {
 	w.end.Do(func() { w.await(bound, true) })
 }
@@ -90,9 +90,9 @@ func (w *Writer) run() {
 			}
 			continue
 		}
-		_, _ = w.out.Write(l.text) // there is nowhere to tell
+		_, _ = w.out.Write(l.text) // There is nowhere to report an error.
 		if n := w.lost.Load(); n > 0 && len(w.lines) < queued/2 {
-			w.lost.Add(^(n - 1)) // minus n
+			w.lost.Add(^(n - 1)) // This subtracts n.
 			w.said(n)
 		}
 	}

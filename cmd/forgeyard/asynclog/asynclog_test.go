@@ -1,4 +1,4 @@
-// A log whose reader stops, and goes on.
+// This file tests a log whose reader pauses and resumes.
 
 package asynclog
 
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// held takes a line whenever it is let.
+// held is a writer that blocks until the test releases it.
 type held struct {
 	let  chan struct{}
 	text strings.Builder
@@ -24,7 +24,7 @@ func (h *held) Write(p []byte) (int, error) {
 	return h.text.Write(p)
 }
 
-func TestLogThatNobodyReadsStopsNothing(t *testing.T) {
+func TestBlockedOutputDoesNotBlockWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &held{let: make(chan struct{})}
 		var w *Writer

@@ -1,4 +1,4 @@
-// forgeyard dev add: one more daemon in the running fleet.
+// This file implements forgeyard dev add: one more daemon in the running fleet.
 
 package dev
 

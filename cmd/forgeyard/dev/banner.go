@@ -24,8 +24,8 @@ type suggestion struct{ command, why string }
 
 func (s suggestion) line() string { return fmt.Sprintf("  %-34s %s", s.command, s.why) }
 
-// tryNext lists the commands of the banner, in an order in which they work one
-// after the other: LEADER and FOLLOWER stand for the daemons of the moment.
+// tryNext lists the commands of the banner, in an order in which they work one after the other: LEADER and FOLLOWER
+// stand for the current leader and a follower.
 var tryNext = []suggestion{
 	{"forgeyard cluster status --watch", "see it live (Ctrl-C ends it)"},
 	{"forgeyard cluster roles", "who owns what, under which epoch"},
@@ -68,9 +68,9 @@ func printPlaces(out io.Writer, f *fleet.Fleet, exe string) {
 	fmt.Fprintf(out, "2nd shell   eval \"$(%s dev env)\"\n", exe)
 }
 
-// printBanner tells what to try, with the leader and a follower of the moment.
+// printBanner suggests commands, using the names of the current leader and a follower.
 func printBanner(ctx context.Context, out io.Writer, f *fleet.Fleet) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a fleet without a leader has a banner all the same
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // Print the banner even if there is no leader.
 	defer cancel()
 	nodes := f.Nodes()
 	leader, follower := nodes[0].Name, nodes[len(nodes)-1].Name

@@ -1,4 +1,4 @@
-// Package dev is `forgeyard dev`: a whole fleet on this machine, and the commands that break and fix it.
+// Package dev implements `forgeyard dev`: a whole fleet on this machine, and the commands that break and fix it.
 package dev
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// agentCount is a flag's value: at least 1, for a fleet without an agent runs no job.
+// agentCount is a flag value that must be at least 1, because a fleet without an agent runs no jobs.
 type agentCount int
 
 func (n *agentCount) String() string { return strconv.Itoa(int(*n)) }
@@ -94,7 +94,7 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// runningFleet asks the fleet that this user runs now how it is, whichever the shell's settings name.
+// runningFleet returns the status of this user's running fleet, ignoring the shell's variables.
 func runningFleet() (Status, error) {
 	c, err := connect()
 	if errors.Is(err, errEnded) {
@@ -127,8 +127,7 @@ func outputFormat(cmd *cobra.Command) string {
 	return ""
 }
 
-// printStatus prints the table for people, JSON also where YAML is asked for
-// (it is YAML), or the names.
+// printStatus prints a table, JSON or the names. It also prints JSON if YAML is requested, since JSON is valid YAML.
 func printStatus(w io.Writer, s Status, format string) error {
 	switch format {
 	case "json", "yaml":
@@ -189,7 +188,7 @@ type runOptions struct {
 	port    int
 }
 
-// ports are the fleet's: the documented ones moved so that the first is base; 0 means any free ones.
+// ports returns the documented ports, shifted so that the first is base. A base of 0 selects free ports.
 func ports(base int) fleet.Ports {
 	if base == 0 {
 		return fleet.Ports{}

@@ -68,7 +68,7 @@ func openControl(f *fleet.Fleet) (*control, error) {
 		}
 	})
 	c := &control{srv: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}, done: make(chan error, 1)}
-	go func() { c.done <- c.srv.Serve(l) }() // close waits for it
+	go func() { c.done <- c.srv.Serve(l) }() // close waits for this goroutine.
 	return c, nil
 }
 
@@ -153,8 +153,8 @@ type controlClient struct{ http http.Client }
 
 var errNoFleet = errors.New("no fleet of `forgeyard dev` runs here: start one with `forgeyard dev`, or point FORGEYARD_DEV to its directory")
 
-// errEnded is of a shell whose settings are older than the running fleet. What
-// breaks a fleet must not take another one for it.
+// errEnded means that the shell's variables name an earlier fleet. Commands that inject faults must not fall back to
+// the one that runs now.
 var errEnded = errors.New("the fleet that FORGEYARD_DEV names has ended and another one runs: eval \"$(forgeyard dev env)\"")
 
 // connect finds the running fleet: $FORGEYARD_DEV, else the pointer file.

@@ -1,4 +1,4 @@
-// How the sub-commands find the running fleet.
+// This file tests how the sub-commands find the running fleet.
 
 package dev
 
@@ -26,7 +26,7 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-// answering makes dir one of a running fleet.
+// answering serves a control socket in dir, as a running fleet does.
 func answering(t *testing.T, dir string) {
 	t.Helper()
 	l, err := net.Listen("unix", filepath.Join(dir, socketName))
@@ -43,7 +43,7 @@ func answering(t *testing.T, dir string) {
 }
 
 func TestFindsTheRunningFleet(t *testing.T) {
-	t.Setenv("TMPDIR", shortDir(t)) // where the pointer is
+	t.Setenv("TMPDIR", shortDir(t)) // The pointer file is in this directory.
 	t.Setenv("FORGEYARD_DEV", "")
 	_, err := connect()
 	require.ErrorIs(t, err, errNoFleet)

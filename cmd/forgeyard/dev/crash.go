@@ -1,4 +1,5 @@
-// forgeyard dev crash: makes one actor, loop or worker panic, so that its supervisor can be watched.
+// This file implements forgeyard dev crash: makes one actor, loop or worker panic, so that its supervisor can be
+// watched.
 
 package dev
 

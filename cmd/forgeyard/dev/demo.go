@@ -1,4 +1,5 @@
-// `forgeyard demo`: kills the leader amid jobs, pushes, a promotion, a deployment and a rollout, and gives its verdict as the exit code.
+// This file implements `forgeyard demo`: kills the leader amid jobs, pushes, a promotion, a deployment and a rollout,
+// and gives its verdict as the exit code.
 
 package dev
 
@@ -21,10 +22,10 @@ import (
 
 const (
 	demoTimeout  = 10 * time.Minute // for all stages, on a busy machine
-	demoAttempts = 8                // of one stage, while its kill comes too late
+	demoAttempts = 8                // how often a stage is tried if its kill comes too late
 )
 
-// errMissed: the work had finished or the role had moved when the daemon died, so the attempt proves nothing.
+// errMissed means that the work had finished or the role had moved when the daemon died, so the attempt proves nothing.
 var errMissed = errors.New("the kill did not interrupt the work")
 
 // DemoCommand returns `forgeyard demo`.

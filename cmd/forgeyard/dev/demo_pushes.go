@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-const demoPushes = 4 // of one attempt
+const demoPushes = 4 // pushes in each attempt
 
 func (d *demoRun) killAmidPushes(ctx context.Context, v victim, n int) (err error) {
 	if n == 1 {

@@ -24,7 +24,7 @@ func demoServiceCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "service", Short: "Be the service that the demo deploys", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			signal.Reset(os.Interrupt, syscall.SIGTERM) // the CLI catches them, and the keeper ends a service with SIGTERM
+			signal.Reset(os.Interrupt, syscall.SIGTERM) // The CLI catches these signals, but the keeper stops a service with SIGTERM.
 			return http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				fmt.Fprint(w, os.Getenv("FORGEYARD_VERSION"))
 			}))

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	demoJobs  = 200 // of one attempt
+	demoJobs  = 200 // jobs in each attempt
 	demoBatch = 10  // jobs of one run
 	demoPoll  = 50 * time.Millisecond
 )

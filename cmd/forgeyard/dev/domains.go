@@ -1,4 +1,4 @@
-// HTTPS without root, DNS or the internet: the hosts' ports, and the command that asks a name below localhost.
+// HTTPS without root, DNS or the internet: the hosts' ports, and the command that requests a name below localhost.
 
 package dev
 
@@ -25,13 +25,14 @@ func freePort(wanted uint16) uint16 {
 	return wanted // env status says what keeps the hosts from opening it
 }
 
-// curlLine asks the first host for a name. authority is the file of the certificate that has signed it.
+// curlLine returns a curl command that requests a domain from the first host. authority is the file of the CA that
+// signed its certificate.
 func curlLine(f *fleet.Fleet, name, authority string) string {
 	h := f.Hosts()[0]
 	return fmt.Sprintf("curl --cacert %s --connect-to ::%s: https://%s:%d", authority, h.Address, name, h.HTTPSPort())
 }
 
-// awaitDomain returns the command that asks a name, once all hosts serve it.
+// awaitDomain returns the command that requests a domain, once all hosts serve it.
 func awaitDomain(ctx context.Context, f *fleet.Fleet, name string) (string, error) {
 	var list model.DomainList
 	err := until(ctx, func() (bool, error) {

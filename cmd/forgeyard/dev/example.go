@@ -107,7 +107,8 @@ func (e *example) push(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the example is written in Go, and go env fails: %w", err)
 	}
-	files := map[string][]byte{"go.mod": []byte("module hello\n\ngo 1.22\n")} // in the repository it would end the module that embeds it
+	// A go.mod file could not be embedded, because it would start another module.
+	files := map[string][]byte{"go.mod": []byte("module hello\n\ngo 1.22\n")}
 	entries, err := fs.ReadDir(examples.Hello, "hello")
 	for _, entry := range entries {
 		if err == nil {
@@ -143,7 +144,7 @@ func (e *example) awaitBuild(ctx context.Context) (string, error) {
 		for _, j := range run.Jobs {
 			if j.State.Ended() && !told[j.Name] {
 				told[j.Name] = true
-				fmt.Fprintf(e.out, "    %-11s %-9s %4.1fs   %s\n", "job "+j.Name, j.State, took(j).Seconds(), lastWords(j))
+				fmt.Fprintf(e.out, "    %-11s %-9s %4.1fs   %s\n", "job "+j.Name, j.State, took(j).Seconds(), lastOutputLine(j))
 			}
 		}
 		return e.build.State.Final(), err
@@ -192,8 +193,8 @@ func took(j runner.Job) time.Duration {
 	return time.Duration(*j.Leases[len(j.Leases)-1].Duration)
 }
 
-// lastWords is the last line of a failed job's output.
-func lastWords(j runner.Job) string {
+// lastOutputLine is the last line of a failed job's output.
+func lastOutputLine(j runner.Job) string {
 	if j.State == runner.JobSucceeded || len(j.Leases) == 0 {
 		return j.Reason
 	}

@@ -68,9 +68,8 @@ func unpoint(dir string) error {
 	return nil
 }
 
-// sweep removes the temporary directory of a fleet that was killed and could
-// not do so itself; it returns "" when there is none. A fleet whose control
-// socket answers lives, and a directory that the user chose is the user's.
+// sweep removes the temporary directory that a killed fleet left behind, and returns its path, or "" if there is none.
+// It never removes the directory of a fleet whose control socket answers, or one that the user chose.
 func sweep() (string, error) {
 	dir := pointedAt()
 	if filepath.Dir(dir) != filepath.Clean(os.TempDir()) || !strings.HasPrefix(filepath.Base(dir), tempPrefix) {

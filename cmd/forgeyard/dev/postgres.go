@@ -1,4 +1,4 @@
-// forgeyard dev postgres failover: promote a standby under the running fleet.
+// This file implements forgeyard dev postgres failover: promote a standby under the running fleet.
 
 package dev
 
@@ -50,7 +50,7 @@ func serveFailover(f *fleet.Fleet) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		one.Lock()
 		defer one.Unlock()
-		// Not the request's context: a failover that stops halfway leaves no database.
+		// Do not use the request's context, because an interrupted failover leaves no database.
 		ctx, cancel := context.WithTimeout(context.Background(), 45*time.Second)
 		defer cancel()
 		old, err := f.FailoverPostgres(ctx, r.PathValue("kind") == "lossy")

@@ -1,4 +1,4 @@
-// What dev prints: it fits a terminal, and -o gives data.
+// This file tests what dev prints: it fits a terminal, and -o gives data.
 
 package dev
 

@@ -1,4 +1,4 @@
-// Runs forgeyard commands against a fleet, as a user would, for the example and the demo.
+// This file runs forgeyard commands against a fleet, as a user would, for the example and the demo.
 
 package dev
 

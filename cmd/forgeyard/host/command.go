@@ -1,4 +1,5 @@
-// Package host is `forgeyard host keep` and `forgeyard host run`: the two processes of a machine that runs services.
+// Package host implements `forgeyard host keep` and `forgeyard host run`: the two processes of a machine that runs
+// services.
 package host
 
 import (

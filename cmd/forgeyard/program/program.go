@@ -21,7 +21,7 @@ import (
 )
 
 // Main runs the command line with every command of an installed fleet, and exits the process. The daemon has the given
-// modules beside Forgeyard's own. SIGINT and SIGTERM stop a command in order.
+// modules beside Forgeyard's own. SIGINT and SIGTERM stop a command gracefully.
 func Main(modules ...module.New) { MainWith(Options{}, modules...) }
 
 // Options are the less common choices of a program. The zero value is what Main uses.

@@ -1,4 +1,4 @@
-// Package watchdog ends a process that was told to end and does not, even if some part of it ignores deadlines.
+// Package watchdog forces a process to exit if its shutdown takes too long, even if some part of it ignores deadlines.
 package watchdog
 
 import (
@@ -11,27 +11,26 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// ExitStuck is the exit status of a process that its own work keeps from ending.
+// ExitStuck is the exit status of a process whose shutdown is stuck.
 const ExitStuck = 70
 
-// ErrStuck (FY-STOP-001): some part of the process did not end.
+// ErrStuck (FY-STOP-001) means that some part of the process did not stop.
 var ErrStuck = &cluster.Error{
 	Kind: cluster.Internal, Code: "FY-STOP-001", Message: "a part of this process does not stop, so the process ends without it",
 	Hint: "look for what hangs: the file system of the artifact store, or the one under the process's own directory",
 }
 
-// sayBound is how long the last words of a process may take: nobody may read its output.
-const sayBound = 2 * time.Second
+// reportTimeout limits the time for writing the final message, because the output may be blocked.
+const reportTimeout = 2 * time.Second
 
-// Watchdog counts from when its process was told to end.
+// Watchdog limits the duration of a shutdown.
 type Watchdog struct {
 	part   atomic.Pointer[string]
 	disarm func()
 }
 
-// Arm lets the process live for bound once told has ended; then exit ends it, with
-// ExitStuck and a reason that names the part entered last. Disarm it when everything
-// has ended.
+// Arm starts a watchdog. If the process is still running bound after the context told is done, it calls exit with
+// ExitStuck and a reason that names the part last passed to Enter. Call Disarm when everything has stopped.
 func Arm(told context.Context, bound time.Duration, exit func(code int, reason string)) *Watchdog {
 	w := &Watchdog{}
 	armed, cancel := context.WithCancel(context.WithoutCancel(told))
@@ -46,10 +45,10 @@ func Arm(told context.Context, bound time.Duration, exit func(code int, reason s
 	return w
 }
 
-// Enter names the part of the process that starts or ends next.
+// Enter names the part of the process that starts or stops next.
 func (w *Watchdog) Enter(part string) { w.part.Store(&part) }
 
-// Disarm calls the watchdog off. Repeating it does no harm.
+// Disarm stops the watchdog. It is idempotent.
 func (w *Watchdog) Disarm() { w.disarm() }
 
 func (w *Watchdog) reason() string {
@@ -59,8 +58,8 @@ func (w *Watchdog) reason() string {
 	return ErrStuck.Error()
 }
 
-// Exit returns what ends the process at once, after say or two seconds at most. It is for
-// a process that cannot end its own work safely: another one takes over.
+// Exit returns a function that calls say, waits at most two seconds for it, and exits the process. It is for a process
+// that cannot stop its work safely, so that another can take over.
 func Exit(say func(code int, reason string)) func(code int, reason string) {
 	return func(code int, reason string) {
 		said := make(chan struct{})
@@ -70,7 +69,7 @@ func Exit(say func(code int, reason string)) func(code int, reason string) {
 		}()
 		select {
 		case <-said:
-		case <-time.After(sayBound):
+		case <-time.After(reportTimeout):
 		}
 		os.Exit(code)
 	}

@@ -1,4 +1,4 @@
-// The end of a process: in order, or at least in time.
+// This file tests that a process stops gracefully, or at least in time.
 
 package watchdog
 
@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What ignores deadlines, as a write to a file system that hangs, does not keep the process.
+// Work that ignores deadlines, such as a write to a hung file system, does not keep the process alive.
 func TestProcessEndsInTime(t *testing.T) {
 	const bound = 20 * time.Second
 	for name, c := range map[string]struct {
-		runs, takes time.Duration // before it is told, and after
+		runs, takes time.Duration // the time before and after the request to stop
 		ends        int
 	}{
 		"in order":            {time.Hour, bound - time.Second, 0},
