@@ -52,7 +52,7 @@ func findManifest(layout fs.FS) (v1.Manifest, error) {
 func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	var config v1.Image
 	if text, err := fs.ReadFile(layout, BlobPath(m.Config.Digest)); err != nil || json.Unmarshal(text, &config) != nil {
-		return 0 // Docker says what is wrong with it
+		return 0 // Docker will report the problem.
 	}
 	for _, image := range earlier {
 		n, own, other := 0, config.RootFS.DiffIDs, image.RootFS.Layers
@@ -78,7 +78,7 @@ func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	for _, layer := range m.Layers {
 		entry.Layers = append(entry.Layers, BlobPath(layer.Digest))
 	}
-	text, _ := json.Marshal(entry) // only strings
+	text, _ := json.Marshal(entry) // Encoding strings cannot fail.
 	w := tar.NewWriter(out)
 	err = w.WriteHeader(&tar.Header{Name: "manifest.json", Mode: 0o644, Size: int64(len(text) + 2)})
 	if err == nil {

@@ -22,7 +22,7 @@ const (
 	Pids   Controller = "pids"
 )
 
-// controllerOf returns what enforces an argument of the run command; "" if it sets no limit.
+// controllerOf returns what enforces an argument of the run command, or "" if it sets no limit.
 func controllerOf(arg string) Controller {
 	switch flag, _, _ := strings.Cut(arg, "="); {
 	case strings.HasPrefix(flag, "-m"), strings.HasPrefix(flag, "--memory"):
@@ -37,7 +37,7 @@ func controllerOf(arg string) Controller {
 	return ""
 }
 
-// engine is what a runtime says of itself.
+// engine holds the properties that a runtime reports.
 type engine struct {
 	docker          bool
 	rootless        bool
@@ -46,15 +46,15 @@ type engine struct {
 	oneUser         bool // it has no subordinate ids
 	stacksProfiles  bool // see Runtime.NeedsLauncher
 	unenforced      []Controller
-	why             string // they are not enforced
+	why             string // why the limits are not enforced
 	store           string // the folder of its images
 }
 
 var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
 
-// examine takes a runtime that does not describe itself for one that enforces its limits.
+// examine queries the runtime's properties. A runtime that reports none is assumed to enforce its limits.
 func (r *Runtime) examine(ctx context.Context, version string) engine {
-	if strings.HasPrefix(version, "Docker") { // Podman's stand-in for docker writes no capital
+	if strings.HasPrefix(version, "Docker") { // Podman's docker wrapper prints its name in lower case.
 		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")
 		e := dockerEngine(info)
 		e.docker, e.containerdStore = true, strings.Contains(info, "io.containerd.snapshotter")

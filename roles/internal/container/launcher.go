@@ -144,7 +144,7 @@ func libraryName(file string) string {
 	return filepath.Base(file)
 }
 
-// copyFiles makes a folder appear whole, or not at all.
+// copyFiles creates a folder with copies of the files, atomically.
 func copyFiles(files map[string]string, dir string) error {
 	partial := dir + ".new"
 	if err := errors.Join(os.RemoveAll(partial), os.MkdirAll(partial, 0o755)); err != nil {

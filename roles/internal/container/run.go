@@ -169,12 +169,12 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	add(s.Terminal, "--tty")
 	add(s.Terminal && r.engine.docker, "--detach-keys="+untypableKeys)
 	add(!r.engine.docker, "--http-proxy=false", "--detach-keys=")
-	add(r.engine.oldPodman, "--stop-timeout", "0") // its rm has no --time, and waits as long as this says
+	add(r.engine.oldPodman, "--stop-timeout", "0") // Old Podman's rm has no --time, and uses this timeout.
 	args = append(args, r.operatorArgs(s)...)
 	// These come after the operator's options, which are then the defaults for containers without a limit.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
-	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker refuses more
+	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker rejects more CPUs than exist.
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }
 

@@ -2,8 +2,6 @@
 //
 // A container runs below a supervisor, which gets the commands that Runtime.RunCommand and Runtime.RemoveCommand build.
 // The other methods run their commands themselves.
-//
-// This file: finding a runtime, and asking it.
 package container
 
 import (
@@ -19,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 )
 
-// askTimeout bounds the commands that move no image.
+// askTimeout bounds the commands that do not transfer an image.
 const askTimeout = time.Minute
 
 // ErrNotInstalled says that the runtime's program was not found.

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 )
 
-// Store returns the folder in which the runtime keeps its images; "" if the runtime has not said.
+// Store returns the folder in which the runtime keeps its images, or "" if the runtime has not said.
 func (r *Runtime) Store() string { return r.engine.store }
 
 // storeIn reads that folder from podman info or docker info.

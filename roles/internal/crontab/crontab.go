@@ -12,7 +12,7 @@ import (
 	cron "github.com/netresearch/go-cron"
 )
 
-// Schedule is five fields of cron in a time zone; "" is UTC.
+// Schedule is a five-field cron expression with a time zone, which defaults to UTC.
 type Schedule struct{ Cron, Zone string }
 
 // Next returns the first due time after t. A time that a change to daylight saving skips is due right after the
@@ -33,7 +33,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	fields, _ := times.(*cron.SpecSchedule)
 	// As in crontab(5), either day counts if neither field begins with a star.
 	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
-		either := *fields // the library shares what it has parsed
+		either := *fields // Copy it, because the library shares parsed values.
 		either.DowOrDom = true
 		times = &either
 	}

@@ -29,8 +29,8 @@ func Of(h http.Header) Proof {
 	}
 }
 
-// Verify takes a signature of the body, as GitHub makes it, or of a form's decoded payload, as Gitea does. It reads the
-// body only for a signature, and its error is the body's. Nothing proves an empty secret.
+// Verify accepts a signature of the body, as GitHub makes it, or of a form's decoded payload, as Gitea does. It reads
+// the body only for a signature, and returns only errors from that read. No proof is valid for an empty secret.
 func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 	if len(secret) == 0 || p.Signature == "" {
 		return len(secret) > 0 && hmac.Equal([]byte(p.Token), secret), nil
@@ -39,11 +39,11 @@ func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 	r := bufio.NewReader(io.TeeReader(body, ofBody))
 	const field = "payload="
 	if start, _ := r.Peek(len(field)); bytes.Equal(start, []byte(field)) {
-		_, _ = r.Discard(len(field)) // they are in the buffer
+		_, _ = r.Discard(len(field)) // The bytes are already buffered.
 		err = copyUnescaped(ofPayload, r)
 	} else {
 		_, err = io.Copy(io.Discard, r)
-		ofPayload = ofBody // or the signature of nothing would fit every body
+		ofPayload = ofBody // Otherwise the signature of an empty payload would match every body.
 	}
 	given, notHex := hex.DecodeString(p.Signature)
 	return err == nil && notHex == nil && (hmac.Equal(given, ofBody.Sum(nil)) || hmac.Equal(given, ofPayload.Sum(nil))), err
@@ -63,7 +63,7 @@ func copyUnescaped(to io.Writer, r *bufio.Reader) error {
 			c = ' '
 		case c == '%':
 			var value [1]byte
-			digits, _ := r.Peek(2) // too few do not decode
+			digits, _ := r.Peek(2) // A short read fails to decode below.
 			if n, _ := hex.Decode(value[:], digits); n == 1 {
 				c = value[0]
 				_, _ = r.Discard(2)

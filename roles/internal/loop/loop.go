@@ -19,8 +19,8 @@ import (
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
 const maxFailures = 5
 
-// Outage is how long this node may be unable to write before a failed step gives the role up. Without a write of
-// unknown outcome nothing else would. A writable server that refuses one statement is no reason to move the role.
+// Outage is how long this node may be unable to write before a failed step gives the role up. Otherwise only a write of
+// unknown outcome would release the role. A writable server that refuses one statement is no reason to move the role.
 const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
@@ -49,7 +49,7 @@ func (e toleratedError) Unwrap() error { return e.error }
 type Config struct {
 	Name     string
 	Step     Step
-	Wake     *Wake                                 // runs the step early; nil: only its time does
+	Wake     *Wake                                 // runs the step early; if nil, the step runs only when it is due
 	Rest     time.Duration                         // least time before the first step, and between a step and a wake-up
 	Burst    int                                   // this many wake-ups after a quiet time do not wait for Rest
 	Retry    time.Duration                         // pause after a failed step
@@ -143,7 +143,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 				case <-t.C:
 				}
 				select {
-				case <-c.Wake.C(): // the coming step serves the wake-ups of the rest, too
+				case <-c.Wake.C(): // The next step also covers wake-ups that arrived during Rest.
 				default:
 				}
 			}

@@ -34,7 +34,7 @@ type Pool[K comparable] struct {
 	// Patience replaces workerPatience, if it is not zero.
 	Patience time.Duration
 
-	entry   actors.Entry // the loop's
+	entry   actors.Entry // the loop's entry in the actor tree
 	wake    *Wake
 	workers map[K]*worker // those that run, those that have failed, and those that Plan keeps in the tree
 	stepAt  time.Time     // one time for a whole step, so that a pause cannot end between two calls of Start
@@ -61,8 +61,9 @@ type attempt struct {
 	err       error // valid once done
 }
 
-// Work is what a worker does. calls also ends at Interrupt, and is for calls to the outside. Transactions must use
-// ctx: a cancelled one has an unknown outcome and costs the epoch.
+// Work is a worker's function. The context calls is also canceled by Interrupt, and is meant for external calls.
+// Transactions must use ctx, because a canceled transaction has an unknown outcome and makes the role give up its
+// epoch.
 type Work func(ctx, calls context.Context) error
 
 // WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop. The keys of
@@ -198,7 +199,7 @@ func (p *Pool[K]) launch(ctx context.Context, w *worker, work Work) {
 			if err := work(ctx, calls); calls.Err() == nil {
 				return err
 			}
-			return nil // the error of interrupted work is no failure
+			return nil // An error from interrupted work is not a failure.
 		})
 		if a.err == nil && !inFlight {
 			entry.Remove()

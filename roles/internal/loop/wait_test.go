@@ -1,4 +1,4 @@
-// When the next step is due.
+// This file tests when the next step is due.
 
 package loop
 
@@ -32,7 +32,7 @@ func TestWakeUpEndsAWaitOnlyAfterTheMinimumPause(t *testing.T) {
 	}
 }
 
-func TestOnlyABurstOfWakeUpsSkipsTheRest(t *testing.T) {
+func TestOnlyABurstOfWakeUpsSkipsTheMinimumPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rest = 100 * time.Millisecond
 		c := Config{Wake: NewWake(), Rest: rest, Burst: 2}

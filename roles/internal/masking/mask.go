@@ -113,7 +113,7 @@ func (m *Masker) pass(n int) error {
 		m.held, m.masking = append(m.held[:0], m.held[n:]...), false
 		return err
 	}
-	ends := make([]int32, n) // of the longest secret that starts at each byte
+	ends := make([]int32, n) // the end of the longest secret that starts at each byte
 	for _, s := range m.secrets {
 		for from := 0; from < n; from++ {
 			i := bytes.Index(m.held[from:], s)

@@ -10,7 +10,7 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// GateSQL is the *Gate of a row p of forge.promotions.
+// GateSQL selects the *Gate for a row p of forge.promotions.
 const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
 
 // silenceLimit is how long after a rollout its absent hosts may hold a gate before people are notified.
@@ -20,13 +20,13 @@ const silenceLimit = 10 * time.Minute
 type Gate struct {
 	After             string `json:"after"` // the environment that the version must pass
 	Version           string `json:"version"`
-	Rollback          bool   `json:"rollback"`            // the promotion is one
+	Rollback          bool   `json:"rollback"`            // whether the promotion is a rollback
 	ChannelVersion    string `json:"channel_version"`     // what the promotion's channel has now
 	Facts             *Facts `json:"facts"`               // nil: the environment has been deleted
 	Promoted          bool   `json:"promoted"`            // the version has been promoted to the environment's channel, or is about to be
 	ChannelRolledBack bool   `json:"channel_rolled_back"` // the environment's channel has rolled the version back
 
-	Maintenance []Period `json:"maintenance"` // the environment's latest, the oldest first
+	Maintenance []Period `json:"maintenance"` // the environment's recent maintenance periods, oldest first
 }
 
 // State is what a gate does with a promotion.

@@ -1,7 +1,8 @@
 // Package outcome decides how a version has fared in an environment, and whether it may pass a channel's gate.
-// PostgreSQL gathers the facts, in forge.version_facts and forge.gate_facts. Everything here is a pure function of them.
+// PostgreSQL gathers the facts, in forge.version_facts and forge.gate_facts. Everything here is a pure function of
+// them.
 //
-// This file: the outcome of a version. A host that says nothing is never taken as good news.
+// A missing report from a host never counts as success.
 package outcome
 
 import (
@@ -66,7 +67,7 @@ type Decision struct {
 	Action       service.Action `json:"action"`
 	Number       uint64         `json:"number"`
 	Policy       service.Policy `json:"policy"`
-	Hosts        []string       `json:"hosts"` // that took part
+	Hosts        []string       `json:"hosts"` // the hosts that took part
 	FinishedAt   time.Time      `json:"finished_at"`
 	Failure      string         `json:"failure"`       // why a host's watch has failed
 	SwitchedBack bool           `json:"switched_back"` // that host had an earlier instance to go back to
@@ -77,7 +78,7 @@ type Host struct {
 	Name         string   `json:"name"`
 	Present      bool     `json:"present"`
 	Capabilities []string `json:"capabilities"`
-	Number       uint64   `json:"number"` // of the last decision that it has adopted
+	Number       uint64   `json:"number"` // the number of the last decision that the host has adopted
 	Serving      string   `json:"serving"`
 	Healthy      bool     `json:"healthy"`
 	Watching     bool     `json:"watching"`
@@ -118,7 +119,7 @@ func (f Facts) Outcome() Result {
 		o.Fate, o.Reason = service.FateReverted, cmp.Or(r.Reason, string(r.State))
 	case f.Next == nil:
 		f.judgeLive(&o)
-	case f.Next.Action == service.Rollback, f.Next.Older: // to deploy an older release is to roll back
+	case f.Next.Action == service.Rollback, f.Next.Older: // Deploying an older release counts as a rollback.
 		o.Fate, o.Reason = service.FateRolledBack, cmp.Or(f.Next.Reason, "by "+f.Next.RequestedBy)
 	default:
 		f.judgeReplaced(&o)

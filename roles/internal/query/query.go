@@ -55,7 +55,7 @@ func AvoidSorts(b *pgx.Batch) {
 // UniqueViolation is the SQLSTATE of a duplicate key.
 const UniqueViolation = "23505"
 
-// State returns the SQLSTATE of an error; "" if it is not the server's.
+// State returns the SQLSTATE of an error, or "" if it is not the server's.
 func State(err error) string {
 	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) {
 		return pg.Code

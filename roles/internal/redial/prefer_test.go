@@ -1,4 +1,4 @@
-// Which daemon gets the link, in virtual time.
+// This file tests which daemon gets the link, in virtual time.
 
 package redial
 

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEndpointDiscovery: addresses stay, names give all their addresses, what
-// does not resolve stays for the dial to name it, nothing is tried twice.
+// Addresses are kept, names expand to all their addresses, and duplicates are dropped. An unresolved name is kept for
+// the dial's error.
 func TestEndpointDiscovery(t *testing.T) {
 	resolve := func(_ context.Context, host string) ([]string, error) {
 		switch host {

@@ -10,9 +10,9 @@ import (
 
 // Expectation is what a fleet knows about its own snapshots.
 type Expectation struct {
-	Origin   Origin // zero for the restore of a whole fleet
-	Last     string // the last snapshot that the fleet has recorded; "": none
-	Recorded Origin // of Last; zero before feature version 8
+	Origin   Origin // Origin is zero for the restore of a whole fleet.
+	Last     string // Last is the last snapshot that the fleet has recorded, if any.
+	Recorded Origin // Recorded is the origin of Last. It is zero before feature version 8.
 	Restored bool   // the fleet's database was restored since, so Last may be outdated
 }
 
@@ -44,7 +44,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	own := history.own(l.Complete)
 	switch {
-	case found && last.Origin.Fleet == "" && !e.Restored: // its keeper knew no sequence, so only the time can decide
+	case found && last.Origin.Fleet == "" && !e.Restored: // The keeper that took it recorded no sequence, so compare times.
 		newest := slices.MaxFunc(own, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 		return confirmed(newest, last)
 	case len(own) == 0 || own[0].Origin.Fleet == "":

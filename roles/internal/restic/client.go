@@ -31,12 +31,12 @@ const (
 
 var errStalled = errors.New("the copy has made no progress for a minute")
 
-// Access says which repository is meant, and whose snapshots.
+// Access identifies a repository, and the owner of the snapshots to work on.
 type Access struct {
 	Address     string
 	Secrets     map[string]string // restic's variables, such as RESTIC_PASSWORD
-	Of          string            // the name whose snapshots are meant
-	Origin      Origin            // of new snapshots
+	Of          string            // Of names what is backed up, such as an environment.
+	Origin      Origin            // Origin is recorded in new snapshots.
 	InitCommand string            // the command with which an operator creates the repository
 	Log         io.Writer         // gets restic's output; it must be safe for concurrent use
 }
@@ -120,7 +120,7 @@ func (c Client) List(ctx context.Context) (Listing, error) {
 	return l, err
 }
 
-// listByTags takes every snapshot for what its tags say.
+// listByTags lists the snapshots, and trusts their tags even if a snapshot is known to be incomplete.
 func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -1,5 +1,6 @@
-// Histories. A recovery of a fleet begins a second history of snapshots while the first may go on, as after a rehearsal. Each
-// snapshot records the points that it continues, so no clock is needed to tell a fleet's past from another fleet's present.
+// This file tracks histories of snapshots. A recovery of a fleet begins a second history of snapshots while the first
+// may go on, as after a rehearsal. Each snapshot records the points that it continues, so no clock is needed to tell a
+// fleet's past from another fleet's present.
 
 package restic
 

@@ -18,7 +18,7 @@ var errSilent = errors.New("the repository does not answer")
 // lineWriter passes on the beginning of each line that is not empty.
 type lineWriter struct {
 	each func(line string)
-	line []byte // that has not ended yet
+	line []byte // the unfinished line
 }
 
 func (w *lineWriter) Write(p []byte) (int, error) {
@@ -180,8 +180,8 @@ type backupOutput struct {
 	progressed func()
 
 	progress string
-	id       string // of the snapshot that was saved
-	bytes    int64  // of its files
+	id       string // the id of the saved snapshot
+	bytes    int64  // the total size of its files
 }
 
 func (o *backupOutput) add(line string) {

@@ -21,7 +21,7 @@ import (
 // Version is restic's major, minor and patch number.
 type Version [3]int
 
-// The versions that brought what this package uses.
+// These are the versions of restic that introduced the features that this package uses.
 var (
 	oldestSupported = Version{0, 14, 0} // repositories with compression
 	sparseRestores  = Version{0, 15, 0}
@@ -36,7 +36,7 @@ func (v Version) has(feature Version) bool { return slices.Compare(v[:], feature
 // Program finds restic on the PATH. The zero value is ready for use, and safe for concurrent use.
 type Program struct {
 	mu      sync.Mutex
-	file    fs.FileInfo // whose version is known
+	file    fs.FileInfo // the executable whose version is cached
 	version Version
 }
 

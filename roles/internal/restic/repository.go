@@ -1,9 +1,11 @@
 // Package restic keeps snapshots in a repository by running the program restic, version 0.14 or later.
 //
-// [Client] runs the program, and does not trust its exit code alone. [Conclude] decides whether a backup has succeeded and
+// [Client] runs the program, and does not trust its exit code alone. [Conclude] decides whether a backup has succeeded
+// and
 // which snapshots may then be deleted, and [Listing.Choose] decides which snapshot a restore takes.
 //
-// A snapshot's host is the name of what is backed up, such as an environment. Its tags are a stored format, on which the
+// A snapshot's host is the name of what is backed up, such as an environment. Its tags are a stored format, on which
+// the
 // manual's recipe for plain restic relies:
 //
 //	forgeyard          the snapshot is complete
@@ -17,8 +19,6 @@
 //	history=H          tells apart two recoveries with the same generation (from feature version 8)
 //	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
 //	overrules=G.N@H    a person has preferred the snapshot's history to that one (from feature version 8)
-//
-// This file: the operations on a repository.
 package restic
 
 import (
@@ -40,8 +40,9 @@ type Repository interface {
 	LeastSpace(ctx context.Context, id string, size int64) (int64, error)
 	// Forget deletes snapshots, and fails if the repository refuses to delete one.
 	Forget(ctx context.Context, snapshots []Snapshot) error
-	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a sample
-	// of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged], and after it an [ErrNotFreed].
+	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It reads a
+	// sample of the data, or with readAll all of it. If the verification fails, the error is an [ErrDamaged], and if a
+	// later step fails, an [ErrNotFreed].
 	Check(ctx context.Context, readAll bool) error
 	// Restore writes a snapshot's folders into dir.
 	Restore(ctx context.Context, id, dir string) error

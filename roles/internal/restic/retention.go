@@ -72,7 +72,7 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 			before, err = r.Size(ctx, earlier[i].ID)
 		}
 	}
-	if err != nil { // restic's own words are in the log
+	if err != nil { // restic's own error is in the log.
 		return fmt.Sprintf("the size of the snapshot %s could not be compared with the one before it", taken.ShortID())
 	}
 	return taken.ShrunkFrom(before)

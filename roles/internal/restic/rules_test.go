@@ -1,4 +1,4 @@
-// Which snapshots are deleted, and which one a restore takes.
+// This file tests which snapshots are deleted, and which one a restore takes.
 
 package restic
 

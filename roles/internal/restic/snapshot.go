@@ -41,7 +41,7 @@ type Snapshot struct {
 	// Extra says that the caller who asked for the snapshot may not delete any. Retention counts such snapshots separately, so
 	// that they push no others out.
 	Extra bool
-	Bytes int64 // of its files; 0: unknown
+	Bytes int64 // the total size of its files, or 0 if unknown
 	// Move is above 0 for the snapshot of a move, which the fleet does not record. It is the size of the move's first copy.
 	Move int64
 }
@@ -152,13 +152,13 @@ func (s *Snapshot) readTags(tags []string) {
 		case extraTag:
 			s.Extra = true
 		case moveTag:
-			s.Move, _ = strconv.ParseInt(value, 10, 64) // otherwise a restore asks for an id
+			s.Move, _ = strconv.ParseInt(value, 10, 64) // If it is malformed, a restore asks for an id.
 		case versionTag:
 			s.Version = value
 		case fleetTag:
 			s.Origin.Fleet = value
 		case historyTag:
-			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // otherwise the snapshot counts as another history's
+			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // If it is malformed, the snapshot counts as another history's.
 		case afterTag:
 			s.Origin.After = s.Origin.After.withTag(value)
 		case overrulesTag:

@@ -1,6 +1,5 @@
-// Package s3client is what the artifact store and the release publisher share of reaching S3.
-//
-// This file: region and credentials, found as the AWS tools find them.
+// Package s3client holds the S3 code that the artifact store and the release publisher share. It finds the region and
+// credentials as the AWS tools do.
 package s3client
 
 import (
@@ -55,7 +54,7 @@ func roleOf(endpoint, region string) *credentials.IAM {
 }
 
 // ambient differs from the library's chain in that a role which cannot be fetched is an error. The chain would send an
-// anonymous request, and its AccessDenied would make a passing fault look final.
+// anonymous request, and its AccessDenied would make a temporary failure look permanent.
 type ambient struct {
 	keys     *credentials.Chain
 	role     *credentials.IAM

@@ -39,7 +39,7 @@ func TestRegion(t *testing.T) {
 	require.Equal(t, "auto", Region("auto", "s3.ap-south-1.amazonaws.com"))
 }
 
-// It only chooses; nothing is fetched.
+// This test only selects a provider, and fetches nothing.
 func TestInstanceRoleIsOnlyForAWS(t *testing.T) {
 	bareEnvironment(t)
 	require.Nil(t, roleOf(loopback, "r"))

@@ -16,7 +16,7 @@ type Holder struct {
 	Scope      fsm.Scope
 	Operations *exclusive.Operations
 	View       func() cluster.View
-	Timeout    time.Duration // of one proposal
+	Timeout    time.Duration // Timeout limits each proposal.
 }
 
 // Hold returns once this process holds the scope.

@@ -1,7 +1,7 @@
 // Package sourcebase is the format of a source that is stored as the changes to a base.
 //
 // A base is an ordinary source: a tar in zstd. The changes are one too, but their first entry is a Header. That entry
-// has a type of its own, so whoever takes the changes for a whole source refuses them, and so does an upload.
+// has a type of its own, so code that expects a whole source rejects the changes, and so does an upload.
 package sourcebase
 
 import (
@@ -32,8 +32,8 @@ const (
 // Header says how the base becomes the tree. It is stored as the digest, the time in Unix seconds, and paths that each end with NUL.
 type Header struct {
 	Base    artifact.Digest
-	Time    time.Time // of every file that comes from the base
-	Removed []string  // the base's entries that the tree lacks or has otherwise; a folder's name has no slash at its end
+	Time    time.Time // the modification time of every file from the base
+	Removed []string  // the base's entries that were deleted or changed; folders have no trailing slash
 }
 
 // Write begins an archive of changes.
@@ -108,8 +108,9 @@ func readHeader(t *tar.Reader) (h Header, err error) {
 // Close frees the decoder.
 func (c *Changes) Close() { c.zstd.Close() }
 
-// Assemble writes the whole tree as a plain tar. It reads both archives to their ends before it ends the tar, so that
-// a reader which checks a digest is heard. It judges no entry: whoever unpacks the result does.
+// Assemble writes the whole tree as a plain tar. It reads both archives to their ends before it ends the tar, so that a
+// reader which checks a digest can report a mismatch. Validating the entries is left to the code that unpacks the
+// result.
 func (c *Changes) Assemble(base io.Reader, w io.Writer) error {
 	z, err := Decompress(base)
 	if err != nil {
@@ -145,7 +146,7 @@ func (c *Changes) finish(to *tar.Writer, buffered *bufio.Writer) error {
 	return buffered.Flush()
 }
 
-// copyEntries then drains rest, which is what from reads.
+// copyEntries copies the entries that were not removed. It then drains rest, the stream underlying from.
 func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, removed map[string]bool) error {
 	buffer := make([]byte, chunk)
 	for {
@@ -171,8 +172,8 @@ func (c *Changes) copyEntries(to *tar.Writer, from *tar.Reader, rest io.Reader, 
 	}
 }
 
-// Pipe gives read what write writes, and waits for both. write's error comes first, since read has then seen only a
-// stream that breaks off.
+// Pipe connects the output of write to the input of read, and waits for both. An error from write takes precedence,
+// because read then sees only a truncated stream.
 func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	r, w := io.Pipe()
 	var failed error

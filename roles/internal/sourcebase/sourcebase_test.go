@@ -1,4 +1,4 @@
-// What a base and its changes assemble to, and that nobody takes changes for a whole source.
+// This file tests what a base and its changes assemble to, and that nobody takes changes for a whole source.
 
 package sourcebase
 

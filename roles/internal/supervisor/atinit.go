@@ -48,5 +48,5 @@ func runSupervise() int {
 
 const markName = childmode.SupervisorVariable
 
-// Environment is a supervisor's own. It has nothing of the agent's, because a job could read it.
+// Environment returns a supervisor's environment. It inherits nothing from the agent, because a job could read it.
 func Environment() []string { return []string{"GOMAXPROCS=2", markName + "=1"} }

@@ -16,7 +16,7 @@ type Container struct {
 	Input  string   `json:"input"`  // written to the client's standard input, which stays open
 	Stop   string   `json:"stop"`   // written after Input, in place of SIGTERM
 	Remove []string `json:"remove"` // kills and removes the container; succeeds if there is none
-	// Processes is how many of the tree are the runtime's, and do not count against the limit.
+	// Processes is the number of the tree's processes that belong to the runtime. They do not count against the limit.
 	Processes int `json:"processes"`
 	// Lifeline is a file that the supervisor locks, for a container whose first process is this program (contain.go).
 	// That container gets signals through the client, in place of Input and Stop.

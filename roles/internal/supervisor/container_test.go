@@ -1,4 +1,4 @@
-// What the keeper learns of a container from the locks on its files.
+// This file tests what the keeper learns of a container from the locks on its files.
 
 package supervisor
 

@@ -25,7 +25,7 @@ type ContainedCopy struct {
 }
 
 func (c ContainedCopy) run(to string) error {
-	left, err := os.ReadDir(to) // by an interrupted copy
+	left, err := os.ReadDir(to) // An interrupted copy may have left files.
 	for _, entry := range left {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(to, entry.Name())))
 	}
@@ -56,7 +56,7 @@ type copier struct{ public, owners bool }
 // maxDepth ends a walk that follows a link to one of its own parents.
 const maxDepth = 64
 
-// copy leaves out devices, pipes and sockets.
+// copy copies a file or folder. It skips devices, pipes and sockets.
 func (c copier) copy(from, to string, info fs.FileInfo, depth int) (err error) {
 	switch {
 	case info.IsDir() && depth > maxDepth:

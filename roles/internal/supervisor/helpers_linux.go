@@ -16,7 +16,7 @@ import (
 // networks, or the process that holds its user namespace.
 func isSharedHelper(pid int) bool {
 	dir := "/proc/" + strconv.Itoa(pid)
-	name, _ := os.ReadFile(dir + "/comm") // a process that has ended is none
+	name, _ := os.ReadFile(dir + "/comm") // An exited process has no name, and is not a helper.
 	switch program, _, _ := strings.Cut(strings.TrimSpace(string(name)), "."); program {
 	case "aardvark-dns", "dnsmasq", "catatonit", "podman pause":
 	case "slirp4netns", "pasta":

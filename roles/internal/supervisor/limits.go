@@ -30,8 +30,8 @@ const (
 	watchShare = 20
 )
 
-// watch tells the supervisor which limit its tree breaks. Processes are counted
-// by the supervisor's own loop, bytes by a goroutine, since a walk may take long.
+// watch detects when the process tree exceeds a limit. Processes are counted by the supervisor's own loop, bytes by a
+// goroutine, since a walk may take long.
 type watch struct {
 	root   string
 	limits Limits
@@ -39,7 +39,7 @@ type watch struct {
 	count  *time.Timer
 	every  time.Duration // until the next count
 	last   int           // processes at the last count
-	disk   chan string   // a broken limit, at most one
+	disk   chan string   // receives at most one exceeded limit
 	quit   chan struct{} // ends the goroutine
 	ended  chan struct{}
 }
@@ -54,7 +54,7 @@ func newWatch(root string, l Limits) *watch {
 		close(w.ended)
 		return w
 	}
-	free, _ := DiskFree(root) // before the first step writes; a failure shows again at the next look
+	free, _ := DiskFree(root) // Measure before the first step writes. The next check reports any error.
 	go w.watchDisk(free)
 	return w
 }
@@ -65,13 +65,13 @@ func (w *watch) stop() {
 	<-w.ended
 }
 
-// due fires when check is to be called, or, while the tree dies, the kill to be repeated.
+// due fires when it is time to call check or, while the tree is being killed, to repeat the kill.
 func (w *watch) due() <-chan time.Time { return w.count.C }
 
 // again makes due fire after d.
 func (w *watch) again(d time.Duration) { w.count.Reset(d) }
 
-// check counts the tree and says which limit it breaks, if it does.
+// check counts the tree's processes, and returns the exceeded limit, or "".
 func (w *watch) check() string {
 	began := time.Now()
 	n := len(descendants(os.Getpid(), w.limits.Processes+w.exempt)) - w.exempt
@@ -97,7 +97,7 @@ func (w *watch) watchDisk(before int64) {
 	tick := time.NewTicker(freeEvery)
 	defer tick.Stop()
 	var next time.Time
-	var used, grown int64 // at the last walk; written to the file system since then, by anybody
+	var used, grown int64 // used is from the last walk, and grown is what anybody has written to the file system since.
 	walked := time.Now()
 	for {
 		select {

@@ -1,8 +1,8 @@
-// Serving the next task: starting this binary costs several times the CPU of a short job.
+// This file lets a supervisor serve several tasks, because starting this binary costs several times the CPU of a short
+// job.
 //
-// A task must not be able to influence the next one through their supervisor. So the supervisor stays
-// only when nothing of the task is left and nothing that a step inherits has changed, and each task
-// writes to a pipe of its own.
+// A task must not be able to influence the next one through their supervisor. So the supervisor stays only when nothing
+// of the task is left and nothing that a step inherits has changed, and each task writes to a pipe of its own.
 
 package supervisor
 

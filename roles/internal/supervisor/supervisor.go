@@ -1,10 +1,9 @@
-// The supervisor: one small process for each running attempt, the ancestor of everything the attempt starts.
+// This file implements the supervisor, a small process for each running attempt that is the ancestor of everything the
+// attempt starts.
 //
-// It adopts what its descendants leave behind, so the tree of an attempt cannot
-// be left by a new session or by forking twice. It ends only when nothing of the
-// tree runs any more. It kills the tree when its agent says so or is gone, when
-// the lease's deadline passes, even if the agent is stopped, and when the tree
-// breaks a limit.
+// It adopts orphaned descendants, so no process can escape by starting a session or forking twice. It exits only when
+// the whole tree has. It kills the tree if the agent orders that or dies, if the lease's deadline passes (even while
+// the agent is stopped), or if the tree exceeds a limit.
 
 package supervisor
 
@@ -32,23 +31,23 @@ const (
 
 // Order is one line from the agent; exactly one field is set.
 type Order struct {
-	Begin    *Task          `json:"begin,omitempty"`    // first, and once for each task
-	Deadline int64          `json:"deadline,omitempty"` // CLOCK_MONOTONIC nanoseconds: kill then
-	Ask      uint64         `json:"ask,omitempty"`      // to be answered by Alive
-	Stop     *time.Duration `json:"stop,omitempty"`     // SIGTERM now and SIGKILL after it
+	Begin    *Task          `json:"begin,omitempty"`    // Begin is the first order of each task.
+	Deadline int64          `json:"deadline,omitempty"` // Deadline is when to kill the tree, in nanoseconds of CLOCK_MONOTONIC.
+	Ask      uint64         `json:"ask,omitempty"`      // Ask requests a Report with Alive set.
+	Stop     *time.Duration `json:"stop,omitempty"`     // Stop sends SIGTERM now, and SIGKILL after this duration.
 	Signal   syscall.Signal `json:"signal,omitempty"`   // for the current step's process group
 }
 
-// Task is what is to be run.
+// Task describes the steps to run and their limits.
 type Task struct {
 	Steps    []Step   `json:"steps"`
 	Env      []string `json:"env"`
 	Dir      string   `json:"dir"`
-	Root     string   `json:"root"`  // whose size is bounded; it holds Dir
-	Guard    string   `json:"guard"` // file to hold a shared lock on; "" = none
+	Root     string   `json:"root"`  // Root is the directory whose size is limited. It contains Dir.
+	Guard    string   `json:"guard"` // Guard is a file to hold a shared lock on, if any.
 	Deadline int64    `json:"deadline"`
 	Limits   Limits   `json:"limits"`
-	// User runs the steps; nil: the supervisor's own.
+	// User is the user who runs the steps. It defaults to the supervisor's.
 	User *syscall.Credential `json:"user,omitempty"`
 	// SignalMain sends SIGTERM only to the step's own process. What is left when that has ended is killed.
 	SignalMain bool `json:"signal_main,omitempty"`
@@ -68,35 +67,35 @@ const Shell = "/bin/sh"
 type Report struct {
 	Begun bool   `json:"begun,omitempty"` // the first step has been started
 	Alive uint64 `json:"alive,omitempty"`
-	End   *End   `json:"end,omitempty"` // last
+	End   *End   `json:"end,omitempty"` // End is the last report of a task.
 }
 
 // End is how a Task ended.
 type End struct {
 	Code   *int           `json:"code,omitempty"`
 	Signal string         `json:"signal,omitempty"`
-	Number syscall.Signal `json:"number,omitempty"` // of Signal
-	Step   string         `json:"step,omitempty"`   // the step that ended so
+	Number syscall.Signal `json:"number,omitempty"` // the number of Signal
+	Step   string         `json:"step,omitempty"`   // the step that this result is about
 	Err    string         `json:"err,omitempty"`    // a step could not be started
-	Limit  string         `json:"limit,omitempty"`  // the bound that the tree broke
+	Limit  string         `json:"limit,omitempty"`  // the limit that the tree exceeded
 	Late   bool           `json:"late,omitempty"`   // the deadline passed
-	// Forced: processes were still running at the end of the grace period of Order.Stop, and were killed.
+	// Forced reports that processes were still running at the end of the grace period of Order.Stop, and were killed.
 	Forced bool `json:"forced,omitempty"`
-	// Again: the supervisor stays. It waits for a new output pipe, and then for the next Begin.
+	// Again reports that the supervisor stays. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
-	// Declined: nothing was run, because the supervisor's settings were changed by an earlier task, or while it waited.
+	// Declined reports that nothing was run, because the supervisor's settings were changed by an earlier task, or
+	// while it waited.
 	Declined bool `json:"declined,omitempty"`
 }
 
-// Supervise is the whole life of a supervisor process; main calls it and exits.
-// executor.Process.Supervisor names the command that does.
+// Supervise is the main function of a supervisor process. executor.Process.Supervisor names the command that calls it.
 func Supervise() error {
 	// PR_SET_PDEATHSIG of the steps names the thread that started them.
 	runtime.LockOSThread()
 	if err := becomeSubreaper(); err != nil {
 		return err
 	}
-	// Caught and dropped, not ignored: an ignored signal would be ignored by the steps too.
+	// Catch and drop these signals, because the steps would inherit ignored ones.
 	dropped := make(chan os.Signal, 1)
 	signal.Notify(dropped, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	syscall.Umask(0o022)
@@ -133,7 +132,7 @@ func Supervise() error {
 				s.end.Err = err.Error()
 			}
 		}
-		s.end.Again = served < maxTasks && s.release() && initial.readable() // the next task begins with the comparison
+		s.end.Again = served < maxTasks && s.release() && initial.readable() // The settings are compared when the next task begins.
 		if err := s.report(Report{End: &s.end}); err != nil || !s.end.Again {
 			return err
 		}
@@ -179,8 +178,8 @@ type supervisor struct {
 	grace    *time.Timer // until SIGKILL
 	client   *client     // nil without a container
 
-	next     int           // of the steps
-	named    chan struct{} // closed once the line with the name of the step before next is written; nil: none is
+	next     int           // the index of the next step
+	named    chan struct{} // closed once the line that announces the current step is written; nil if none is pending
 	pid      int           // of the current step's first process; 0 once it has ended
 	stopping bool          // the tree has had SIGTERM, and its grace period runs
 	dying    bool          // nothing more is started; the tree is being killed
@@ -248,7 +247,7 @@ func (s *supervisor) run(orders <-chan Order) {
 			case o.Ask != 0:
 				_ = s.report(Report{Alive: o.Ask})
 			case o.Signal != 0 && s.pid != 0:
-				_ = syscall.Kill(-s.pid, o.Signal) // not reaped yet: the group is its own
+				_ = syscall.Kill(-s.pid, o.Signal) // The process is not reaped yet, so its group id cannot have been reused.
 			case o.Deadline != 0:
 				deadline.Reset(untilMono(o.Deadline))
 			case o.Stop != nil && *o.Stop > 0 && s.pid != 0:
@@ -285,7 +284,7 @@ func (s *supervisor) terminate(grace time.Duration) {
 	case s.client != nil && s.client.StopSignal != 0:
 		_ = syscall.Kill(s.pid, s.client.StopSignal)
 	case s.client == nil && s.task.SignalMain, s.client != nil && s.client.Lifeline != "":
-		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // not reaped yet, so the id is its own
+		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // It is not reaped yet, so its pid cannot have been reused.
 	case s.client == nil:
 		terminateTree(s.pid)
 	case !s.stopping:
@@ -322,7 +321,7 @@ func (s *supervisor) advance() {
 	}()
 }
 
-// begin starts the step that advance went on to.
+// begin starts the step that advance selected.
 func (s *supervisor) begin() {
 	if s.dying {
 		return
@@ -395,7 +394,7 @@ func (s *supervisor) reap() (childless bool) {
 	}
 }
 
-// ended notes how a step ended; the next one follows one that succeeded.
+// ended records a step's result, and continues with the next step if it succeeded.
 func (s *supervisor) ended(ws syscall.WaitStatus) {
 	s.pid = 0
 	if ws.Signaled() {
@@ -419,13 +418,13 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 	}
 }
 
-// kill begins the end of the whole tree; limit says which bound it broke, if that is why.
+// kill starts killing the whole tree. limit names the exceeded limit, if that is the reason.
 func (s *supervisor) kill(limit string) {
 	if !s.dying {
 		s.dying, s.end.Limit = true, limit
 	}
 	if s.pid != 0 {
-		_ = syscall.Kill(-s.pid, syscall.SIGKILL) // not reaped yet: the group is its own
+		_ = syscall.Kill(-s.pid, syscall.SIGKILL) // The process is not reaped yet, so its group id cannot have been reused.
 	}
 	killTree(s.client != nil)
 	s.watch.again(killEvery)

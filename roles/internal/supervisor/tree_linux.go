@@ -1,4 +1,4 @@
-// The process tree below a supervisor, on Linux: adopted whole, listed, and killed whole.
+// This file adopts, lists and kills the process tree below a supervisor on Linux.
 
 package supervisor
 
@@ -26,7 +26,7 @@ func becomeSubreaper() error {
 	if _, err := os.Stat(childrenFile(os.Getpid(), os.Getpid())); err != nil {
 		return fmt.Errorf("supervisor: the kernel does not list children (CONFIG_PROC_CHILDREN): %w", err)
 	}
-	// Also those that the agent itself inherited from whoever started it.
+	// This includes descriptors that the agent itself inherited.
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return fmt.Errorf("supervisor: keep file descriptors: %w", err)
 	}
@@ -39,10 +39,10 @@ func becomeSubreaper() error {
 	return unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})
 }
 
-// niceness is the one that this process was started with.
+// niceness returns the nice value with which this process started.
 var niceness = sync.OnceValue(func() int32 {
-	n, _ := unix.Getpriority(unix.PRIO_PROCESS, 0) // of oneself it is always given
-	return 20 - int32(n)                           // the system call counts from the other end
+	n, _ := unix.Getpriority(unix.PRIO_PROCESS, 0) // It cannot fail for the calling process.
+	return 20 - int32(n)                           // The system call returns 20 minus the nice value.
 })
 
 // highestPriority is the highest non-realtime priority. Children do not inherit it.
@@ -79,7 +79,7 @@ func stepAttributes() *syscall.SysProcAttr {
 func untilMono(at int64) time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
-		return 0 // cannot happen; the safe side
+		return 0 // This cannot happen. Treating the deadline as passed is safe.
 	}
 	return time.Duration(at - ts.Nano())
 }
@@ -158,8 +158,8 @@ func parentOf(pid int) int {
 	return ppid
 }
 
-// descendants lists the processes below root, ended ones that were not reaped
-// among them. It may stop once it has found more than most.
+// descendants lists the processes below root, including zombies. It may stop once their number exceeds the argument
+// most.
 func descendants(root, most int) map[int]bool {
 	found, _ := walkTree(root, most)
 	return found
@@ -198,17 +198,16 @@ func childrenFile(pid, tid int) string {
 	return "/proc/" + strconv.Itoa(pid) + "/task/" + strconv.Itoa(tid) + "/children"
 }
 
-// Looking for what a killed supervisor leaves.
+// These constants control the search for processes that a killed supervisor left behind.
 const (
 	lookAgain   = time.Millisecond
-	quietLooks  = 2           // in a row that must find nothing: what is forked during one is seen by the next
+	quietLooks  = 2           // consecutive scans that must find nothing, because one scan can miss a fork
 	execTimeout = time.Second // how long a process may be without an environment, as within execve
 )
 
-// KillByLease kills what carries one of the leases in the environment it was started
-// with, and waits for its end. It is for a tree whose supervisor was killed:
-// then nothing else tells where its processes belong. It repeats until it finds
-// none, at most for bound.
+// KillByLease kills the processes whose initial environment has one of the leases, and waits for them to exit. Nothing
+// else identifies the processes of a supervisor that was killed. It repeats until it finds none, or until bound has
+// passed.
 func KillByLease(leases []string, bound time.Duration) error {
 	marks := make([]string, len(leases))
 	for i, lease := range leases {
@@ -305,7 +304,7 @@ func hasMark(pid int, marks []string) (has, starting bool) {
 		return false, false
 	}
 	if len(b) == 0 {
-		_, err := os.Readlink(dir + "/exe") // the kernel's own threads have none, nor what has ended
+		_, err := os.Readlink(dir + "/exe") // Kernel threads and exited processes have no executable.
 		return false, err == nil
 	}
 	for variable := range strings.SplitSeq(string(b), "\x00") {
@@ -316,7 +315,7 @@ func hasMark(pid int, marks []string) (has, starting bool) {
 	return false, false
 }
 
-// diskUse is what a file occupies, and whether other names may share it.
+// diskUse returns the space that a file occupies, its inode, and whether it may have other hard links.
 func diskUse(info os.FileInfo) (bytes int64, inode uint64, shared bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

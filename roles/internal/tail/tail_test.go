@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestTail: whatever is written in whatever pieces, the last bytes are kept and all are counted, in bounded memory.
+// However the input is split, the buffer keeps the last bytes and counts all of them, in bounded memory.
 func TestTail(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 8

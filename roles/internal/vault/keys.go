@@ -54,8 +54,8 @@ func ParseKeys(text []byte) (keys Keys, err error) {
 		if err != nil || len(raw) != keySize {
 			return keys, fmt.Errorf("line %d is not a key of %d bytes in base64 or hex", i+1, keySize)
 		}
-		block, _ := aes.NewCipher(raw)                 // the size is right
-		aead, _ := cipher.NewGCMWithRandomNonce(block) // the block is AES
+		block, _ := aes.NewCipher(raw)                 // The key's size has been checked.
+		aead, _ := cipher.NewGCMWithRandomNonce(block) // It cannot fail for AES.
 		mac := hmac.New(sha256.New, raw)
 		mac.Write([]byte("the id of a key for stored secrets"))
 		keys = append(keys, Key{ID: hex.EncodeToString(mac.Sum(nil)[:8]), aead: aead})
@@ -101,7 +101,7 @@ type version struct {
 	Ciphertext []byte
 }
 
-// place is the associated data, which keeps a row from decrypting anywhere else.
+// place returns the associated data, which keeps a ciphertext from decrypting in any other row.
 func (v version) place() []byte {
 	return fmt.Appendf(nil, "%s\x00%s\x00%s\x00%d", v.Kind, v.Scope, v.Name, v.Version)
 }

@@ -32,7 +32,7 @@ func Key(f ron.Field) string {
 	return f.Key.Text
 }
 
-// Field makes an entry whose key has the place of its value.
+// Field makes an entry whose key has the source position of its value.
 func Field(name string, v ron.Value) ron.Field {
 	k := v
 	k.Kind, k.Text = ron.String, name
@@ -51,7 +51,7 @@ func AsBool(v *ron.Value) {
 // IsNull reports whether the value was left empty.
 func IsNull(v ron.Value) bool { return v.Kind == ron.Variant && v.Name == "null" }
 
-// Like makes a value without children that has the place of v.
+// Like makes a value without children that has the source position of v.
 func Like(v ron.Value, kind ron.Kind, text string) ron.Value {
 	v.Kind, v.Name, v.Text, v.Items, v.Fields = kind, "", text, nil, nil
 	return v

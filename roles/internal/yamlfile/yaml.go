@@ -22,7 +22,7 @@ const maxValues = 250_000
 // QuoteAdvice says how to keep YAML from reading a command as syntax.
 const QuoteAdvice = yamlsyntax.QuoteAdvice
 
-// Document says, for messages, what a file holds and what it cannot do without.
+// Document describes a kind of file for error messages: what it holds, and what it must contain.
 type Document struct{ Noun, Needs string }
 
 // Parse reads the one document of a file. Its errors name the line and the likely cause.

@@ -39,7 +39,7 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-func TestRemoveDoesNotBelieveASilentPodman(t *testing.T) {
+func TestRemoveVerifiesThatPodmanRemovedTheContainer(t *testing.T) {
 	calls := filepath.Join(t.TempDir(), "calls")
 	const podman = `echo "$1" >>"$0"; [ "$1" = rm ] || [ "$(grep -c rm "$0")" -lt 2 ]` // the second removal works
 	require.NoError(t, Remove([]string{"sh", "-c", podman, calls, "rm", "--depend", "x"}, nil))

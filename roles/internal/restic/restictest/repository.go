@@ -58,7 +58,7 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 		return s, err
 	}
 	s.Bytes, err = r.Size(ctx, s.ID)
-	text, _ := json.Marshal(s) // strings and numbers
+	text, _ := json.Marshal(s) // Encoding strings and numbers cannot fail.
 	return s, errors.Join(err, os.WriteFile(r.path(r.Of, s.ID+".json"), text, 0o600))
 }
 
@@ -89,7 +89,7 @@ func (r Repository) Size(_ context.Context, id string) (int64, error) {
 	return size, err
 }
 
-// LeastSpace knows no holes.
+// LeastSpace returns size, because the simulation has no sparse files.
 func (Repository) LeastSpace(_ context.Context, _ string, size int64) (int64, error) {
 	return size, nil
 }
