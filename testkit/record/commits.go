@@ -1,4 +1,4 @@
-// The commits whose runs count.
+// This file selects the commits whose chaos runs count towards the totals.
 
 package record
 
@@ -13,19 +13,19 @@ import (
 	"strings"
 )
 
-// Commits lists the present commit of the repository around the working directory
-// and those it stands on, newest first, down to SinceEnv, that one included. Outside
-// of a repository it is nil. It fails when git does, as for a SinceEnv that is no commit.
+// Commits lists HEAD of the enclosing repository and its ancestors, newest first, back to and including the commit in
+// SinceEnv. It returns nil outside a repository, and an error if git fails, for example because SinceEnv is not a
+// commit.
 func Commits(ctx context.Context) ([]string, error) {
 	args := []string{"rev-list", "HEAD"}
 	if since := os.Getenv(SinceEnv); since != "" {
-		// --verify makes one commit of it or fails: rev-list would take a range, or an option, too.
+		// --verify accepts only a single commit, whereas rev-list would also accept a range or an option.
 		first, err := git(ctx, "rev-parse", "--verify", "--end-of-options", since+"^{commit}")
 		if err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", SinceEnv, since, err)
 		}
 		if len(first) > 0 {
-			args = append(args, "--not", first[0]+"^@") // its parents, of which it may have none
+			args = append(args, "--not", first[0]+"^@") // Exclude its parents, if it has any.
 		}
 	}
 	return git(ctx, args...)
@@ -57,7 +57,7 @@ func git(ctx context.Context, args ...string) ([]string, error) {
 	return strings.Fields(string(text)), nil
 }
 
-// insideRepository looks for what makes a repository: git itself answers alike whether there is none or it is broken.
+// insideRepository looks for the repository itself, because git reports a missing and a broken one in the same way.
 func insideRepository() (bool, error) {
 	dir, err := os.Getwd()
 	for ; err == nil; dir = filepath.Dir(dir) {

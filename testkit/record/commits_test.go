@@ -1,4 +1,4 @@
-// What counts is what the commits of this repository counted; a setting that names none is not passed over.
+// This file tests that only runs of this repository's commits count, and that an invalid SinceEnv is an error.
 
 package record
 
@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// repository is a new one, with three commits, around the working directory. It returns them, newest first.
+// repository creates a repository with three commits, and changes into it. It returns the commits, newest first.
 func repository(t *testing.T) []string {
 	t.Helper()
 	t.Chdir(t.TempDir())
@@ -29,8 +29,8 @@ func repository(t *testing.T) []string {
 	return all
 }
 
-// The commit that SinceEnv names counts itself, also when it is the first of all.
-func TestSinceCounts(t *testing.T) {
+// The commit in SinceEnv is included, even if it is the root commit.
+func TestSinceCommitIsIncluded(t *testing.T) {
 	all := repository(t)
 	for i := range all {
 		t.Setenv(SinceEnv, all[i])
@@ -40,8 +40,8 @@ func TestSinceCounts(t *testing.T) {
 	}
 }
 
-// What is mistyped would have everything count.
-func TestSinceThatIsNoCommit(t *testing.T) {
+// Ignoring a mistyped commit would make every run count.
+func TestInvalidSinceCommitIsAnError(t *testing.T) {
 	all := repository(t)
 	recorded := recorded(t)
 	for _, since := range []string{"nosuch", all[0][:8] + "x", "HEAD~3", "HEAD..HEAD", "--all", "-1", " "} {
@@ -56,11 +56,11 @@ func TestSinceThatIsNoCommit(t *testing.T) {
 	}
 }
 
-// A run is stamped with the commit that it is of, whatever SinceEnv leaves of those before.
-func TestStampIsHead(t *testing.T) {
+// A run is recorded under HEAD, whatever the value of SinceEnv.
+func TestRunIsRecordedUnderHead(t *testing.T) {
 	all := repository(t)
 	require.NoError(t, exec.CommandContext(t.Context(), "git", "checkout", "-q", all[1]).Run())
-	for _, since := range append([]string{""}, all...) { // the newest one is not among those that HEAD stands on
+	for _, since := range append([]string{""}, all...) { // The newest commit is not an ancestor of HEAD.
 		recorded := recorded(t)
 		t.Setenv(SinceEnv, since)
 		r := &run{TB: t}

@@ -1,4 +1,4 @@
-// Whether a run must have met every kind of fault.
+// This file checks that a run has injected every kind of fault.
 
 package record
 
@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// shortEnv is set in a run that is too short to meet every kind.
+// shortEnv is set in a run that is too short to inject every kind of fault.
 const shortEnv = "FORGEYARD_CHAOS_SHORT"
 
-// RequireHappened fails the test if a kind of fault never happened. A short run only says so.
+// RequireHappened fails the test if a kind of fault never happened. A short run only logs that.
 func RequireHappened(t testing.TB, kind string, count int) {
 	t.Helper()
 	switch {

@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// realProcesses is the suite under which all suites keep the time of their scenarios
-// that break real processes: an hour is owed over all of them.
+// realProcesses is the shared suite name under which all suites record the time spent injecting faults into real
+// processes. The target is one hour in total.
 const (
 	realProcesses  = "real processes"
 	secondsOfThese = "seconds of scenarios that break them"
 )
 
-// Suite is what one run of a suite counts. Subtests may add to it side by side.
+// Suite collects the counts of one run of a suite. Subtests may add to it concurrently.
 type Suite struct {
 	name string
 
@@ -30,11 +30,10 @@ type Suite struct {
 
 type span struct{ from, to time.Time }
 
-// Begin begins a run of a suite: what is added to it until the end of t, its subtests
-// and cleanups goes to the record that FileEnv names, unless one of them has failed.
-// What the record says happened without a violation. Begin comes first in the test
-// of the whole suite: what a later cleanup finds is then found before anything is kept.
-// It prints what was added, and the sums over runs.
+// Begin starts a run of a suite. When t, its subtests and its cleanups have finished, the counts are appended to the
+// file named by FileEnv, and printed with the totals. Nothing is recorded after a failure, so the record holds only
+// runs without violations. Call Begin first in the suite's top-level test, so that all other cleanups run before the
+// counts are saved.
 func Begin(t testing.TB, name string) *Suite {
 	t.Helper()
 	if strings.Contains(t.Name(), "/") {
@@ -80,24 +79,23 @@ func Begin(t testing.TB, name string) *Suite {
 	return s
 }
 
-// Add adds how often a fault was made, and what follows from it judged. What is owed
-// of it over runs is in the list of Owed; of what is not there, nothing is.
+// Add records how often a fault was injected and its consequences were checked. Owed lists the target for each fault
+// that has one.
 func (s *Suite) Add(fault string, count int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts = append(s.counts, Count{Suite: s.name, Fault: fault, Count: count})
 }
 
-// Broken adds the time of a scenario that breaks real processes: all of it, what it
-// waits for before its fault and the recovery that it awaits included. Times that
-// overlap, as those of two fleets side by side, count once.
+// Broken records the duration of a scenario that injects faults into real processes, including its setup and recovery.
+// Overlapping periods, such as those of two concurrent fleets, count once.
 func (s *Suite) Broken(from, to time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broken = append(s.broken, span{from, to})
 }
 
-// all are the counts, as the record has them.
+// all returns the counts in the form in which they are recorded.
 func (s *Suite) all(commit string) Counts {
 	s.mu.Lock()
 	defer s.mu.Unlock()

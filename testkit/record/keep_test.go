@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// run is a test whose end and result are told.
+// run is a fake test whose result and cleanup the caller controls.
 type run struct {
 	testing.TB
 	failed bool
@@ -32,7 +32,7 @@ func (r *run) Fatal(args ...any) {
 
 func (r *run) Fatalf(format string, args ...any) { r.Fatal(fmt.Sprintf(format, args...)) }
 
-// do runs what may end the test at once, and then ends it.
+// do calls a function that may abort the fake test, and then runs the cleanups.
 func (r *run) do(test func()) {
 	ended := make(chan struct{})
 	go func() {
@@ -43,14 +43,14 @@ func (r *run) do(test func()) {
 	r.end()
 }
 
-// end ends the test as a real one ends: the last cleanup first.
+// end runs the cleanups in reverse order, as a real test does.
 func (r *run) end() {
 	for i := range r.ends {
 		r.ends[len(r.ends)-1-i]()
 	}
 }
 
-// recorded is what the file that FileEnv names has in the end, empty in the beginning.
+// recorded points FileEnv to an empty record, and returns a function that reads it.
 func recorded(t *testing.T) func() Counts {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "record.jsonl")
@@ -68,15 +68,15 @@ func TestRunThatFailedIsNotAdded(t *testing.T) {
 	for _, failed := range []bool{false, true} {
 		r := &run{TB: t}
 		Begin(r, "s").Add("kill", 3)
-		r.failed = failed // after it was counted
+		r.failed = failed // The failure comes after the counting.
 		r.end()
 	}
 	require.Len(t, all(), 1)
 	require.Equal(t, 3, all()[0].Count)
 }
 
-// A fleet that does not end well, found by a cleanup, fails the run like anything else.
-func TestCleanupsAreJudged(t *testing.T) {
+// A failure that a cleanup detects also keeps the run from being recorded.
+func TestFailedCleanupPreventsRecording(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "s")
@@ -86,7 +86,7 @@ func TestCleanupsAreJudged(t *testing.T) {
 	require.Empty(t, all())
 }
 
-// suiteEnv has TestHelperSuite run: a suite of subtests side by side, of which one fails.
+// suiteEnv enables TestHelperSuite, a suite of parallel subtests of which one fails.
 const suiteEnv = "FORGEYARD_RECORD_SUITE"
 
 func TestHelperSuite(t *testing.T) {
@@ -103,8 +103,8 @@ func TestHelperSuite(t *testing.T) {
 	}
 }
 
-// What subtests count is kept when all of them have ended, and nothing of it when one
-// has failed. That takes a process of its own, which fails.
+// Counts are saved after all subtests finish, and not at all if one fails. The failing suite runs in a separate
+// process.
 func TestFailedSubtestFailsItsSuite(t *testing.T) {
 	all := recorded(t)
 	suite := func(tests string) error {
@@ -118,8 +118,8 @@ func TestFailedSubtestFailsItsSuite(t *testing.T) {
 	require.Equal(t, Counts{{Suite: "s", Fault: "kill", Count: 2}}, all().Sum())
 }
 
-// A subtest knows nothing of the others, so it is no suite.
-func TestSubtestIsNoSuite(t *testing.T) {
+// A subtest cannot see its siblings' failures, so it may not call Begin.
+func TestBeginRejectsASubtest(t *testing.T) {
 	all := recorded(t)
 	t.Run("sub", func(t *testing.T) {
 		r := &run{TB: t}
@@ -129,8 +129,8 @@ func TestSubtestIsNoSuite(t *testing.T) {
 	require.Empty(t, all())
 }
 
-// Times that overlap count once: it is the hour that is owed, not the work done in it.
-func TestTimeOfScenarios(t *testing.T) {
+// Overlapping periods count once, because the target is an hour of wall-clock time.
+func TestOverlappingScenariosCountOnce(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(seconds) * time.Second) }
 	for name, c := range map[string]struct {
 		spans [][2]int

@@ -1,9 +1,9 @@
-// What is owed over runs: the list of every claim, also of what has never run.
+// This file lists how often each fault must be injected, summed over all runs.
 
 package record
 
-// Owed lists what is owed, each with a count of 0: it is where the table over runs begins,
-// so what never ran, or never passed, is there too. A suite may count more than it owes.
+// Owed lists every fault's target, with a count of 0. The table of totals starts from this list, so it includes faults
+// that never ran or never passed. A suite may count more than is listed here.
 func Owed() (all Counts) {
 	owe := func(suite string, times int, faults ...string) {
 		for _, f := range faults {
@@ -19,7 +19,7 @@ func Owed() (all Counts) {
 		"a disk refuses a sync", "a disk refuses a write", "a disk hangs in a sync", "told to stop while the store hangs",
 		"crash root", "crash leadership-watcher", "crash role-supervisor", "crash role", "crash leader-supervisor",
 		"crash coordination-leader", "crash coordination-supervisor",
-		// These need networks and disks of the daemons' own.
+		// These need a separate network and disk for each daemon.
 		"the leader's disk full",
 		"isolate the owner, network unreachable", "isolate the owner, prohibited", "isolate the owner, unplugged")
 	owe("jobs", 1,
@@ -46,7 +46,7 @@ func Owed() (all Counts) {
 		"snapshot: no space", "snapshot: the seal fails", "snapshot: the rename fails", "snapshot: its directory fails",
 		"high-water mark: a sync fails", "high-water mark: of the term", "high-water mark: it has no room")
 	owe("disk", 20, "slow disk of a follower", "slow disk of the leader", "disk of the leader hangs")
-	owe("disk", 1, "file system full") // needs that mounting is allowed
+	owe("disk", 1, "file system full") // This needs permission to mount.
 	owe("disk", 50, "leader back at once")
 	owe("seeds", 200, "a seed")
 	owe("seeds", 1,
@@ -55,7 +55,7 @@ func Owed() (all Counts) {
 		"token raced for", "token expired", "hand-over", "hand-over cut", "daemon paused", "links slow", "all disks slow",
 		"takeover", "fenced refusal", "unknown outcome", "election", "leader elected early", "snapshot taken", "snapshot installed",
 		"hand-over failed", "task run", "notification delivered")
-	// Seconds of each; without networks of the daemons' own none counts.
+	// These targets are in seconds, and count only if each daemon has its own network.
 	for _, line := range []string{
 		"probes are refused while QUIC passes", "ICMP is dropped, followers die", "ICMP is dropped, leaders die",
 		"a follower is paused for 10 s", "a learner is present", "the leader is back on its port at once", "all cores are busy",
@@ -67,7 +67,7 @@ func Owed() (all Counts) {
 	return all
 }
 
-// Owes is how often a fault of a suite is owed over runs; 0 when nothing is claimed.
+// Owes returns how often a suite must inject a fault over all runs, or 0 if there is no target.
 func Owes(suite, fault string) int {
 	for _, c := range Owed() {
 		if c.Suite == suite && c.Fault == fault {

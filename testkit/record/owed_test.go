@@ -1,4 +1,4 @@
-// The list of what is owed is of faults that the suites make, and it alone says what is owed.
+// This file tests that Owed is the only source of targets, and names only faults that the suites inject.
 
 package record
 
@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A run knows what is owed of what it adds, and of what else its suite owes.
-func TestRunOwesWhatTheListSays(t *testing.T) {
+// A run reports the targets of the faults that it adds, and its suite's other targets.
+func TestRunTakesItsTargetsFromOwed(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "agents")
@@ -28,8 +28,9 @@ func TestRunOwesWhatTheListSays(t *testing.T) {
 	require.Equal(t, []int{20, 0}, []int{all()[0].Owed, all()[1].Owed})
 }
 
-// A name that no suite has would never be reached. Names are literals of the module, or two of them, one behind the other.
-func TestOwedIsMade(t *testing.T) {
+// A target that no suite counts could never be reached. Each name must be a string literal in the module, or two of
+// them joined.
+func TestEveryTargetNamesAFaultOfASuite(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.IsDir() && path == filepath.Join("..", "..", "testkit", "record") {
@@ -52,7 +53,7 @@ func TestOwedIsMade(t *testing.T) {
 		})
 		return nil
 	}))
-	span := regexp.MustCompile(`\d+ms$`) // behind a fault that is there again within it
+	span := regexp.MustCompile(`\d+ms$`) // The duration at the end of a name is not part of its literal.
 	seen := map[string]bool{}
 	for _, c := range Owed() {
 		require.Positive(t, c.Owed, c.Fault)

@@ -1,4 +1,5 @@
-// Package record keeps what chaos runs counted: JSON lines, one for each kind of fault of one run that passed.
+// Package record accumulates the counts of chaos runs in a file of JSON lines, with one line for each kind of fault in
+// each passing run.
 package record
 
 import (
@@ -13,24 +14,24 @@ import (
 	"time"
 )
 
-// FileEnv names the file of the record, by an absolute path; unset, nothing is kept.
+// FileEnv is the variable with the record's absolute path. If it is unset, nothing is recorded.
 const FileEnv = "FORGEYARD_CHAOS_RECORD"
 
-// SinceEnv names the first commit whose runs count. Unset, those of all commits that
-// the present one stands on do.
+// SinceEnv is the variable with the first commit whose runs count. If it is unset, runs of HEAD and all its ancestors
+// count.
 const SinceEnv = "FORGEYARD_CHAOS_SINCE"
 
-// Count is how often one run made one kind of fault and saw what must follow.
+// Count records how often a run injected one kind of fault and observed the required outcome.
 type Count struct {
 	At     time.Time `json:"at"`
-	Commit string    `json:"commit,omitempty"` // of the product, abbreviated; empty when it is not known
+	Commit string    `json:"commit,omitempty"` // the abbreviated commit that was tested, if known
 	Suite  string    `json:"suite"`
 	Fault  string    `json:"fault"`
 	Count  int       `json:"count"`
-	Owed   int       `json:"owed"` // over runs, when this was counted; 0 when nothing is claimed
+	Owed   int       `json:"owed"` // the target over all runs at the time of counting, or 0 for none
 }
 
-// Counts is a list of them.
+// Counts is a list of Count values.
 type Counts []Count
 
 // Append adds the counts of a run to the record.
@@ -70,8 +71,8 @@ func Read(file string) (t Counts, err error) {
 	return t, lines.Err()
 }
 
-// Sum adds up the runs, by suite and fault in the order in which they first
-// appear. What Owed lists is owed, whatever was when they were counted.
+// Sum adds up the runs, by suite and fault in the order in which they first appear. The current targets in Owed replace
+// the recorded ones.
 func (t Counts) Sum() (sums Counts) {
 	at := map[[2]string]int{}
 	for _, c := range t {
@@ -87,7 +88,7 @@ func (t Counts) Sum() (sums Counts) {
 	return sums
 }
 
-// Of leaves out what was counted at commits that are not among these; nil keeps everything.
+// Of returns the counts that were recorded at the given commits, or all counts if commits is nil.
 func (t Counts) Of(commits []string) (kept Counts) {
 	if commits == nil {
 		return t
@@ -103,7 +104,7 @@ func (t Counts) Of(commits []string) (kept Counts) {
 	return kept
 }
 
-// String is the table of the sums, and says which are below what is owed.
+// String formats the totals as a table, and marks those below their targets.
 func (t Counts) String() string {
 	var b strings.Builder
 	out := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// killed is a fault that the suite agents owes 20 times.
+// killed is a fault with a target of 20 in the agents suite.
 const killed = "an agent's daemon killed"
 
 func TestRecordAddsUpRuns(t *testing.T) {

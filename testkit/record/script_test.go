@@ -1,4 +1,4 @@
-// One file keeps what all suites count, wherever it is asked for from.
+// This file tests that all suites share one record, whatever their working directory.
 
 package record
 
@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Suites run in folders of their own: each would keep a file of its own.
+// Each suite runs in its own directory, so a relative path would give each a separate file.
 func TestFileIsTheSameForAllSuites(t *testing.T) {
 	t.Setenv(FileEnv, filepath.Join("bin", "record.jsonl"))
 	t.Chdir(t.TempDir())
@@ -22,7 +22,7 @@ func TestFileIsTheSameForAllSuites(t *testing.T) {
 	require.NoDirExists(t, "bin")
 }
 
-// What runs the suites makes the name absolute first. The go that it finds here only notes what it is told.
+// The scripts that run the suites make the path absolute. A fake go command records what it receives.
 func TestFileIsMadeAbsolute(t *testing.T) {
 	here, err := os.Getwd()
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// How suites use the record: what is kept has been judged.
+// This file checks that suites record only results that they have verified.
 
 package record
 
@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testFunctions are the functions of all test files of the module, by folder and then by
-// name, which may have one for each build.
+// testFunctions returns the functions of all test files, by folder and name. With build tags, a name may have several
+// declarations.
 func testFunctions(t *testing.T) map[string]map[string][]*ast.FuncDecl {
 	t.Helper()
 	folders := map[string]map[string][]*ast.FuncDecl{}
@@ -42,7 +42,7 @@ func testFunctions(t *testing.T) map[string]map[string][]*ast.FuncDecl {
 	return folders
 }
 
-// calls tells whether a function, or one of its folder that it names, names one of these.
+// calls reports whether a function refers to one of the given names, directly or through other functions in its folder.
 func calls(folder map[string][]*ast.FuncDecl, from string, what ...string) bool {
 	seen := map[string]bool{}
 	for open := []string{from}; len(open) > 0; open = open[1:] {
@@ -67,7 +67,7 @@ func calls(folder map[string][]*ast.FuncDecl, from string, what ...string) bool 
 	return false
 }
 
-// begins tells whether a statement calls one of these, by the last part of their names.
+// begins reports whether a statement calls one of the given functions, compared by unqualified name.
 func begins(s ast.Stmt, what map[string]bool) (found bool) {
 	ast.Inspect(s, func(n ast.Node) bool {
 		call, ok := n.(*ast.CallExpr)
@@ -86,8 +86,8 @@ func begins(s ast.Stmt, what map[string]bool) (found bool) {
 	return found
 }
 
-// Begin comes first in the test of a whole suite, also where a function of its folder
-// calls it for it: what any later cleanup finds is then found before anything is kept.
+// A suite's test must call Begin first, directly or through a helper, so that all other cleanups run before the counts
+// are saved.
 func TestBeginComesFirst(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
@@ -119,9 +119,9 @@ func TestBeginComesFirst(t *testing.T) {
 	require.GreaterOrEqual(t, suites, 12, "suites were not found")
 }
 
-// The hour that is owed is one of fleets whose rows, journals and traces are held
-// against everything that must be true of them.
-func TestTimeCountsWhereItIsJudged(t *testing.T) {
+// Time counts towards the one-hour target only if the fleet's rows, journals and traces are checked against all
+// invariants.
+func TestTimeCountsOnlyIfInvariantsAreChecked(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {

@@ -1,4 +1,4 @@
-// Command print prints what is owed, and what the chaos runs of these commits counted of it and beside it.
+// Command print prints the totals of the recorded chaos runs beside their targets.
 package main
 
 import (

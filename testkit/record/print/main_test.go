@@ -1,4 +1,4 @@
-// The table is of the commits that count, or there is none.
+// This file tests that the table covers only the selected commits, and is not printed if they cannot be determined.
 
 package main
 
@@ -39,7 +39,7 @@ func TestShow(t *testing.T) {
 	}
 	require.Equal(t, "3 of 20 owed: NOT REACHED", rows["processes, kill the owner"])
 	require.Equal(t, "4", rows["s, kill"])
-	// A suite that never ran, and what a machine may not do, is owed all the same.
+	// Targets are listed even for suites that never ran, or that this machine cannot run.
 	require.Equal(t, "0 of 1 owed: NOT REACHED", rows["soak, an hour flat"])
 	require.Equal(t, "0 of 5 owed: NOT REACHED", rows["processes, the leader's disk full"])
 	require.Len(t, rows, len(record.Owed())+1)
