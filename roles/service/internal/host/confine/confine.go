@@ -1,8 +1,8 @@
-// Package confine runs a program of the host as the root of a user namespace, in a file system that has only the folders
-// that it is given. The keeper runs restic this way, so that restic sees the owners of files as a container does, and so
-// that a link in a volume leads to nothing of the host.
+// Package confine runs a program of the host as the root of a user namespace, in a file system that has only the
+// folders that it is given. The keeper runs restic this way, so that restic sees the owners of files as a container
+// does, and so that a link in a volume leads to nothing of the host.
 //
-// This file: the description, which the keeper passes to a copy of its own binary.
+// This file defines Spec, which the keeper passes to a copy of its own binary.
 package confine
 
 import (

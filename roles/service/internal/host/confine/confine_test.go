@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a confined program can see.
+// This file tests what a confined program can see.
 
 package confine
 

@@ -1,4 +1,4 @@
-// Building the file system and the namespaces, and running the program in them.
+// This file builds the file system and the namespaces, and runs the program in them.
 
 package confine
 
@@ -83,7 +83,8 @@ func (s Spec) enter() error {
 		if err := s.bind(m); err != nil {
 			return err
 		}
-		// A snapshot records the owner of a folder above a volume too, so that must be one whom the namespace knows.
+		// A snapshot records the owner of a folder above a volume too, so that must be a user that is mapped in the
+		// namespace.
 		if err := os.Chown(filepath.Dir(filepath.Join(s.Scratch, m.Target)), s.Users[0].Outside, s.Groups[0].Outside); err != nil {
 			return err
 		}

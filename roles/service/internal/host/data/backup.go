@@ -1,4 +1,4 @@
-// The tasks that run restic.
+// This file implements the tasks that run restic.
 
 package data
 
@@ -36,9 +36,9 @@ type Backups struct {
 
 	// The repositories' lock protects the following.
 	rereadAt  time.Time
-	damage    string // found by the last check
+	damage    string // the damage that the last check found
 	checkedAt time.Time
-	shrunk    string // a doubt that the fleet cannot store before feature version 7
+	shrunk    string // a warning that a snapshot has shrunk, which the fleet cannot store before feature version 7 (0.7.0)
 }
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
@@ -94,7 +94,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if reread {
 		b.rereadAt = began
 	}
-	if settings.Sound.ID != "" && !job.Stopped { // this snapshot's own size decides whether the doubt goes on
+	if settings.Sound.ID != "" && !job.Stopped { // this snapshot's size decides whether the warning remains
 		settings.Shrunk = ""
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
@@ -138,7 +138,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 // taken is a new snapshot.
 type taken struct {
 	snapshot restic.Snapshot
-	killed   string // says that the service did not stop by itself
+	killed   string // set if the service had to be killed
 }
 
 // take makes the files consistent, as service.yaml says, and copies them.
@@ -151,7 +151,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		contents.Paths, contents.Dump = volumePaths(s.Backup.Volumes), len(s.Backup.Load) > 0
 	}
 	switch {
-	case job.Stopped: // no server could answer a dump, but all files are at rest
+	case job.Stopped: // no server is running that could produce a dump, but no file is changing
 		contents.Paths, contents.Dump, contents.Reread = allPaths(b.Folder), false, true
 		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
 			_, _ = fmt.Fprintf(job.Log, "== warning: the files may lack the last writes: %s\n", killed)

@@ -1,4 +1,4 @@
-// When a backup succeeds, and for how long it stops the service.
+// This file tests when a backup succeeds, and for how long it stops the service.
 
 package data
 
@@ -121,7 +121,7 @@ func TestLongStopIsAProblemAndARolloutEndsIt(t *testing.T) {
 	})
 }
 
-func TestDoubtLastsAlthoughTheFleetCannotStoreItYet(t *testing.T) {
+func TestShrinkWarningPersistsBeforeTheFleetCanStoreIt(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.backUp()
 		f.write("rows/table", "")

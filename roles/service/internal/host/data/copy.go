@@ -1,4 +1,4 @@
-// Copying volumes in two passes, so that a service is stopped only for what has changed during the first one.
+// This file copies volumes in two passes, so that a service is stopped only for what has changed during the first one.
 
 package data
 

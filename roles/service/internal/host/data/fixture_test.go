@@ -1,4 +1,4 @@
-// A guard with real folders and a simulated repository, in a loop that stands in for the keeper's.
+// This file provides a guard with real folders and a simulated repository, in a loop that replaces the keeper's.
 
 package data
 

@@ -1,10 +1,11 @@
-// Package data protects an environment's volumes on a host. It stores the record of the home, swaps the volumes of a restore, hands
-// them over in a move, and backs them up. Package home has the rules.
+// Package data protects an environment's volumes on a host. It stores the record of the home, swaps the volumes of a
+// restore, hands them over in a move, and backs them up. Package home has the rules.
 //
-// The keeper's loop gives a [Guard] the [Facts] about its processes and its rollout, and gets [Effects] and one permit back. The
-// guard starts and stops no process of the service. [Backups] and [Restores] are the slow work, which runs outside of the loop.
+// The keeper's loop gives a [Guard] the [Facts] about its processes and its rollout, and gets [Effects] and one permit
+// back. The guard starts and stops no process of the service. [Backups] and [Restores] are the slow work, which runs
+// outside of the loop.
 //
-// This file: the guard.
+// This file implements the guard.
 package data
 
 import (

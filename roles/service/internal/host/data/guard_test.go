@@ -1,4 +1,4 @@
-// Lost volumes, hand-overs and restores on one host.
+// This file tests lost volumes, hand-overs and restores on one host.
 
 package data
 

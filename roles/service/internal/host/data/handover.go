@@ -1,4 +1,5 @@
-// The old home's part in a restore or a move to another host: copying its volumes, and confirming that the service has stopped.
+// This file implements the old home's part of a restore or a move to another host. It copies the volumes, and confirms
+// that the service has stopped.
 
 package data
 
@@ -50,7 +51,7 @@ func (h *handover) follow(ordered *wire.Handover) {
 	}
 }
 
-// advance takes the ordered step. refusal is that of the permit.
+// advance takes the ordered step. refusal is the permit's reason for refusing, if any.
 func (h *handover) advance(f Facts, refusal string) {
 	o := h.ordered
 	switch {
@@ -67,7 +68,7 @@ func (h *handover) advance(f Facts, refusal string) {
 	}
 }
 
-// obstacle stores the stop, and says why the step cannot be taken.
+// obstacle returns the reason why the step cannot be taken, or nil. For the step Stopped, it first saves the stop.
 func (h *handover) obstacle(o wire.Handover, base *wire.Instance, refusal string) error {
 	if o.Step == wire.Stopped {
 		if err := h.Save(); err != nil {

@@ -1,5 +1,5 @@
-// The file history.json, which says from which snapshots the volumes descend. A restored database cannot know that, because
-// it has forgotten the snapshots since its own backup.
+// This file maintains history.json, which records from which snapshots the volumes descend. A restored database cannot
+// know that, because it has forgotten the snapshots since its own backup.
 
 package data
 
@@ -21,13 +21,14 @@ import (
 type history struct {
 	Taken    restic.Origin `json:"taken,omitzero"`
 	Restored restic.Origin `json:"restored,omitzero"`
-	Rollout  string        `json:"rollout,omitempty"` // that has fetched Restored, which counts only if that rollout went live
+	Rollout  string        `json:"rollout,omitempty"` // the rollout that fetched Restored, which counts only if that rollout went live
 }
 
-// historyFile is safe for concurrent use.
+// historyFile serializes changes to history.json. It is safe for concurrent use.
 type historyFile struct{ mu sync.Mutex }
 
-// update changes the file. Without the file the host claims less of the past, which at worst reports a fork.
+// update changes the file. Without the file the host knows fewer ancestors of its volumes, and at worst reports a false
+// fork.
 func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,7 +58,7 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 			return origin, err
 		}
 	}
-	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // an earlier release has taken it
+	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // a release before 0.8.0 took the snapshot
 		past.Recorded = last.Origin
 	}
 	record, _ := (&recordFile{folder: r.Folder}).load() // the guard reports an unreadable record

@@ -1,4 +1,4 @@
-// Stopping the service for the time of a copy.
+// This file stops the service while its volumes are copied.
 
 package data
 
@@ -20,7 +20,7 @@ const longPause = 5 * time.Minute
 
 // pause is a backup's request to stop the service. It is not stored, so the service starts again even if the keeper dies.
 type pause struct {
-	revision string                  // that the backup expects to run; "": the environment is stopped
+	revision string                  // the revision that the backup expects to be running, or "" if the environment is stopped
 	cancel   context.CancelCauseFunc // ends the copy
 	granted  chan struct{}           // closed once no process of the service is left
 	began    time.Time               // when the service was told to stop

@@ -1,4 +1,4 @@
-// The file home.json, and the sizes of the folders that no longer serve.
+// This file stores home.json, and measures the folders that have been set aside.
 
 package data
 
@@ -97,7 +97,7 @@ func (m *useMark) load() {
 	}
 }
 
-// set follows each survey of the volumes.
+// set updates the mark. It is called after each survey of the volumes.
 func (m *useMark) set(inUse bool) {
 	exists := !m.written.IsZero() || !m.crash.IsZero()
 	m.crash = time.Time{}

@@ -1,4 +1,4 @@
-// Opening the repository of a backup with its secrets, which only restic gets.
+// This file opens the repository of a backup with its secrets, which only restic gets.
 
 package data
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// repositories is safe for concurrent use.
+// repositories opens backup repositories. It is safe for concurrent use.
 type repositories struct {
 	Config
 	locks   eventloop.Locks

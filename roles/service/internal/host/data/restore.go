@@ -1,4 +1,5 @@
-// The new home's part in a restore or a move: choosing the snapshot, and fetching it beside the volumes that serve.
+// This file implements the new home's part of a restore or a move. It chooses the snapshot, and downloads it beside the
+// volumes in use.
 
 package data
 
@@ -26,7 +27,7 @@ const (
 	watchSpaceEvery = 200 * time.Millisecond
 )
 
-// Restores is safe for concurrent use.
+// Restores prepares and downloads the snapshots of restores and moves. It is safe for concurrent use.
 type Restores struct{ *repositories }
 
 // Prepare checks all that can be checked while the old volumes still serve. It returns the snapshot of a restore; that of a move

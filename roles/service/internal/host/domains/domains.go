@@ -72,7 +72,7 @@ const (
 // decide compares the served domains with an order, which is nil until the first one has come.
 func decide(o *Order, served string, f fetchState) action {
 	switch {
-	case o == nil || o.Holds && o.Digest == "": // a database that has lost the environment takes no name away
+	case o == nil || o.Holds && o.Digest == "": // keep the domains if the database has lost the environment
 		return keep
 	case o.Digest == "" || o.Leaving:
 		return remove
@@ -171,7 +171,8 @@ func (s *Set) load() {
 	}
 }
 
-// startFetch starts no job of the loop, because the request waits for as long as the link is away.
+// startFetch requests the domains in the background. It is not a job of the loop, because the request blocks for as
+// long as the link is disconnected.
 func (s *Set) startFetch() {
 	f := &s.fetch
 	f.running = true
@@ -189,7 +190,7 @@ func (s *Set) startFetch() {
 	})
 }
 
-// store serves the domains even if the disk refuses them.
+// store saves and serves the domains. They are served even if saving fails.
 func (s *Set) store(next wire.Domains) {
 	s.served = next
 	s.announce(next) // first, or another environment could open the ports for the new names

@@ -1,4 +1,4 @@
-// When domains are fetched or removed, and which certificates stay.
+// This file tests when domains are fetched or removed, and which certificates stay.
 
 package domains
 

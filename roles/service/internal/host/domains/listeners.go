@@ -1,4 +1,4 @@
-// The HTTP and HTTPS ports that all domains of a host share.
+// This file manages the HTTP and HTTPS ports that all domains of a host share.
 
 package domains
 
@@ -24,7 +24,7 @@ const (
 	ServiceAnswers
 )
 
-// Listeners is safe for concurrent use.
+// Listeners opens and closes the ports that domains share. It is safe for concurrent use.
 type Listeners struct {
 	Proxy   *front.Front
 	Network ports.Network

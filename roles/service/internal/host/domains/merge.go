@@ -1,4 +1,4 @@
-// Which certificate serves a name when the daemon sends another one than the host has.
+// This file chooses a name's certificate when the daemon sends one that differs from the host's.
 
 package domains
 
@@ -44,7 +44,7 @@ func isNewer(served, offered wire.Domain, now time.Time) bool {
 		return true
 	case offered.StoredAt.IsZero() || served.TLS != offered.TLS || served.StoredAs != "" && served.StoredAs != offered.StoredAs:
 		return false
-	case served.StoredAt.IsZero(): // an older keeper has fetched it, but it was not stored before it became valid
+	case served.StoredAt.IsZero(): // a keeper before 0.5.0 fetched it and recorded no time, but it cannot have been stored before it became valid
 		return offered.StoredAt.Before(own.NotBefore)
 	}
 	return offered.StoredAt.Before(served.StoredAt)

@@ -1,4 +1,4 @@
-// A host keeps the newer certificate when the database is restored.
+// This file tests that a host keeps the newer certificate when the database is restored.
 
 package domains
 

@@ -68,7 +68,7 @@ func (l *Loop) Post(change func()) bool {
 	}
 }
 
-// Ask has the loop answer a question. The answer is true if the loop has ended.
+// Ask runs question on the loop, and returns its result. It returns true if the loop has ended.
 func (l *Loop) Ask(question func() bool) bool {
 	answer := make(chan bool, 1)
 	return !l.Post(func() { answer <- question() }) || <-answer

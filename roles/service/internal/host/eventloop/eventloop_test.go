@@ -1,4 +1,4 @@
-// Deadlines, repeated passes, jobs and locks, in virtual time.
+// This file tests deadlines, repeated passes, jobs and locks, in virtual time.
 
 package eventloop
 

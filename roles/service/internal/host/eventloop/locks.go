@@ -1,4 +1,4 @@
-// Named locks for jobs.
+// This file provides named locks for jobs.
 
 package eventloop
 

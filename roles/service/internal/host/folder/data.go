@@ -1,10 +1,10 @@
-// The paths that belong to the home, to backups and to restores.
+// This file defines the paths that belong to the home, to backups and to restores.
 
 package folder
 
 import "path/filepath"
 
-// The names of the two folders that hold a service's files. A snapshot has the same two.
+// DataName and VolumesName name the two folders that hold a service's files. A snapshot has the same two.
 const DataName, VolumesName = "data", "volumes"
 
 // Home records which host holds the environment's data. It stays for as long as the data does.

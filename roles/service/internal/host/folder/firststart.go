@@ -1,5 +1,5 @@
-// Records of the volumes on which no process has become healthy yet. A database initializes its files at its first start, and
-// cannot tell later that this was cut short.
+// This file records the volumes on which no process has become healthy yet. A database initializes its files at its
+// first start, and cannot tell later that this was cut short.
 
 package folder
 
@@ -49,7 +49,7 @@ func (f Folder) FinishFirstStart(volumes map[string]string) {
 	_ = os.Remove(f.firstStart()) // fails while the folder still has records of other volumes
 }
 
-// ForgetFirstStarts deletes all records, because the volumes that they speak of have been replaced.
+// ForgetFirstStarts deletes all records, because the volumes that they refer to have been replaced.
 func (f Folder) ForgetFirstStarts() error { return os.RemoveAll(f.firstStart()) }
 
 // UnfinishedVolumes returns the sorted paths of the volumes that have files, and whose first start has begun but not finished.

@@ -1,4 +1,4 @@
-// Opening a folder whose path a service may have changed.
+// This file opens a folder whose path a service may have changed.
 
 package folder
 

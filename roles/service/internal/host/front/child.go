@@ -55,7 +55,7 @@ func (p *child) read(addUsage func(routes.Usage)) {
 			continue
 		}
 		select {
-		case <-p.acks: // nobody waited for that one
+		case <-p.acks: // discard an acknowledgement that was never received
 		default:
 		}
 		p.acks <- *e.Ack

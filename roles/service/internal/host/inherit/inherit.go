@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// variable names the descriptor of the document.
+// variable is the environment variable that holds the document's file descriptor.
 const variable = "FORGEYARD_INHERITANCE"
 
 // Copy returns a new descriptor of a file or a socket. Unlike Fd, it leaves the file's mode alone.
@@ -27,7 +27,8 @@ func Copy(c syscall.Conn) (fd int, err error) {
 	return fd, errors.Join(closed, err)
 }
 
-// Will collects the descriptors that the next binary gets. Its first error is that of Execute.
+// Will collects the descriptors that the next binary gets. Execute returns the first error that occurred while they
+// were added.
 type Will struct {
 	fds []int
 	err error

@@ -1,4 +1,4 @@
-// Changing the host's private address while its services run.
+// This file changes the host's private address while its services run.
 
 package keeper
 
@@ -21,7 +21,7 @@ import (
 // addresses keeps the private addresses that the host has had since the keeper's process started.
 type addresses struct {
 	ports   *ports.Host
-	file    string        // has them for the next binary of this process, which gets the old flags
+	file    string        // file stores the addresses for the keeper's next binary, which is executed with the original flags.
 	changed chan struct{} // wakes the session that reports the capabilities
 
 	mu sync.Mutex // held during a change
@@ -64,7 +64,7 @@ func (a *addresses) change(address string, all []*environment) error {
 	a.ports.SetPrivate(list)
 	for _, e := range all {
 		e.loop.Post(func() {})                  // the loop opens its ports after each event
-		e.loop.Ask(func() bool { return true }) // and has done so when it takes the next one
+		e.loop.Ask(func() bool { return true }) // the ports are open once the loop handles the next event
 	}
 	select {
 	case a.changed <- struct{}{}:

@@ -1,4 +1,4 @@
-// Which private addresses a keeper has after a start and after a hand-over.
+// This file tests which private addresses a keeper has after a start and after a hand-over.
 
 package keeper
 

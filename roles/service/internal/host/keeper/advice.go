@@ -1,4 +1,5 @@
-// Advice for the failures that come from how a host runs a service, and that its own output does not explain.
+// This file gives advice for failures that are caused by how a host runs a service, and that the service's output does
+// not explain.
 
 package keeper
 

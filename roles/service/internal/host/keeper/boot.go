@@ -50,7 +50,7 @@ type boot struct {
 	due func(time.Time) bool
 
 	base        baseState
-	ordersUntil time.Time // zero once the daemon has said what it wants
+	ordersUntil time.Time // zero once the daemon has sent its orders
 	start       startState
 	usedUntil   time.Time
 	ports       portsState
@@ -71,7 +71,7 @@ func (b *boot) afterHandOver(hasBase bool) {
 	}
 }
 
-// ordersArrived records that the daemon has said what it wants.
+// ordersArrived records that the daemon has sent its orders.
 func (b *boot) ordersArrived() { b.ordersUntil = time.Time{} }
 
 func (b *boot) holdsBase() bool   { return b.base != baseFree }

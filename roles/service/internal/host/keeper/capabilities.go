@@ -1,4 +1,4 @@
-// What the keeper tells a daemon about itself and its host.
+// This file reports the capabilities of the keeper and its host to the daemon.
 
 package keeper
 

@@ -1,4 +1,4 @@
-// What a keeper needs, and what its environments share.
+// This file defines the keeper's configuration and the state that its environments share.
 
 package keeper
 
@@ -20,16 +20,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Config is what a keeper needs. The first three fields, Proxy, Machine and Logger are required.
+// Config configures a keeper. The first three fields, Proxy, Machine and Logger are required.
 type Config struct {
-	Host    string     // its name
-	Dir     string     // absolute
+	Host    string     // the host's name
+	Dir     string     // the absolute path of the keeper's folder
 	Secrets string     // holds PROJECT/NAME/SECRET
-	Bind    string     // the IP address of public ports whose `listen` names none
+	Bind    string     // the default IP address of public ports
 	Private string     // the IP address of public ports whose `listen` says private; "": there is none
-	Ports   wire.Ports // of domains; zero: the usual ones
+	Ports   wire.Ports // the ports that serve domains; zero selects the defaults
 	Proxy   *front.Front
-	LogSize int64 // in bytes, of each log of each environment; 0: the default
+	LogSize int64 // the size limit of each log in bytes; 0 selects the default
 	Machine Machine
 	Logger  *slog.Logger
 	// Succession replaces the keeper's binary after each value from Replace. Both may be nil.
@@ -58,14 +58,15 @@ var ErrBusy = errors.New("a command is running")
 type Succession interface {
 	// CheckSuccessor fails unless the binary on disk can take over.
 	CheckSuccessor(ctx context.Context) error
-	// Replace returns only if it has failed. healthy has the keys of the healthy units.
+	// Replace executes the new binary, and returns only on failure. healthy lists the keys of the healthy units.
 	Replace(healthy []string) error
 	// Inherited returns what the last binary gave to Replace; nil if there was none.
 	Inherited() (healthy []string)
 	process.Predecessor
 	// Unclaimed reports whether an inherited process has not been adopted yet.
 	Unclaimed() bool
-	// Resume ends what was not adopted. Until then the last binary's proxy serves, by its last routes.
+	// Resume kills the inherited processes that were not adopted. Until then, the previous binary's proxy serves with
+	// its last routes.
 	Resume() error
 }
 

@@ -1,4 +1,4 @@
-// Telling the guard of the data what the environment is doing, and obeying its permit.
+// This file passes the environment's state to data.Guard, and applies the permit that the guard returns.
 
 package keeper
 
@@ -22,7 +22,7 @@ func (e *environment) dataFacts() data.Facts {
 	f.Idle = f.Stopped && len(e.tasks.Revisions()) == 0 && r.before == nil
 	f.Changing = r.needsVolumes() || e.decision.converging() || e.decision.watch != nil
 	if e.order != nil {
-		f.Next = cmp.Or(e.order.Live.Instance, e.order.Dormant, e.wishes().candidate)
+		f.Next = cmp.Or(e.order.Live.Instance, e.order.Dormant, e.unrestrictedIntent().candidate)
 	}
 	if r.applying() && r.ordered.Restore != nil {
 		f.Restore = p.ID
@@ -56,7 +56,7 @@ func (e *environment) advanceData() {
 	}
 }
 
-// within removes from an intent what must not run on the volumes that are in place.
+// within removes from an intent the instances that the permit does not allow to run on the current volumes.
 func (in intent) within(p home.Permit) intent {
 	switch p.Runs {
 	case home.Candidate:

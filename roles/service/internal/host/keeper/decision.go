@@ -1,4 +1,4 @@
-// Adopting what the control plane has decided, and watching the new instance afterwards.
+// This file adopts what the control plane has decided, and watches the new instance afterwards.
 
 package keeper
 
@@ -26,7 +26,8 @@ const keepRevisions = 3
 // has booted then starts its base. It equals the limit of a rollout's phase stage.
 const catchUpLimit = 15 * time.Minute
 
-// decision starts and stops no process. It says in the intent which instance is the base, and which is to replace it.
+// decision tracks which instance the coordinator has made live. It starts and stops no process, but records in the
+// intent which instance is the base and which should replace it.
 type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -37,7 +38,7 @@ type decision struct {
 	environment string
 
 	adopted
-	convergence *convergence // towards a decision that is not adopted yet
+	convergence *convergence // the progress towards a decision that is not adopted yet
 	watch       *watch
 }
 
@@ -56,14 +57,15 @@ type convergence struct {
 	once     bool // the present attempt stops a working base, so it is the last one
 }
 
-// watch is the time after a finalization in which the host judges the base by itself.
+// watch is the period after a rollout is finalized, during which the host itself monitors the new base for failures.
 type watch struct {
-	prior *wire.Instance // to switch back to; without one, a failure is only reported
+	prior *wire.Instance // the instance to switch back to; if nil, a failure is only reported
 	trial *trial         // nil until the base has a unit
 	until time.Time
 }
 
-// outdates reports whether the host has adopted a decision that the database, which now names live, has lost.
+// outdates reports whether the host has adopted a decision that the database has lost. live is the database's current
+// decision.
 func (a adopted) outdates(live wire.Decision) bool {
 	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
 }
@@ -118,8 +120,8 @@ func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	return true
 }
 
-// followPlacement follows a change of the host's labels, which gives the base other processes, and one of the addresses that the
-// base uses. It reports whether there was one.
+// followPlacement updates the base after a change of the host's labels, which select its processes, or of the addresses
+// that it uses. It reports whether anything changed.
 func (d *decision) followPlacement(live *wire.Instance) bool {
 	if live == nil || d.Base == nil || live.ID != d.Base.ID {
 		return false
@@ -163,8 +165,8 @@ func (d *decision) converging() bool {
 	return d.convergence != nil && d.convergence.failures == 0 && !d.loop.Due(d.convergence.overdue)
 }
 
-// idle reports whether the stored state says all about the decision. A convergence that waits after a failure counts as
-// idle, because the keeper's next binary may be what fixes it.
+// idle reports whether the stored state fully describes the decision. A convergence that waits after a failure counts
+// as idle, because the keeper's next binary may be what fixes it.
 func (d *decision) idle() bool {
 	c := d.convergence
 	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
@@ -228,7 +230,8 @@ func (d *decision) retryLater(why string) {
 	d.loop.Again()
 }
 
-// adopt makes the convergence's decision the host's own. u is its unit if that replaces another instance.
+// adopt makes the convergence's decision the host's current one. u is the new instance's unit if it replaces another
+// instance.
 func (d *decision) adopt(u *process.Unit) {
 	c := d.convergence
 	live := c.decision
@@ -288,7 +291,8 @@ func (d *decision) judgeWatch() {
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
-	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) { // it served early, and died between its commit and the decision
+	// it served traffic before the decision, and died between its commit and the decision
+	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) {
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
 	switch {
@@ -302,7 +306,7 @@ func (d *decision) judgeWatch() {
 		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
-	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "": // only time tells a busy process from one that hangs
+	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "": // a busy process can be distinguished from a hung one only by waiting
 	case w.trial.awaitsRequests() && time.Since(w.until) < routes.LongestPoll:
 		d.loop.WakeAt(time.Now().Add(time.Second))
 	default:

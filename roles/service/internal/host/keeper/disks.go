@@ -1,4 +1,4 @@
-// Reporting the free space of the file systems that hold the keeper's folder, the images and the volumes.
+// This file reports the free space of the file systems that hold the keeper's folder, the images and the volumes.
 
 package keeper
 
@@ -41,7 +41,7 @@ func (s server) sendDisks(ctx context.Context, session *uplink.Session) {
 
 // measureDisks lists each file system once, under the first folder that was found on it. Any volume may be a disk of its own.
 func (s server) measureDisks() (disks []model.Disk) {
-	places := map[uint64]int{} // in disks, by device
+	places := map[uint64]int{} // maps each device to its index in disks
 	add := func(dir, environment string) {
 		d, device, err := s.Machine.Disk(dir)
 		if err != nil || d.Size == 0 { // the folder does not exist yet, or its file system has no size

@@ -1,4 +1,5 @@
-// One environment's loop. It hands each order to the environment's parts, and after each event calls them in a fixed order.
+// This file implements the loop of one environment. The loop passes each order to the environment's parts, and calls
+// them in a fixed order after each event.
 
 package keeper
 
@@ -29,7 +30,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// environment's fields belong to its loop. Other goroutines use only loop, released, the two logs, and the Answer of tasks.
+// environment is the state of one environment on this host. Its loop owns the fields. Other goroutines use only loop,
+// released, the two logs, and the Answer of tasks.
 type environment struct {
 	name             string
 	folder           folder.Folder
@@ -56,7 +58,7 @@ type environment struct {
 	data      *data.Guard
 
 	authority
-	order  *wire.Order // nil until the first one since the keeper's start
+	order  *wire.Order // nil until this keeper has received its first order
 	boot   boot
 	health healthHistory
 	resend bool // an order was refused, so the daemon lacks the report
@@ -193,7 +195,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
-// acceptRules takes over an order's rules. Neither the host's departure nor a restored database opens the site.
+// acceptRules applies an order's access and maintenance rules. Neither removing the host from the environment nor
+// restoring the database leaves the site unprotected.
 func (e *environment) acceptRules(o wire.Order, holds bool) {
 	if o.Leave || holds && o.Rules == "" && o.Editions == nil {
 		return
@@ -202,8 +205,9 @@ func (e *environment) acceptRules(o wire.Order, holds bool) {
 	e.Rules, e.NewestRules = o.Rules, e.rules.Follow(o.Editions, holds)
 }
 
-// join gives up what an earlier fleet has ordered. That fleet's stamps would refuse the new one's orders, and nobody
-// could stop its service. A state from before stamps named their cluster belongs to the first one that the host meets.
+// join discards the orders of a previous fleet. Otherwise that fleet's stamps would cause the new fleet's orders to be
+// rejected, and its service could not be stopped. A stored state that names no cluster is assigned to the first cluster
+// that the host connects to.
 func (e *environment) join(cluster string) {
 	if cluster == "" || e.Cluster == cluster || e.Stamp == (wire.Stamp{}) {
 		return
@@ -288,15 +292,15 @@ func (e *environment) pass() {
 
 // intent returns what is to run now.
 func (e *environment) intent() intent {
-	in := e.wishes().within(e.data.Permit())
+	in := e.unrestrictedIntent().within(e.data.Permit())
 	if e.boot.awaitsUsed() {
 		in.booting, in.converging = true, nil
 	}
 	return in
 }
 
-// wishes returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
-func (e *environment) wishes() intent {
+// unrestrictedIntent returns what the rollout and the decision want to run, before the restrictions that protect the data are applied.
+func (e *environment) unrestrictedIntent() intent {
 	in := intent{booting: e.boot.holdsBase()}
 	e.rollout.intend(&in)
 	e.decision.intend(&in)
@@ -314,7 +318,7 @@ func (e *environment) prune() {
 		return
 	}
 	e.data.Sweep(e.rollout.progress.ID, e.rollout.active() != nil)
-	in := e.wishes()
+	in := e.unrestrictedIntent()
 	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance, e.order.Dormant}
 	if r := e.order.Rollout; r != nil {
 		instances = append(instances, &r.Candidate)

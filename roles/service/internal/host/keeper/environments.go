@@ -1,4 +1,4 @@
-// All environments of a host, and the start and the end of their loops.
+// This file tracks all environments of a host, and starts and stops their loops.
 
 package keeper
 
@@ -19,9 +19,9 @@ import (
 
 var environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
 
-// environments is safe for concurrent use.
+// environments holds the host's environments. It is safe for concurrent use.
 type environments struct {
-	life  context.Context // of the keeper
+	life  context.Context // cancelled when the keeper stops
 	host  *host
 	loops sync.WaitGroup
 
@@ -75,7 +75,7 @@ func (es *environments) all() []*environment {
 
 // give hands an order to its environment's loop.
 func (es *environments) give(o wire.Order, cluster string) {
-	for es.life.Err() == nil { // a loop that is just being forgotten takes no order
+	for es.life.Err() == nil { // retry, because a loop that is being removed accepts no order
 		e := es.start(o.Environment)
 		if e.loop.Post(func() { e.accept(o, cluster) }) {
 			return
@@ -83,7 +83,7 @@ func (es *environments) give(o wire.Order, cluster string) {
 	}
 }
 
-// join returns once no report speaks of another cluster than this one.
+// join switches all environments to a cluster, and returns once no report refers to another cluster.
 func (es *environments) join(cluster string) {
 	for _, e := range es.all() {
 		e.loop.Ask(func() bool { e.join(cluster); return true })

@@ -1,4 +1,5 @@
-// The stored files and the messages of release 0.6.0. Its own types have written testdata/0.6.0, with their fields filled in.
+// This file tests the stored files and messages of release 0.6.0. The files in testdata/0.6.0 were written by that
+// release's types, with their fields filled in.
 
 package keeper
 

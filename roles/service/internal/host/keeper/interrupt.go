@@ -1,4 +1,5 @@
-// Protecting a working service from attempts that must stop it first: checking beforehand, and trying only once.
+// This file protects a working service from attempts that must stop it first: checking beforehand, and trying only
+// once.
 
 package keeper
 
@@ -72,7 +73,7 @@ func (d *decision) beginAttempt(p plan) {
 	}
 }
 
-// abandon ends the attempts to reach the convergence's decision. The base serves until a person decides anew.
+// abandon ends the attempts to reach the convergence's decision. The base serves until a user causes a new decision.
 func (d *decision) abandon(why string) {
 	c := d.convergence
 	d.retryLater(why)

@@ -1,7 +1,7 @@
 // Package keeper runs the services of one host as orders tell it to, and keeps them running without a control plane.
 // DESIGN.md explains how.
 //
-// This file: the keeper's start and end.
+// This file starts and stops the keeper.
 package keeper
 
 import (

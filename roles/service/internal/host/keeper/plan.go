@@ -1,4 +1,4 @@
-// Which instances run, and which of them serves, as pure functions of the state.
+// This file decides which instances run and which of them serves, in pure functions of the state.
 
 package keeper
 
@@ -16,17 +16,17 @@ import (
 
 // intent is what the rollout and the decision ask of the processes. Each instance may be nil.
 type intent struct {
-	candidate *wire.Instance // of a rollout in which the host may go forward
+	candidate *wire.Instance // the new instance of the active rollout
 	staged    bool           // the candidate's files are on the host
 	applying  *wire.Instance // the candidate, once it is to run
 	traffic   bool           // the candidate gets the requests before the decision
 
 	base       *wire.Instance
 	recent     []string       // the revisions that were the base last, oldest first
-	converging *wire.Instance // of a newer decision, once it is staged
-	finalizing *wire.Instance // of a newer decision, if it was this host's candidate
-	move       *ports.Move    // towards a newer decision's port
-	prior      *wire.Instance // to which the watch would switch back
+	converging *wire.Instance // the instance of a newer decision, once it is staged
+	finalizing *wire.Instance // the instance of a newer decision, if it was this host's candidate
+	move       *ports.Move    // the switch to a newer decision's port
+	prior      *wire.Instance // the instance to which the watch would switch back
 
 	closed  bool // no request may reach the instance that runs
 	booting bool // the base waits for the daemon's first orders, for a newer decision, or for the environments that it uses
@@ -36,13 +36,13 @@ type intent struct {
 type plan struct {
 	intent
 	serving   *wire.Instance
-	exclusive bool // a process beside which no other may start is still ending
+	exclusive bool // a process that must not overlap with another is still stopping
 	workersOf string
 	running   map[string]bool // whether each running instance is healthy, by id
 }
 
 // overlaps reports whether an instance can run beside another one. `switch: stop-first` on either side of a change
-// forbids that, since the way back meets the same lock.
+// forbids that, since a rollback would contend for the same lock.
 func (p plan) overlaps(i *wire.Instance) bool {
 	return isHTTP(i) && !p.exclusive && !slices.ContainsFunc([]*wire.Instance{i, p.base, p.applying, p.converging, p.serving}, stopsFirst)
 }

@@ -1,4 +1,4 @@
-// The keeper's decisions: what runs and serves, which step is next, and the format of its state.
+// This file tests which instances run and serve, which step is next, and the format of the stored state.
 
 package keeper
 
@@ -77,7 +77,7 @@ func TestNextStep(t *testing.T) {
 	}
 }
 
-func TestAHostHoldsWhatTheDatabaseHasLost(t *testing.T) {
+func TestHostKeepsADecisionThatTheDatabaseHasLost(t *testing.T) {
 	own := adopted{Decision: "b", Number: 2}
 	for live, holds := range map[wire.Decision]bool{
 		{}: true, {ID: "a", Number: 1}: true, {ID: "x", Number: 2}: true, {ID: "b", Number: 2}: false, {ID: "c", Number: 3}: false,

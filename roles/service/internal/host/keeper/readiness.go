@@ -67,7 +67,7 @@ func (h *host) expect(environments []string) {
 // leaveBalancer is the first step of a planned stop. The environments serve and report as usual meanwhile.
 func (h *host) leaveBalancer(ctx context.Context) {
 	if h.readiness.Leave(ctx, h.balancerWait()) {
-		h.listeners.Close() // or the names of the environments that stop first would answer 404
+		h.listeners.Close() // otherwise the domains of the environments that stop first would answer 404
 	}
 }
 
@@ -153,8 +153,8 @@ func (e *environment) copyState() wire.CopyState {
 	return wire.CopyServing
 }
 
-// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that holds is ahead
-// of the database, and not behind it.
+// isOutdated reports whether an instance is neither the live one nor the candidate of a rollout. A host that keeps a
+// decision which the database has lost is ahead of the database, and not behind it.
 func (e *environment) isOutdated(instance string) bool {
 	o := e.order
 	if o == nil || e.Holds || o.Live.Instance == nil {

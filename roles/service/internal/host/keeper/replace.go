@@ -1,4 +1,5 @@
-// Replacing the keeper's binary without a gap: when that may happen, and how the next binary goes on.
+// This file replaces the keeper's binary without downtime. It decides when that is safe, and resumes the work in the
+// new binary.
 
 package keeper
 
@@ -55,7 +56,7 @@ func (r replacer) resume(ctx context.Context, healthy []string) {
 		}
 	}
 	for _, e := range r.environments.all() {
-		e.loop.Ask(func() bool { return true }) // the loop has routed since the last answer
+		e.loop.Ask(func() bool { return true }) // wait for one more pass, so that the loop has updated its routes
 	}
 	if err := r.succession.Resume(); err != nil {
 		r.log.Error("the hand-over from the last binary is incomplete", "err", err)

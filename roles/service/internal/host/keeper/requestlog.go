@@ -1,4 +1,4 @@
-// Writing what the proxy has recorded into an environment's logs, outside of the loop.
+// This file writes what the proxy has recorded into an environment's logs, outside of the loop.
 
 package keeper
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// recorder writes for one environment.
+// recorder writes the proxy's records to the logs of one environment.
 type recorder struct {
 	environment      string
 	proxy            *front.Front

@@ -1,4 +1,4 @@
-// Secrets in the request log.
+// This file tests that secrets are masked in the request log.
 
 package keeper
 

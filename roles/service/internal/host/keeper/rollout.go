@@ -1,4 +1,4 @@
-// The host's part in a rollout: its steps, its token, and the revert.
+// This file implements the host's part of a rollout: its steps, its token and the revert.
 
 package keeper
 
@@ -16,7 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rollout starts and stops no process. It says in the intent whether the candidate is to run.
+// rollout tracks the host's progress in a rollout. It starts and stops no process, but records in the intent whether
+// the candidate should run.
 type rollout struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -26,21 +27,21 @@ type rollout struct {
 	save      func() error // syncs the environment's state
 
 	progress progress
-	ordered  *wire.Rollout // by the last order; it may be nil
+	ordered  *wire.Rollout // the rollout in the last order, or nil
 	lease    string        // see wire.Order.Lease
 	attempt  attempt
 	before   *beforeRun // may still be running after its rollout has ended
 }
 
-// attempt is what a reboot forgets of a rollout.
+// attempt is the part of a rollout's state that is not stored, and so is lost at a reboot.
 type attempt struct {
-	job       *job // of the next step
+	job       *job // the work of the next step
 	trial     *trial
-	expires   time.Time // of the token
+	expires   time.Time // when the token expires
 	suspended bool      // rebooted after Committed: only the decision starts the candidate again
 }
 
-// beforeRun is a start of `before`.
+// beforeRun is one run of the `before` command.
 type beforeRun struct {
 	rollout string
 	job     *job
@@ -152,7 +153,7 @@ func (r *rollout) failBlamelessly(why string) {
 }
 
 func (r *rollout) dropAttempt() {
-	if r.before == nil || r.before.job != r.attempt.job { // judgeBefore decides about that job
+	if r.before == nil || r.before.job != r.attempt.job { // judgeBefore decides whether to cancel the job of `before`
 		r.attempt.job.Cancel()
 	}
 	r.attempt = attempt{}
@@ -229,7 +230,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
 	case step == model.Applied && r.progress.Snapshot.Dump:
 		r.reachBy(step, r.steps.load(rev))
-	case step == model.Applied && o.Step == model.Verified && !o.Traffic: // nothing waits for Applied, so save its sync and its report
+	case step == model.Applied && o.Step == model.Verified && !o.Traffic: // nothing waits for Applied, so skip its sync and its report
 		r.reachBy(model.Verified, r.steps.verify(rev))
 	case step == model.Ready, step == model.Applied:
 		r.reach(step)
@@ -290,7 +291,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 }
 
 // confirmRevert reports NoStep once a failed or aborted rollout has no effect on what is served. restored says that the
-// instance which is to serve does so.
+// target instance is serving.
 func (r *rollout) confirmRevert(restored bool) {
 	p := &r.progress
 	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {

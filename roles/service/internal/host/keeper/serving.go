@@ -1,4 +1,5 @@
-// Carrying out a plan: starting and stopping units, opening their ports, and routing the requests to one of them.
+// This file carries out a plan: starting and stopping units, opening their ports, and routing the requests to one of
+// them.
 
 package keeper
 
@@ -48,7 +49,8 @@ func (s *serving) plan(in intent) plan {
 	return p
 }
 
-// arrange reports whether it has begun to replace the prior instance by the rollout's candidate.
+// arrange starts and stops units to match the intent. It reports whether it has begun to replace the prior instance by
+// the rollout's candidate.
 func (s *serving) arrange(in intent) (switched bool) {
 	p, before := s.plan(in), s.unit
 	target, wanted := p.target(), p.wanted()
@@ -59,7 +61,7 @@ func (s *serving) arrange(in intent) (switched bool) {
 	switched = s.processes.ArrangeWorkers(workers, p.overlaps(workers)) && workers != nil && workers == in.applying
 	s.deactivate(in, target)
 	for id, i := range wanted {
-		// A worker, or a command that activates files, starts only after all that it replaces has ended.
+		// A worker, or a command that activates files, starts only after the processes that it replaces have exited.
 		if s.processes.Unit(id) == nil && (p.overlaps(i) || !s.processes.Stopping()) {
 			s.processes.Start(*i)
 		}
@@ -150,7 +152,7 @@ func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 
 func (s *serving) servesFiles() bool { return s.unit != nil && isFiles(&s.unit.Instance) }
 
-// deactivate undoes `activate` once the host no longer serves files. A failure of the command holds nothing up.
+// deactivate undoes `activate` once the host no longer serves files. A failure of the command blocks nothing.
 func (s *serving) deactivate(in intent, target *wire.Instance) {
 	switch rev := s.activated; {
 	case isFiles(target):
@@ -182,7 +184,7 @@ func (s *serving) unlink(in intent, target *wire.Instance) {
 	}
 }
 
-// servesTarget reports whether the instance that is to serve does so, with all its processes healthy.
+// servesTarget reports whether the target instance is serving, with all its processes healthy.
 func (s *serving) servesTarget(in intent) bool {
 	target := s.plan(in).target()
 	if target == nil {
@@ -191,7 +193,7 @@ func (s *serving) servesTarget(in intent) bool {
 	return s.unit != nil && s.unit.ID == target.ID && s.unit.Status().Healthy && s.processes.WorkersAre(target, process.IsHealthy)
 }
 
-// report adds what serves to a report. A problem that the report already has wins.
+// report adds the serving instance to a report. A problem that the report already has wins.
 func (s *serving) report(r *wire.Report, in intent) {
 	p := s.plan(in)
 	if s.unit != nil {

@@ -1,4 +1,4 @@
-// The keeper's side of its connections from the link: orders and questions.
+// This file serves the link's connections to the keeper, which carry orders and questions.
 
 package keeper
 
@@ -20,7 +20,7 @@ import (
 // trafficEvery is how often the daemon is sent the counts of requests.
 const trafficEvery = 5 * time.Second
 
-// maxSearches is how many searches of logs run at once, so that readers cannot take the processors from the services.
+// maxSearches is how many searches of logs run at once, so that readers cannot starve the services of CPU.
 const maxSearches = 2
 
 // server answers the link.

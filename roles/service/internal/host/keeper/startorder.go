@@ -5,7 +5,7 @@ package keeper
 
 // orderFirstStart begins or finishes the wait.
 func (e *environment) orderFirstStart() {
-	in := e.wishes()
+	in := e.unrestrictedIntent()
 	next := in.converging
 	if next == nil && !in.booting {
 		next = in.base

@@ -1,4 +1,4 @@
-// The state of an environment that survives a reboot.
+// This file stores the state of an environment that survives a reboot.
 
 package keeper
 
@@ -34,7 +34,7 @@ type state struct {
 // authority says which orders the host obeys.
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
-	Cluster string     `json:"cluster,omitempty"` // that Stamp comes from
+	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp
 	Holds   bool       `json:"holds,omitempty"`   // the database has lost the decision that the host has adopted
 	Leaving bool       `json:"leaving,omitempty"`
 	Rules   string     `json:"rules,omitempty"` // the digest of the rules without which the host must not serve
@@ -42,7 +42,7 @@ type authority struct {
 	NewestRules rules.Newest `json:"newest_rules,omitzero"`
 }
 
-// adopted is the last decision that the host has made its own.
+// adopted is the last decision that the host has applied.
 type adopted struct {
 	Decision string `json:"decision,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
@@ -51,7 +51,8 @@ type adopted struct {
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
 	Recent      []string       `json:"recent,omitempty"` // the revisions that were Base last, oldest first
-	// Watch is set while Base is watched. A keeper that starts meanwhile watches it again, so the gate is not passed unseen.
+	// Watch is set while Base is watched. A keeper that starts meanwhile watches it again, so an unwatched release
+	// cannot pass the gate.
 	Watch watchPolicy `json:"watch,omitzero"`
 	// Rewatch is set if the watch of Base fell into a maintenance. The watch is repeated when visitors return.
 	Rewatch watchPolicy `json:"rewatch,omitzero"`
@@ -67,7 +68,7 @@ type watchPolicy struct {
 	MaxErrors float64       `json:"max_errors,omitempty"`
 }
 
-// progress is how far the host has come in the last rollout that it heard of.
+// progress records how far the host got in the last rollout that it received.
 type progress struct {
 	ID        string     `json:"id"`
 	Candidate string     `json:"candidate"` // the instance's ID
@@ -83,7 +84,7 @@ type progress struct {
 	Log       []string   `json:"log,omitempty"`
 
 	BeforeFailed bool           `json:"before_failed,omitempty"`
-	Snapshot     model.Snapshot `json:"snapshot,omitzero"` // of a restore or a move
+	Snapshot     model.Snapshot `json:"snapshot,omitzero"` // the snapshot that a restore or a move uses
 }
 
 // stateFile reads and writes an environment's state.
@@ -108,8 +109,8 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save syncs the state if it has changed. A state with rules is wrapped in an array, which an older keeper cannot read. That
-// keeper then waits for an order, and does not start the service unprotected.
+// save syncs the state if it has changed. A state with rules is wrapped in an array, which a keeper of 0.8.0 or older
+// cannot read. That keeper then waits for an order, and does not start the service unprotected.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
 	if s.Rules != "" {

@@ -1,4 +1,4 @@
-// The slow work of a rollout's steps, which runs outside of the loop.
+// This file implements the slow work of a rollout's steps, which runs outside the loop.
 
 package keeper
 
@@ -25,7 +25,7 @@ type result struct {
 	image     string // the digest in its registry
 	warning   string
 	snapshot  model.Snapshot
-	blameless bool // err lies with the host
+	blameless bool // err is the host's fault, and not the candidate's
 }
 
 type (
@@ -33,7 +33,7 @@ type (
 	job  = eventloop.Job[result]
 )
 
-// steps is safe for concurrent use.
+// steps creates the work for each step of a rollout. It is safe for concurrent use.
 type steps struct {
 	revisions *revisions.Store
 	runner    *process.Runner

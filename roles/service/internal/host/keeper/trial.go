@@ -1,4 +1,4 @@
-// Judging a running instance, for a rollout, a convergence or a watch.
+// This file detects the failure of a running instance during a rollout, a convergence or a watch.
 
 package keeper
 
@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// trial judges a unit by what happens to it from now on.
+// trial detects failures of a unit that occur after the trial has begun.
 type trial struct {
 	unit  *process.Unit
 	began process.Status
@@ -19,13 +19,13 @@ type trial struct {
 	tally     *front.Tally
 }
 
-// newCandidateTrial judges a rollout's candidate.
+// newCandidateTrial returns a trial for a rollout's candidate.
 func newCandidateTrial(u *process.Unit) *trial {
 	u.Hurry()
 	return &trial{unit: u, began: u.Status()}
 }
 
-// newTrial judges an instance that is live.
+// newTrial returns a trial for a live instance.
 func newTrial(u *process.Unit) *trial {
 	t := newCandidateTrial(u)
 	t.exitsOnly = u.Revision.Service.Protocol == model.ProtocolTCP
@@ -45,7 +45,7 @@ func (t *trial) failure() string {
 	return ""
 }
 
-// countErrors makes the unit's answers count too, from the moment that it can answer. wake is called when too many fail.
+// countErrors makes failed requests count against the unit, once it can serve them. wake is called when too many fail.
 func (t *trial) countErrors(maxErrors float64, wake func()) {
 	if backend := t.unit.Status().Backend; t.tally == nil && backend != nil {
 		t.tally = backend.Count(maxErrors, wire.MinRequests, wake)

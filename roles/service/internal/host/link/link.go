@@ -21,7 +21,7 @@ import (
 // Config is what a link needs. Only Resolve may be left out.
 type Config struct {
 	Endpoint   *transport.Endpoint // with the host's certificate
-	Daemons    []string            // their addresses for agents
+	Daemons    []string            // the addresses at which the daemons accept agents
 	Resolve    redial.Resolver
 	DialKeeper func(context.Context) (net.Conn, error)
 	Build      string
@@ -51,7 +51,7 @@ func Run(ctx context.Context, cfg Config) {
 	})
 }
 
-// session is the time with one daemon. Its fields belong to the goroutine of run.
+// session is the state of the connection to one daemon. Its fields belong to the goroutine of run.
 type session struct {
 	Config
 	address string
@@ -64,9 +64,9 @@ type session struct {
 
 	keeper      *local.Conn
 	fromKeeper  chan local.FromKeeper // closed when keeper breaks
-	keeperError *string               // as last told to the daemon
+	keeperError *string               // the value that was last sent to the daemon
 	answers     bool                  // the keeper has answered on this connection; only then does it get orders
-	heard       time.Time             // from the keeper
+	heard       time.Time             // when the keeper last sent a line
 	cluster     string
 }
 
@@ -168,7 +168,7 @@ func (s *session) tellRevoked(ctx context.Context) {
 	}
 }
 
-// ping checks that the keeper is alive. It is a request for output, because the first keepers answer no other request.
+// ping checks that the keeper is alive. It is a request for output, because keepers of 0.3.0 answer no other request.
 var ping = envelope{Question: &wire.Question{}}
 
 func (s *session) ping(ctx context.Context) error {
@@ -188,7 +188,7 @@ func (s *session) ping(ctx context.Context) error {
 
 func toKeeper[T any](s *session, line T) {
 	if local.Send(s.keeper, line) != nil {
-		_ = s.keeper.Close() // its reader reports that
+		_ = s.keeper.Close() // the connection's reader reports the failure
 	}
 }
 

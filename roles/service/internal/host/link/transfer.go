@@ -1,4 +1,4 @@
-// Connecting a daemon's transfer to the keeper.
+// This file connects a daemon's transfer to the keeper.
 
 package link
 

@@ -17,8 +17,8 @@ import (
 
 // Opening is the first line of a connection. Exactly one field is set.
 type Opening struct {
-	// Session: the link has a daemon. It sends wire.ToHost lines, and the keeper sends FromKeeper lines, beginning with
-	// all its reports. A new session ends the one before.
+	// Session is set when the link is connected to a daemon. The link sends wire.ToHost lines, and the keeper sends
+	// FromKeeper lines, beginning with all its reports. A new session ends the one before.
 	Session bool `json:"session,omitempty"`
 	// Cluster is the fleet that the session's orders come from. Their stamps mean nothing in another one.
 	Cluster string `json:"cluster,omitempty"`
@@ -69,8 +69,8 @@ const PingEvery = 2 * time.Second
 // staleAfter is much shorter than the lifetime of a token.
 const staleAfter = 12 * time.Second
 
-// Stale reports whether so much time has passed since last that what waits in a buffer may be outdated. It looks at the
-// wall clock too, because the monotonic one stands still while a machine is suspended.
+// Stale reports whether so much time has passed since last that buffered messages may be outdated. It looks at the wall
+// clock too, because the monotonic one stands still while a machine is suspended.
 func Stale(last time.Time) bool {
 	return time.Since(last) > staleAfter || time.Since(last.Round(0)) > staleAfter
 }

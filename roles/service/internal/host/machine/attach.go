@@ -1,4 +1,4 @@
-// Connecting a command of `env exec` to its caller, through pipes or a terminal.
+// This file connects a command of `env exec` to its caller, through pipes or a terminal.
 
 package machine
 

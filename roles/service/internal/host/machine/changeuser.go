@@ -1,4 +1,4 @@
-// Giving a stopped environment a real account, or a user namespace for its containers.
+// This file gives a stopped environment a real account, or a user namespace for its containers.
 
 package machine
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 )
 
-// userChange is a conversion of an environment's files. Repeating it changes nothing, so an interrupted one can go on.
+// userChange is a conversion of an environment's files. It is idempotent, so an interrupted conversion can be resumed.
 type userChange struct {
 	From      owner `json:"from"`
 	Namespace bool  `json:"namespace,omitempty"` // the files have the host's ids, and get those of the user namespace

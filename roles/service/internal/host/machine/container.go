@@ -1,4 +1,4 @@
-// Running a command in a container. The runtime's client runs below a supervisor, as any other command does.
+// This file runs a command in a container. The runtime's client runs below a supervisor, as any other command does.
 
 package machine
 
@@ -28,9 +28,9 @@ import (
 
 const ownerLabel = "forgeyard.keeper"
 
-// containers is a keeper's use of the container runtime.
+// containers manages a keeper's containers.
 type containers struct {
-	dir     string   // the keeper's
+	dir     string   // the keeper's folder
 	command []string // the runtime with its global options; none: podman, or else docker
 	runArgs []string
 
@@ -59,8 +59,9 @@ func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
 }
 
-// openFolder lets the runtime reach a container's folder from a user namespace. It first closes the folders of an
-// earlier release's containers, which relied on their parent, and which have been read already.
+// openFolder lets the runtime reach a container's folder from a user namespace. It first restricts access to the
+// folders of an earlier release's containers, which relied on their parent's permissions, and which have been read
+// already.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,7 +142,8 @@ func (c *containers) awaitStart(ctx context.Context, name string) {
 	}
 }
 
-// runtime looks again after a failure, since an operator may install one while the keeper runs.
+// runtime returns the container runtime. A failed lookup is not cached, because an operator may install a runtime while
+// the keeper runs.
 func (c *containers) runtime() (_ *container.Runtime, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -167,7 +169,7 @@ func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
 	return m.containers.runtime()
 }
 
-// describe returns what the runtime says of an image. It loads the image again if that is needed.
+// describe returns the runtime's description of an image. It loads the image again if that is needed.
 func (m *Machine) describe(ctx context.Context, i process.Image) (container.Image, error) {
 	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" { // an earlier release has recorded less
 		return image, nil
@@ -273,7 +275,8 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	}
 	return func(result error) {
 		var exit process.ExitError
-		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited { // the client may have ended before it could
+		// the client may have exited without removing the container
+		if exited := errors.As(result, &exit); ctx.Err() != nil || result != nil && !exited {
 			if err := r.Remove(name); err != nil {
 				m.log.Warn("cannot remove a container", "name", name, "err", err)
 			}

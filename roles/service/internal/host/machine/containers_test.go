@@ -1,4 +1,4 @@
-// The decisions about a container: its host name, its inner volumes, and the cause of its failure.
+// This file tests the decisions about a container: its host name, its inner volumes, and the cause of its failure.
 
 package machine
 

@@ -1,4 +1,5 @@
-// Explaining what happens in a container: processes that the kernel kills for lack of memory, and volumes of another user.
+// This file explains what happens in a container: processes that the kernel kills for lack of memory, and volumes of
+// another user.
 
 package machine
 
@@ -84,7 +85,7 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 
 func (d *diagnosis) explain(result error) error {
 	mustFinish := slices.Contains([]process.Purpose{process.Task, process.Load, process.Before}, d.command.Purpose)
-	if result == nil && mustFinish && d.report.MemoryKills > 0 { // as when the process was a stage of a pipe
+	if result == nil && mustFinish && d.report.MemoryKills > 0 { // for example, the killed process was part of a pipeline
 		return errors.New("it has exited with 0, but one of its processes was killed for lack of memory; " + d.memoryLimit())
 	}
 	var exit process.ExitError

@@ -1,4 +1,4 @@
-// The machine's file systems: their free space, and a reserve that lets `env exec` start a container on a full disk.
+// This file measures free disk space, and keeps a reserve that lets `env exec` start a container on a full disk.
 
 package machine
 

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// rulesInterval is the time between two looks at the rules. A loss counts once two looks in a row have seen it, because a
-	// firewall's script may restore the rules itself.
+	// rulesInterval is the time between two checks of the rules. A loss counts once two checks in a row have seen it,
+	// because a firewall's script may restore the rules itself.
 	rulesInterval = 4 * time.Second
 	// restorePause is the least time between two attempts to restore the rules, in case something else is at fault.
 	restorePause = 20 * time.Second
@@ -37,7 +37,7 @@ type firewallRules struct {
 	// Only the goroutine uses the following fields, and holds looking meanwhile. They outlast it.
 	looking    sync.Mutex
 	seen       []container.RuleSet // seen lists the rule sets that this runtime has had.
-	missing    bool                // missing is set if the last look has missed one of them.
+	missing    bool                // missing is set if one of them was absent at the last check.
 	restoredAt time.Time
 
 	restart dockerRestart

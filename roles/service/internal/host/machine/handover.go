@@ -1,4 +1,4 @@
-// Executing a new binary in the keeper's place, while its services and their public ports go on.
+// This file executes a new binary in the keeper's place, while its services and their public ports go on.
 
 package machine
 
@@ -31,18 +31,18 @@ func printFormats() int {
 
 // estate is the state that one binary passes to the next. The integers are file descriptors.
 type estate struct {
-	Lock      int                `json:"lock"`
-	Front     front.Estate       `json:"front"`
-	Processes map[string]bequest `json:"processes"` // by Command.Key
-	Healthy   []string           `json:"healthy"`
+	Lock      int                         `json:"lock"`
+	Front     front.Estate                `json:"front"`
+	Processes map[string]inheritedProcess `json:"processes"` // by Command.Key
+	Healthy   []string                    `json:"healthy"`
 }
 
-type bequest struct {
+type inheritedProcess struct {
 	identity
 	Orders  int `json:"orders"`
 	Reports int `json:"reports"`
 	Output  int `json:"output"`
-	// Secrets are those that the process was started with. Releases before feature version 6 do not set them.
+	// Secrets are those that the process was started with. Releases before 0.6.0 do not set them.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
@@ -68,7 +68,7 @@ func (m *Machine) CheckSuccessor(ctx context.Context) error {
 	return nil
 }
 
-// Replace returns only if it has failed, and then nothing has changed.
+// Replace executes the new binary in this process. It returns only on failure, and then nothing has changed.
 func (m *Machine) Replace(healthy []string) error {
 	path, err := program()
 	if err != nil {
@@ -82,9 +82,9 @@ func (m *Machine) Replace(healthy []string) error {
 	}
 	will := new(inherit.Will)
 	defer will.Close()
-	e := estate{Lock: will.Add(m.lock), Processes: map[string]bequest{}, Healthy: healthy}
+	e := estate{Lock: will.Add(m.lock), Processes: map[string]inheritedProcess{}, Healthy: healthy}
 	for key, s := range r.lasting {
-		e.Processes[key] = bequest{s.identity, will.Add(s.orders), will.Add(s.reports), will.Add(s.output), s.secrets}
+		e.Processes[key] = inheritedProcess{s.identity, will.Add(s.orders), will.Add(s.reports), will.Add(s.output), s.secrets}
 	}
 	return m.front.Bequeath(will, func(left front.Estate) error {
 		e.Front = left

@@ -1,5 +1,5 @@
-// Loading and removing images. Each revision tags its image with a name of its own, so the runtime keeps an image for as long
-// as any revision needs it.
+// This file loads and removes images. Each revision tags its image with a name of its own, so the runtime keeps an
+// image for as long as any revision needs it.
 
 package machine
 
@@ -22,7 +22,7 @@ import (
 
 const (
 	ownImages    = "localhost/forgeyard-"
-	layoutRecord = "layout.json" // of an image that came with a release
+	layoutRecord = "layout.json" // the record of an image that came with a release
 )
 
 func recordOf(i process.Image) string {

@@ -1,4 +1,4 @@
-// Finding the secret values that an inherited process was started with, so that they stay masked.
+// This file finds the secret values that an inherited process was started with, so that they stay masked.
 
 package machine
 
@@ -34,7 +34,7 @@ func (m *Machine) InheritedSecrets(key string, names []string) (values map[strin
 	if !found || len(values) > 0 || len(names) == 0 {
 		return values, found
 	}
-	// An earlier release has started the process, and has not handed its secrets over.
+	// A release before 0.6.0 started the process, and did not hand over its secrets.
 	variables := m.containers.variablesOf(id.Container)
 	if id.Container == "" {
 		variables = variablesBelow(id.PID, id.Mark)

@@ -1,4 +1,4 @@
-// The secrets of processes that an earlier release has started, and has not handed over.
+// This file tests finding the secrets of processes that a release before 0.6.0 started, and did not hand over.
 
 package machine
 

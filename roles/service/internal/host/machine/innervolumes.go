@@ -1,5 +1,5 @@
-// Keeping what a service writes to a VOLUME of its image that lies inside one of the service's own volumes. A runtime
-// would mount an anonymous volume there, and delete it with the container.
+// This file keeps what a service writes to a VOLUME of its image that lies inside one of the service's own volumes. A
+// runtime would mount an anonymous volume there, and delete it with the container.
 
 package machine
 

@@ -1,4 +1,4 @@
-// The supervisors of long-running processes, which a keeper can hand to its next binary.
+// This file tracks the supervisors of long-running processes, which a keeper can hand over to its next binary.
 
 package machine
 
@@ -22,7 +22,7 @@ import (
 type running struct {
 	mu        sync.Mutex
 	runs      int
-	lasting   map[string]*supervised // by Command.Key: those that have begun, and not ended
+	lasting   map[string]*supervised // the running supervisors, by Command.Key
 	inherited map[string]*supervised // those that no Run has adopted yet
 }
 
@@ -38,8 +38,8 @@ type supervised struct {
 	identity
 	orders, reports, output *os.File
 	secrets                 map[string]string // the values with which the command was started
-	insidePort              int               // of a container
-	insidePID               atomic.Int64      // of a container's first process, once it is known
+	insidePort              int               // the port inside the container
+	insidePID               atomic.Int64      // the pid of a container's first process, once it is known
 }
 
 func (s *supervised) process() *os.Process {
@@ -103,7 +103,7 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	return m.follow(ctx, c, s, cmd.Process)
 }
 
-// adopt goes on with a process that the keeper's last binary has started.
+// adopt takes over a process that the keeper's last binary has started.
 func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s *supervised) error {
 	s.insidePort, s.secrets = cmp.Or(c.ImagePort, c.Publish), secretsOf(c)
 	m.running.set(c.Key, s)

@@ -1,6 +1,6 @@
 // Package machine is the real machine of a keeper: processes below supervisors, ports, and users.
 //
-// This file: taking over the keeper's folder, and ports.
+// This file locks the keeper's folder, and provides ports.
 package machine
 
 import (
@@ -42,13 +42,13 @@ type Machine struct {
 	log    *slog.Logger
 	lock   *os.File
 
-	filling    eventloop.Locks // of volumes, by environment
+	filling    eventloop.Locks // serializes the filling of each environment's volumes
 	restic     restic.Program
 	containers containers
 	front      *front.Front
 	running    running
 	meter      usage.Meter
-	healthy    []string // as the last binary has left it
+	healthy    []string // the keys of the units that were healthy under the previous binary
 }
 
 // Config says how a machine runs things.
@@ -56,7 +56,7 @@ type Config struct {
 	Dir        string
 	Users      bool     // each environment runs as a user of its own
 	Images     []string // patterns of the environments that may run images; nil: all
-	SecurePort int      // of domains
+	SecurePort int      // the HTTPS port of domains
 	Logger     *slog.Logger
 }
 
@@ -96,7 +96,8 @@ func Open(cfg Config) (*Machine, error) {
 
 func environmentsDir(keeper string) string { return filepath.Join(keeper, "environments") }
 
-// recordUsers only logs a failure, because the services must start all the same.
+// recordUsers records the users of existing environments. A failure is only logged, because the services must start
+// anyway.
 func (m *Machine) recordUsers() {
 	if m.users == nil {
 		return

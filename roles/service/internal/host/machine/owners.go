@@ -1,4 +1,5 @@
-// Changing the owners of a service's files. Each change is relative to an opened folder, so no link can lead it elsewhere.
+// This file changes the owners of a service's files. Each change is relative to an opened folder, so no link can lead
+// it elsewhere.
 
 package machine
 
@@ -61,8 +62,8 @@ func giveData(dir string, to owner) error {
 	return errors.Join(root.Chmod(".", 0o700), changeOwners(root, func(owner) owner { return to }), atomicfile.SyncDir(dir))
 }
 
-// giveWritable gives a revision's writable folders to a user, who is nil for the keeper's own, and closes them to others.
-// It leaves out those behind a link, which only a revision that an earlier release has made live can have.
+// giveWritable gives a revision's writable folders to a user, who is nil for the keeper's own, and closes them to
+// others. It leaves out those behind a link, which only a revision that Forgeyard before 0.5.0 has made live can have.
 func giveWritable(c process.Command, to *syscall.Credential) error {
 	for _, dir := range c.Service.Writable {
 		root, err := folder.OpenWithoutLinks(c.Dir, dir)

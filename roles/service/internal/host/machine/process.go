@@ -1,4 +1,4 @@
-// Running a command below a supervisor, which kills all its descendants when the command or the keeper ends.
+// This file runs a command below a supervisor, which kills all its descendants when the command or the keeper ends.
 
 package machine
 
@@ -250,7 +250,7 @@ func startSupervisor(output io.Writer, attached *attachment) (_ *exec.Cmd, order
 		return nil, nil, nil, errors.Join(err, orders.Close())
 	}
 	defer theirReports.Close()
-	// The link in /proc stays true when an upgrade replaces the binary under a running keeper.
+	// The link in /proc stays valid when an upgrade replaces the binary under a running keeper.
 	cmd := exec.Command("/proc/self/exe", "host", "supervise", supervisor.AtInit)
 	cmd.Args[0], cmd.Dir, cmd.Env = os.Args[0], "/", supervisor.Environment()
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = output, os.Stderr, []*os.File{theirOrders, theirReports}

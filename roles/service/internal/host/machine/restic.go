@@ -1,4 +1,4 @@
-// Running restic with the rights of a service. The keeper opens none of the service's files.
+// This file runs restic with the rights of a service. The keeper opens none of the service's files.
 
 package machine
 
@@ -44,7 +44,7 @@ func (m *Machine) ResticVersion() (restic.Version, error) {
 type resticAccess struct {
 	Folder   folder.Folder
 	Image    *process.Image // decides, with Folder, who owns those files; it may be nil
-	Hostname string         // of a confined restic
+	Hostname string         // the host name of a confined restic
 }
 
 // Repository implements data.Machine.

@@ -1,4 +1,5 @@
-// Giving an environment ids of its own when its folder was copied from another host, where the same ids meant other environments.
+// This file gives an environment ids of its own when its folder was copied from another host, where the same ids meant
+// other environments.
 
 package machine
 
@@ -30,7 +31,8 @@ type claim struct {
 	since int64 // in nanoseconds
 }
 
-// claimOf goes by the ctime of user.json, which a copy cannot preserve. Ids that the file does not have yet are the newest claim.
+// claimOf returns an environment's claim, dated by the ctime of user.json, which a copy cannot preserve. Ids that the
+// file does not have yet are the newest claim.
 func claimOf(f folder.Folder) claim {
 	const newest = 1<<63 - 1
 	stored, _ := readUser(f) // prepare reports a damaged record
@@ -47,7 +49,7 @@ func claimOf(f folder.Folder) claim {
 
 // overlap says which of an environment's ids belong to another environment.
 type overlap struct {
-	with            folder.Folder // "": none does
+	with            folder.Folder // the other environment, or "" if no id is shared
 	user, namespace bool
 }
 

@@ -1,4 +1,4 @@
-// An environment that was copied from another host gets ids of its own.
+// This file tests that an environment that was copied from another host gets ids of its own.
 
 package machine
 

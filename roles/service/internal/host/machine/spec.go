@@ -1,4 +1,4 @@
-// What a container gets: its user, its command, its folders and its limits. These are pure functions.
+// This file builds a container's user, command, folders and limits, in pure functions.
 
 package machine
 

@@ -1,4 +1,4 @@
-// Opening a pseudo-terminal on Linux.
+// This file opens a pseudo-terminal on Linux.
 
 package machine
 

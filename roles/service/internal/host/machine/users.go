@@ -1,5 +1,5 @@
-// The user of each environment. The keeper records it beside the data folder, because a container can change that
-// folder's owner.
+// This file assigns a user to each environment. The keeper records it beside the data folder, because a container can
+// change that folder's owner.
 
 package machine
 
@@ -60,7 +60,7 @@ func (r userRecord) isSubordinate(id uint32) bool {
 	return r.Subordinate != 0 && id >= r.Subordinate && id-r.Subordinate < namespaceSize
 }
 
-// follow returns the record after a look at the owner of the data folder. An operator may give that folder to a real
+// follow returns the record updated for the owner of the data folder. An operator may give that folder to a real
 // account; a change that a container could have made is ignored.
 func (r userRecord) follow(found owner) userRecord {
 	if r.UID == 0 && found.UID >= firstSubordinate && !isKnown(strconv.Itoa(int(found.UID))) { // the data was copied from another host without user.json
@@ -73,7 +73,7 @@ func (r userRecord) follow(found owner) userRecord {
 	return r
 }
 
-// account is who runs an environment's commands.
+// account is the user that runs an environment's commands.
 type account struct {
 	name        string
 	credential  *syscall.Credential // nil: the keeper's own
@@ -147,7 +147,8 @@ func isEmpty(dir string) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// recordExisting records the users of the environments that an earlier release has run, which are their data folders' owners.
+// recordExisting records the users of the environments that a release before 0.5.0 has run, which are their data
+// folders' owners.
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
@@ -254,7 +255,7 @@ func (u *users) prepare(f folder.Folder, how isolation) (account, error) {
 	a := r.account()
 	if found.UID == 0 && (fresh || !stored.Exposed) { // it is new, or an operator has filled it as root
 		err = giveData(f.Data(), r.owner)
-	} else if found.UID != r.UID && how == plainProcess { // a container has given it away
+	} else if found.UID != r.UID && how == plainProcess { // a container has changed the folder's owner
 		err = os.Chown(f.Data(), int(r.UID), -1)
 	}
 	return a, err

@@ -1,4 +1,4 @@
-// Who runs an environment, and which owners its files get.
+// This file tests who runs an environment, and which owners its files get.
 
 package machine
 

@@ -1,4 +1,4 @@
-// Creating an environment's volumes, and copying folders out of an image. Nothing here deletes a volume.
+// This file creates an environment's volumes, and copies folders out of an image. Nothing here deletes a volume.
 
 package machine
 

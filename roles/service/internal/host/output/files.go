@@ -1,8 +1,8 @@
-// The files of a log, and their rotation.
+// This file writes and rotates the files of a log.
 //
-// The present file has the log's name. When it is full it is renamed to NAME.POSITION, where POSITION is the place of its
-// first byte in the whole log, counted from 1. So a rotated file never changes its name or content, and a position stays
-// valid across rotations and keepers.
+// The present file has the log's name. When it is full it is renamed to NAME.POSITION, where POSITION is the place of
+// its first byte in the whole log, counted from 1. So a rotated file never changes its name or content, and a position
+// stays valid across rotations and keepers.
 
 package output
 
@@ -22,11 +22,11 @@ import (
 const (
 	// DefaultKeep is how many bytes of each log a host keeps.
 	DefaultKeep = 100 << 20
-	// filesPerLog is into how many files those bytes are divided.
+	// filesPerLog is the number of files into which a log is divided.
 	filesPerLog = 10
 	// Below shrinkAt free bytes a log deletes its rotated files, and below dropAt it takes no more lines.
 	shrinkAt, dropAt = 256 << 20, 64 << 20
-	// checkDiskEvery is after how many bytes the free space is read again.
+	// checkDiskEvery is the number of bytes written between two checks of the free space.
 	checkDiskEvery = 1 << 20
 )
 
@@ -48,9 +48,9 @@ type Log struct {
 	present   segment
 	began     int64 // the position at which this keeper found the log
 	open      *os.File
-	unchecked int64     // bytes since the last look at the disk
-	fullUntil time.Time // lines are dropped without another look until then
-	dropped   int       // lines
+	unchecked int64     // the bytes written since the last check of the free space
+	fullUntil time.Time // until this time, lines are dropped without checking the disk again
+	dropped   int       // the number of dropped lines
 }
 
 // segment is a file's part of the log.
@@ -191,7 +191,7 @@ func (l *Log) Remove() {
 
 // snapshot is the log at one moment. Its open files outlast rotations.
 type snapshot struct {
-	segments []segment // oldest first, and never none
+	segments []segment // oldest first; never empty
 	files    []*os.File
 	began    int64
 }

@@ -1,6 +1,7 @@
-// Package output keeps an environment's logs on disk and searches them. It also keeps each process's last lines in memory.
+// Package output keeps an environment's logs on disk and searches them. It also keeps each process's last lines in
+// memory.
 //
-// This file: turning what a process writes into lines.
+// This file turns what a process writes into lines.
 package output
 
 import (
@@ -91,7 +92,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	defer w.mu.Unlock()
 	waiting := len(w.partial) > 0 && w.timer != nil
 	ended := w.addLines(p)
-	if waiting && !ended { // a row of dots must not put off its own appearance
+	if waiting && !ended { // keep the timer, or a growing row of progress dots would never be logged
 		return len(p), nil
 	}
 	w.stopTimer()

@@ -1,4 +1,4 @@
-// How a process's output becomes lines, and how coloured lines are found.
+// This file tests how a process's output becomes lines, and how coloured lines are found.
 
 package output
 

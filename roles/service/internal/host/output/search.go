@@ -1,4 +1,5 @@
-// Reading a log in pages. Each call does a bounded amount of work, and returns a cursor from which the next one goes on.
+// This file reads a log in pages. Each call does a bounded amount of work, and returns a cursor from which the next one
+// goes on.
 //
 // A search first goes backwards, to find the oldest line that it is to return, and then forwards.
 
@@ -37,14 +38,14 @@ type Page struct {
 // cursor is the state of a search.
 type cursor struct {
 	at     int64 // the position from which it goes on
-	wanted int64 // while it goes backwards: how many more lines; 0 afterwards
+	wanted int64 // the number of lines still to find while searching backwards, and 0 afterwards
 	oldest int64 // the position of the oldest match so far
 	end    int64 // 0: it follows the log
 }
 
 func (c cursor) String() string { return fmt.Sprintf("%x.%x.%x.%x", c.at, c.wanted, c.oldest, c.end) }
 
-// filter decides about single lines.
+// filter selects the lines that match a query.
 type filter struct {
 	model.LogQuery
 	since, until, stopAt string
@@ -109,7 +110,8 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	return s.page, err
 }
 
-// Read answers a daemon that asks for no pages, with the lines after a cursor or else with as many of the last n as fit.
+// Read answers a daemon that does not use pagination, with the lines after a cursor or else with as many of the last n
+// as fit.
 func (l *Log) Read(n int, after string) (Page, error) {
 	if after == "" {
 		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}
@@ -206,7 +208,7 @@ func (s *search) begin(n int) {
 	s.cursor = cursor{at: end, wanted: int64(cmp.Or(n, math.MaxInt32)), oldest: end, end: end}
 }
 
-// turn ends the way backwards.
+// turn ends the backward search, and starts reading forwards from the oldest match.
 func (s *search) turn() { s.cursor = cursor{at: s.oldest, end: s.cursor.end} }
 
 func (s *search) forwards() error {

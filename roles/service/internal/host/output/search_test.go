@@ -1,4 +1,4 @@
-// Searching a log in pages, across rotations, keepers and a full disk.
+// This file tests searching a log in pages, across rotations, keepers and a full disk.
 
 package output
 
@@ -119,7 +119,7 @@ func TestPagesAndCursorsOutlastRotationsAndKeepers(t *testing.T) {
 	require.Empty(t, left)
 }
 
-func TestALogGivesWayOnAFullDisk(t *testing.T) {
+func TestLogShrinksAndDropsLinesOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file, free := filepath.Join(t.TempDir(), "output.log"), int64(1<<30)
 		limits := Limits{Keep: 4 << 20, DiskFree: func(string) (int64, error) { return free, nil }}

@@ -1,4 +1,4 @@
-// Finding out whether a public port can be opened, before anything is stopped for it.
+// This file finds out whether a public port can be opened, before anything is stopped for it.
 
 package ports
 

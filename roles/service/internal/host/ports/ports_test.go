@@ -1,4 +1,4 @@
-// Handing a port from one environment to another.
+// This file tests handing a port from one environment to another.
 
 package ports
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 )
 
-// network has the environment that listens at each address.
+// network maps each address to the environment that listens there.
 type network map[string]string
 
 type port struct {

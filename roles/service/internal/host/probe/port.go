@@ -1,4 +1,4 @@
-// Probing a process at its private port.
+// This file probes a process at its private port.
 
 package probe
 
@@ -179,7 +179,7 @@ type httpProbe struct {
 func (p *httpProbe) run(ctx context.Context) error {
 	path := cmp.Or(p.Health.HTTP, "/")
 	status, to, err := p.get(ctx, false)
-	if err == nil && strings.HasPrefix(to, "https://") { // the framework sends plain HTTP away before the path is reached
+	if err == nil && strings.HasPrefix(to, "https://") { // the framework redirects plain HTTP before the request reaches the health path
 		status, to, err = p.get(ctx, true)
 	}
 	switch {
@@ -215,7 +215,7 @@ func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	return req, err
 }
 
-// get returns the status, and where a redirect leads. With secure it asks as a balancer that has ended TLS does.
+// get returns the status, and where a redirect leads. With secure it imitates a balancer that terminates TLS.
 func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string, err error) {
 	health := p.Health
 	req, err := p.request(ctx)

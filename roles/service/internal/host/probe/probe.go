@@ -1,6 +1,6 @@
 // Package probe checks the health of a running process.
 //
-// This file: when a probe runs, and when its failures count.
+// This file decides when a probe runs, and when its failures count.
 package probe
 
 import (
@@ -16,7 +16,7 @@ import (
 
 // Observer receives what the probes find out. It is called from the goroutine of Monitor.
 type Observer interface {
-	// Healthy follows the first successful probe, also after Unhealthy.
+	// Healthy is called after the first successful probe, also after Unhealthy.
 	Healthy()
 	// Steady says that the process has been healthy for health.steady.
 	Steady()
@@ -33,8 +33,8 @@ type Observer interface {
 // Probe is one way to check health. The zero value always succeeds.
 type Probe struct {
 	run   func(context.Context) error
-	least time.Duration // between probes while the process starts
-	every time.Duration // between probes once the process is steady
+	least time.Duration // the minimum interval between probes while the process starts
+	every time.Duration // the interval between probes once the process is steady
 	// watch replaces run once the process is steady, and watchEvery replaces every between its calls. Both are optional.
 	watch      func(context.Context) error
 	watchEvery time.Duration

@@ -1,4 +1,4 @@
-// Probes against a service that behaves as frameworks do in production.
+// This file tests probes against a service that behaves as frameworks do in production.
 
 package probe
 
@@ -106,7 +106,7 @@ func TestABusyServerIsNotYetUnhealthy(t *testing.T) {
 
 func TestMonitorReportsChangesOfHealth(t *testing.T) {
 	for name, c := range map[string]struct {
-		results string // of the probes in turn; the last one repeats
+		results string // the results of successive probes; the last one repeats
 		want    []string
 		ends    string
 	}{

@@ -1,4 +1,4 @@
-// The first start of a database on new volumes, which gets more time than later starts.
+// This file gives the first start of a database on new volumes more time than later starts.
 
 package process
 

@@ -1,4 +1,4 @@
-// What the keeper's last binary has left running.
+// This file describes the processes that the keeper's previous binary left running.
 
 package process
 

@@ -1,6 +1,6 @@
 // Package process starts, restarts and stops the processes of an environment.
 //
-// This file: what that needs of a machine. Package machine is the real one, and hosttest simulates one.
+// This file defines the Machine interface. Package machine is the real one, and hosttest simulates one.
 package process
 
 import (
@@ -47,7 +47,7 @@ type Command struct {
 	Argv    []string
 	Env     map[string]string
 	Dir     string        // the revision's folder
-	Folder  folder.Folder // of the environment; the machine creates its data folder and its volumes
+	Folder  folder.Folder // the environment's folder, in which the machine creates the data folder and the volumes
 	Service model.Service
 	Output  io.Writer
 	Grace   time.Duration
@@ -59,12 +59,12 @@ type Command struct {
 	Killed  func()                         // called if processes were still running after Grace, and were killed; it may be nil
 
 	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
-	Name      string            // of its process or task, such as worker.2; "" if it has none
+	Name      string            // the name of the process or task, such as worker.2, or ""
 	Attached  *Attachment       // takes the place of Output
 	Image     *Image            // run in a container of this image; without Argv, run the image's command
 	Args      []string          // for the image's ENTRYPOINT, if there is no Argv
-	Limits    model.Limits      // of the container
-	ImagePort int               // on which it listens in the container; 0: on $PORT
+	Limits    model.Limits      // the container's resource limits
+	ImagePort int               // the port on which it listens in the container; 0 means $PORT
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
 	Publish   int               // the host's private port that is forwarded to the container; 0: none
 
@@ -82,7 +82,7 @@ type Command struct {
 	Copy io.Writer // also gets the masked output; Runner takes care of it
 }
 
-// Attachment connects a command to a person.
+// Attachment connects a command to an interactive caller.
 type Attachment struct {
 	Input          io.Reader // ends with the command at the latest
 	Output, Errors io.Writer
@@ -96,10 +96,10 @@ type Control struct {
 	Window *model.Window
 }
 
-// ExitError is how a command has ended that did not succeed.
+// ExitError describes how a failed command exited.
 type ExitError struct {
-	Code   int    // as a shell has it
-	Signal string // that ended it
+	Code   int    // the exit status, as a shell would report it
+	Signal string // the signal that killed the command
 }
 
 // ExitCode returns Code, as the method of exec.ExitError does.
@@ -114,11 +114,11 @@ func (e ExitError) Error() string {
 
 // Image says where an image comes from. Either Layout or Name is set.
 type Image struct {
-	Folder  folder.Folder // of the environment
+	Folder  folder.Folder // the environment's folder
 	Records string        // the folder in which the machine notes what it has loaded for the revision
 	Layout  string        // the folder of an OCI layout
-	Name    string        // in a registry
-	Digest  string        // of Name; "": whatever the registry has now
+	Name    string        // the image's name in a registry
+	Digest  string        // the digest of Name; if empty, the registry's current image is used
 }
 
 // ImageOf returns nil for a revision without an image.

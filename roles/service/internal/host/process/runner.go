@@ -1,4 +1,4 @@
-// Running a command of a revision with its variables and secrets.
+// This file runs a command of a revision with its variables and secrets.
 
 package process
 

@@ -1,4 +1,4 @@
-// All units of one environment: one for each running instance, and the workers of one instance.
+// This file manages the units of one environment: one for each running instance, and the workers of one instance.
 
 package process
 
@@ -18,16 +18,16 @@ import (
 
 // Set holds the units of an environment. Only the environment's loop calls its methods.
 //
-// Workers change together, and only after all workers that they replace have ended. The own unit of their instance runs
-// web, or nothing, and counts their faults as its own.
+// Workers change together, and only after all workers that they replace have ended. The main unit of their instance
+// runs web, or nothing, and counts their faults as its own.
 type Set struct {
 	cfg       Config
 	units     map[string]*Unit // by instance
 	workers   map[string]*Unit // by name, such as worker.2
-	workersOf string           // the instance
+	workersOf string           // the id of the instance to which the workers belong
 
 	stopping          int // units that are still draining or stopping, and `deactivate`
-	stoppingExclusive int // those of them beside which no process may start
+	stoppingExclusive int // the stopping units that must not overlap with a new process
 	stoppingWorkers   int
 }
 
@@ -36,10 +36,10 @@ func NewSet(cfg Config) *Set {
 	return &Set{cfg: cfg, units: map[string]*Unit{}, workers: map[string]*Unit{}}
 }
 
-// Unit returns the own unit of an instance; nil if the instance is not running.
+// Unit returns the main unit of an instance; nil if the instance is not running.
 func (s *Set) Unit(instance string) *Unit { return s.units[instance] }
 
-// Units returns the own units of all running instances.
+// Units returns the main units of all running instances.
 func (s *Set) Units() iter.Seq[*Unit] { return maps.Values(s.units) }
 
 // Len returns the number of running instances.
@@ -51,7 +51,7 @@ func (s *Set) Stopping() bool { return s.stopping > 0 }
 // StoppingExclusive reports whether a process with `switch: stop-first` has been stopped, and has not ended yet.
 func (s *Set) StoppingExclusive() bool { return s.stoppingExclusive > 0 }
 
-// Start starts the own unit of an instance that has none.
+// Start starts the main unit of an instance that has none.
 func (s *Set) Start(i wire.Instance) {
 	s.units[i.ID] = startUnit(s.cfg, i, "", func() {
 		s.stopping--
@@ -62,7 +62,7 @@ func (s *Set) Start(i wire.Instance) {
 	s.cfg.Loop.Again()
 }
 
-// Stop drains and stops an instance's own unit. The proxy must already send its requests elsewhere.
+// Stop drains and stops an instance's main unit. The proxy must already send its requests elsewhere.
 func (s *Set) Stop(u *Unit) {
 	delete(s.units, u.ID)
 	s.stopping++
@@ -144,7 +144,7 @@ func (s *Set) startWorker(i wire.Instance, process, name string) {
 	s.cfg.Loop.Again()
 }
 
-// Condition is a question about a unit.
+// Condition is a predicate on a unit's status.
 type Condition func(Status) bool
 
 // IsHealthy is a Condition.

@@ -1,4 +1,4 @@
-// Restarts, and the order in which workers change, on a machine whose processes are timers.
+// This file tests restarts, and the order in which workers change, on a machine whose processes are timers.
 
 package process
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// timers runs the command [LIFETIME] for that long, and takes five seconds to stop it.
+// timers is a fake machine. A command's only argument is how long it runs, and stopping it takes five seconds.
 type timers struct {
 	Machine
 	exit error

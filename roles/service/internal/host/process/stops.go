@@ -1,4 +1,4 @@
-// Reporting the processes that did not stop by themselves, and were killed.
+// This file reports the processes that did not stop by themselves, and were killed.
 
 package process
 
@@ -48,8 +48,8 @@ func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result e
 	}
 }
 
-// KilledSince says that a long-running process had to be killed at its last stop, if that was at t or later. It names only the
-// first of several, and returns "" if there is none.
+// KilledSince returns a message if a long-running process had to be killed at its last stop, if that was at t or later.
+// It names only the first of several, and returns "" if there is none.
 func (r *Runner) KilledSince(t time.Time) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +61,7 @@ func (r *Runner) KilledSince(t time.Time) string {
 	return ""
 }
 
-// ReportForcedStop warns that a process had to be killed, if one had to.
+// ReportForcedStop adds a warning to the report if a process had to be killed.
 func (s *Set) ReportForcedStop(r *wire.Report) {
 	if killed := s.cfg.Runner.KilledSince(time.Now().Add(-forcedStopShown)); killed != "" {
 		r.Warn(wire.WarnForcedStop, killed)

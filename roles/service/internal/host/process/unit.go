@@ -48,11 +48,12 @@ type Status struct {
 	Steady    bool // the present process has been healthy for health.steady
 	WasSteady bool // some process of the unit has been steady
 	Silent    bool // the process has open requests, and its probes time out
-	// Unresponsive says why a running process is not healthy although it has not failed yet: it answers nobody.
+	// Unresponsive says why a running process is not healthy although it has not failed yet: it answers neither probes
+	// nor visitors.
 	Unresponsive string
 	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
 	Blocked   string
-	Backend   *front.Backend // from the first health of an HTTP process until its end
+	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
 	Exits     int            // those of Faults that were not a loss of health
 	Problem   string         // the last fault
@@ -65,7 +66,7 @@ type Status struct {
 type Unit struct {
 	wire.Instance
 	cfg    Config
-	worker string // such as worker.2; "" for an instance's own unit
+	worker string // such as worker.2; "" for an instance's main unit
 	stop   func()
 	hurry  chan struct{} // cuts a backoff short
 	tail   output.Tail
@@ -77,9 +78,9 @@ type Unit struct {
 	blamed   *Unit // the worker that had the last fault
 }
 
-// startUnit calls stopped in the loop once the unit has been stopped, and its processes have ended.
+// startUnit starts a unit. It calls stopped in the loop once the unit has been stopped, and its processes have ended.
 func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit {
-	// Not the loop's context: when the keeper stops, the loop first takes the traffic away.
+	// The loop's context is not used, because a stopping keeper must first route the traffic away from the unit.
 	ctx, cancel := context.WithCancel(context.Background())
 	u := &Unit{Instance: i, cfg: cfg, worker: worker, stop: cancel, hurry: make(chan struct{}, 1)}
 	cfg.Loop.Go(func() {
@@ -241,10 +242,10 @@ func (u *Unit) activate(ctx context.Context) error {
 	return check.Monitor(ctx, s.Health, observer{u, nil})
 }
 
-// errExitZero is the end of a process that should have gone on.
+// errExitZero means that a long-running process exited with status 0.
 var errExitZero = errors.New("exit status 0")
 
-// errInterrupted is the end of a working process that the machine has asked to stop.
+// errInterrupted means that a working process was stopped at the machine's request.
 var errInterrupted = errors.New("the keeper is stopping it")
 
 // runProcess returns when the process and all its descendants have ended. It reports whether that was a worker's
@@ -277,7 +278,8 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		if listens {
 			c.Publish = port
 		}
-		if _, number, _ := strings.Cut(u.worker, "."); number == "" || number == "1" { // the copies of a worker share their fate
+		// only the first copy is checked, because the result is the same for all
+		if _, number, _ := strings.Cut(u.worker, "."); number == "" || number == "1" {
 			c.Blocked = observer{u, nil}.Blocked
 		}
 		err := r.Run(running, rev, c, &u.tail)

@@ -1,4 +1,4 @@
-// What a name, a connection and a static path may reach, and the limits of headers.
+// This file tests what a domain, a connection and a static path may reach, and the limits on headers.
 
 package proxy
 
@@ -54,7 +54,7 @@ func tableOfTwoSites() routes.Table {
 	}
 }
 
-func TestARequestGetsOnlyItsOwn(t *testing.T) {
+func TestRequestReachesOnlyItsOwnSite(t *testing.T) {
 	h := twoSites(t)
 	for _, c := range []struct {
 		sni, host, path string

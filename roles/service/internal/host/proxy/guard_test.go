@@ -180,7 +180,7 @@ func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 	}
 }
 
-func TestRulesBelieveOnlyNamedBalancers(t *testing.T) {
+func TestRulesTrustOnlyConfiguredBalancers(t *testing.T) {
 	h, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office, "10.0.0.0/8"}}})
 	require.Equal(t, http.StatusForbidden, visitFrom(r, balancer, "/", "X-Forwarded-For", stranger).Code, "the balancer's address is not the visitor's")
 	require.NoError(t, h.host.Apply(routes.HostState{Balancers: model.Balancers{TrustedProxies: []string{balancer}}}))

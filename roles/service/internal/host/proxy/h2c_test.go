@@ -1,4 +1,4 @@
-// A process that speaks both HTTP/2 and HTTP/1.1 on its port.
+// This file tests a process that speaks both HTTP/2 and HTTP/1.1 on its port.
 
 package proxy
 

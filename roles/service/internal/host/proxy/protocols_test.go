@@ -1,4 +1,4 @@
-// Services that speak plain TCP or HTTP/2, behind a real port.
+// This file tests services that speak plain TCP or HTTP/2, behind a real port.
 
 package proxy
 

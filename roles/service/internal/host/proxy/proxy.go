@@ -1,7 +1,8 @@
-// Package proxy serves the public ports of a host. It runs as a child process of the keeper, and follows the table that package
-// front sends to it. A request passes package edge, and then its environment's chain, which environment.go builds.
+// Package proxy serves the public ports of a host. It runs as a child process of the keeper, and follows the table that
+// package front sends to it. A request passes package edge, and then its environment's chain, which environment.go
+// builds.
 //
-// This file applies the table, and collects what the keeper is to learn.
+// This file applies the table, and collects the counts and logs for the keeper.
 package proxy
 
 import (

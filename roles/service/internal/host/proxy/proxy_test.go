@@ -1,4 +1,4 @@
-// The proxy changes no byte: seeded exchanges give the same result through it and directly.
+// This file tests that the proxy changes no byte: seeded exchanges give the same result through it and directly.
 
 package proxy
 

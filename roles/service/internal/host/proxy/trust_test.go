@@ -1,4 +1,4 @@
-// Which of a visitor's forwarding headers reach the service.
+// This file tests which of a visitor's forwarding headers reach the service.
 
 package proxy
 

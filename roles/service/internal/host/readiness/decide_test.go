@@ -196,7 +196,7 @@ func (f modelFleet) checkSettled(t *testing.T, seed uint64) {
 	}
 }
 
-func TestNoFaultsTakeEveryHostOut(t *testing.T) {
+func TestFaultsNeverRemoveEveryHostFromTheBalancer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lastHostLeft := 0
 		for seed := range uint64(400) {

@@ -1,4 +1,4 @@
-// Deleting the revisions, downloads and images that nothing needs any more.
+// This file deletes the revisions, downloads and images that nothing needs any more.
 
 package revisions
 
@@ -15,7 +15,7 @@ import (
 // Rescan makes the next Prune look at the disk again, since a failed stage may have left files.
 func (s *Store) Rescan() { s.pruned = false }
 
-// Empty reports whether the last Prune has spared nothing.
+// Empty reports whether the last Prune has kept no revision.
 func (s *Store) Empty() bool { return s.pruned && len(s.kept) == 0 }
 
 // Prune starts jobs that delete all revisions but those in keep. It does nothing and reports false if the last call

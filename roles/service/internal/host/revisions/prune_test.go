@@ -1,4 +1,4 @@
-// What pruning deletes.
+// This file tests what pruning deletes.
 
 package revisions
 

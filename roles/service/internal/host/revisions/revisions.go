@@ -48,12 +48,12 @@ type Store struct {
 
 	locks  eventloop.Locks
 	pruned bool
-	kept   []string // the revisions that the last pruning spared
+	kept   []string // the revisions that the last pruning kept
 }
 
 // Staged is what a host has learnt from staging a revision.
 type Staged struct {
-	ImageDigest string // of an image from a registry
+	ImageDigest string // set for an image from a registry
 	Warning     string
 }
 

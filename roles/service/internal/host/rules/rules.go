@@ -99,7 +99,8 @@ func (s *Set) Blocked() bool { return s.current().Unknown && s.problem != "" }
 // Problem says why the rules could not be fetched or stored.
 func (s *Set) Problem() string { return s.problem }
 
-// startFetch starts no job of the loop, because the request waits for as long as the link is away.
+// startFetch requests the rules in the background. It is not a job of the loop, because the request blocks for as long
+// as the link is disconnected.
 func (s *Set) startFetch() {
 	s.fetching = true
 	asked := s.wanted

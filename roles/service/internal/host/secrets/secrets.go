@@ -72,7 +72,7 @@ type Store struct {
 	Logger      *slog.Logger
 
 	pruned bool
-	kept   []string // the instances that the last pruning spared
+	kept   []string // the instances that the last pruning kept
 }
 
 // Values returns the secrets that a revision's commands get. An operator's file wins over a stored value.

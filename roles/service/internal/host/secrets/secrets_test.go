@@ -1,4 +1,4 @@
-// Fetching, reading and deleting the secrets of instances.
+// This file tests fetching, reading and deleting the secrets of instances.
 
 package secrets
 

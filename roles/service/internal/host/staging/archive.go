@@ -1,5 +1,5 @@
-// Unpacking a release's archive as tar has made it. The artifact store's unpacker is stricter, so entries are adapted
-// on their way to it; it still keeps every write inside the tree.
+// This file unpacks a release's archive as tar has made it. The artifact store's unpacker is stricter, so entries are
+// adapted on their way to it; it still keeps every write inside the tree.
 
 package staging
 
@@ -23,7 +23,7 @@ import (
 // maxOuterLinks bounds the links that wait in memory.
 const maxOuterLinks = 10_000
 
-// pipeBuffer lets decompressing and writing overlap, and spares a switch of goroutines for each header.
+// pipeBuffer lets decompressing and writing overlap, and avoids a goroutine switch for each header.
 const pipeBuffer = 256 << 10
 
 func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) error {
@@ -41,7 +41,7 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 			return err
 		}
 	case bytes.Equal(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}), len(magic) == 4 && bytes.HasSuffix(magic, []byte{0x2a, 0x4d, 0x18}):
-		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20)) // as `zstd -d`
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20)) // the same limits as `zstd -d`
 		if err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return out.Close()
-		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // the unpacker judges paths
+		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // the unpacker validates paths
 			return err
 		}
 		plain := &tar.Header{Typeflag: h.Typeflag, Name: h.Name, Linkname: h.Linkname, Mode: h.Mode & 0o777, ModTime: h.ModTime}

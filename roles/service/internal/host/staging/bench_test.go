@@ -1,4 +1,4 @@
-// How long a release of many files takes from its archive to a durable tree.
+// This file measures how long it takes to unpack and sync a release with many files.
 
 package staging
 
@@ -45,7 +45,8 @@ func TestTreeOfManyFilesIsPublished(t *testing.T) {
 	require.Equal(t, os.FileMode(0o644), info.Mode())
 }
 
-// BenchmarkUnpack stands beside tar -x and sync on 50,000 files. It has one round, since removing the trees can take a minute.
+// BenchmarkUnpack compares unpacking with tar -x and sync on 50,000 files. It has one round, since removing the trees
+// can take a minute.
 func BenchmarkUnpack(b *testing.B) {
 	file, tree := manyFiles(b, 50_000), filepath.Join(b.TempDir(), "tree")
 	require.NoError(b, exec.Command("sync", "-f", file).Run()) // neither side pays for earlier writes

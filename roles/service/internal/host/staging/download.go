@@ -1,4 +1,4 @@
-// Downloading a revision's files through the link. A download goes on where it broke off.
+// This file downloads a revision's files through the link. An interrupted download is resumed.
 
 package staging
 
@@ -68,7 +68,7 @@ func (s Job) download(ctx context.Context, f model.File) error {
 	}
 	defer out.Close()
 	s.copyFromPrior(out, f)
-	// The second round starts from nothing, since what an earlier try left may be damaged.
+	// The second round starts from scratch, since what an earlier try left may be damaged.
 	for range 2 {
 		sum := sha256.New()
 		if _, err := io.Copy(sum, io.NewSectionReader(out, 0, f.Size+1)); err != nil {

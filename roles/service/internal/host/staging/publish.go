@@ -1,4 +1,4 @@
-// Making a staged tree readable and durable before it gets its name.
+// This file makes a staged tree readable and durable before it gets its name.
 
 package staging
 

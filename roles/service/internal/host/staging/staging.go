@@ -25,23 +25,23 @@ import (
 // spareDisk is what staging leaves free, in bytes, for the keeper's state and for the services.
 const spareDisk = 64 << 20
 
-// badRelease is an error of staging that every host would meet.
+// badRelease is a staging error that would occur on every host.
 type badRelease struct{ error }
 
-// BadRelease marks an error as one that lies with the release, so that trying it again is of no use.
+// BadRelease marks an error as caused by the release, so that it is not retried.
 func BadRelease(err error) error { return badRelease{err} }
 
-// IsBadRelease reports whether every host would meet an error of Stage.
+// IsBadRelease reports whether an error from Stage would occur on every host.
 func IsBadRelease(err error) bool { return errors.As(err, new(badRelease)) }
 
 // Job is the staging of one revision. No other job may work on the same folder.
 type Job struct {
 	Environment string
 	Revision    model.Revision
-	Prior       model.Revision // whose files need no download
-	WasLive     bool           // so the revision must start, even if a new rollout of it would be refused
-	Revisions   string         // the folder, which exists, in which each revision has one named by its id
-	Scratch     string         // on the same file system
+	Prior       model.Revision // an earlier revision, whose files are reused instead of downloaded
+	WasLive     bool           // the revision has been live, so it must start even if a new rollout of it would be refused
+	Revisions   string         // an existing folder with one subfolder for each revision, named by its id
+	Scratch     string         // a working folder on the same file system as Revisions
 	Link        *uplink.Link
 	DiskFree    func(dir string) (int64, error)
 	Logger      *slog.Logger

@@ -1,4 +1,4 @@
-// Syncing a whole file system on Linux.
+// This file syncs a whole file system on Linux.
 
 package staging
 

@@ -1,4 +1,4 @@
-// The folders of a revision that its service writes to.
+// This file creates the folders of a revision that its service writes to.
 
 package staging
 
@@ -34,7 +34,7 @@ func makeFolder(tree, name string) error {
 func (s Job) makeWritable(tree string) error {
 	for _, dir := range s.Revision.Service.Writable {
 		switch err := makeFolder(tree, dir); {
-		case errors.Is(err, folder.ErrLink) && s.WasLive: // an earlier release has accepted it
+		case errors.Is(err, folder.ErrLink) && s.WasLive: // a keeper before 0.5.0 accepted it
 		case errors.Is(err, folder.ErrLink):
 			return fmt.Errorf("writable: %s is a symbolic link, or passes through one; name the folder that the link leads to", dir)
 		case err != nil:

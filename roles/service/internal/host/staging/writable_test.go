@@ -1,4 +1,4 @@
-// Links in the folders that a service writes to.
+// This file tests links in the folders that a service writes to.
 
 package staging
 

@@ -1,4 +1,5 @@
-// The input and output of a command of `env exec`. Both are numbered, so its caller can go on through any daemon.
+// This file buffers the input and output of an `env exec` command. Both are numbered, so the caller can resume through
+// any daemon.
 
 package tasks
 
@@ -20,33 +21,33 @@ const (
 	streamWait   = time.Second
 	// chunkCost is what a chunk takes beside its data, in memory and in JSON, so that many small ones stay bounded too.
 	chunkCost = 64
-	// callerPatience outlasts a failover. After it the caller counts as gone.
+	// callerPatience is how long a caller may be silent before it counts as gone. It is longer than a failover.
 	callerPatience = time.Minute
 )
 
 type stream struct {
-	life     context.Context // of the environment
+	life     context.Context // cancelled when the environment's loop ends
 	request  model.ExecRequest
 	controls chan process.Control
 	gone     *time.Timer
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at each change
-	heard   time.Time     // from the caller
+	heard   time.Time     // when the caller was last heard from
 	chunks  []model.Chunk
 	first   int64 // the number of chunks[0]
-	size    int   // of chunks, with chunkCost for each
+	size    int   // the total size of chunks, including chunkCost for each
 	// outputLimit is the size beyond which the command waits. It is raised when the caller begins to use transfers.
 	outputLimit int
 	ended       bool
 	input       bytes.Buffer
 	taken       int64 // bytes of input so far
-	closed      bool  // the input
-	serial      int   // of the last signal
+	closed      bool  // the caller has closed the input
+	serial      int   // the sequence number of the last signal
 }
 
-// newStream calls stop if the caller goes away before the end of its input, since the command would then wait for ever,
-// or take half of its input for the whole. Any other command goes on.
+// newStream returns a stream that calls stop if the caller disconnects before the end of its input. The command would
+// otherwise wait for ever, or treat partial input as complete. In all other cases the command keeps running.
 func newStream(life context.Context, request model.ExecRequest, stop func(error)) *stream {
 	s := &stream{
 		life: life, request: request, controls: make(chan process.Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input,

@@ -1,5 +1,5 @@
 // Package tasks runs an environment's scheduled tasks and the commands of `env exec`. It claims each command from the
-// daemon, runs the command once within its lease, and reports its end.
+// daemon, runs the command once within its lease, and reports its result.
 package tasks
 
 import (
@@ -26,7 +26,8 @@ import (
 
 const (
 	claimTimeout = 10 * time.Second
-	// endsPerReport keeps a report small. The other ends follow once the coordinator has stored these.
+	// endsPerReport limits the number of command results in one report. The others are sent once the coordinator has
+	// stored these.
 	endsPerReport = 4
 )
 
@@ -71,12 +72,12 @@ type Set struct {
 	cfg Config
 
 	commands map[string]*command  // by id
-	ended    []wire.CommandReport // the ends that the coordinator has not stored yet
-	stops    sync.Map             // of context.CancelCauseFunc, by the id of a running command
-	streams  sync.Map             // of *stream, by the command's id
+	ended    []wire.CommandReport // the results that the coordinator has not stored yet
+	stops    sync.Map             // maps the id of a running command to its context.CancelCauseFunc
+	streams  sync.Map             // maps a command's id to its *stream
 }
 
-// command is one that the order names, or that still runs.
+// command is a command that the order lists, or that is still running.
 type command struct {
 	nonce    string
 	revision *model.Revision // while a claim is under way or the command runs
@@ -88,7 +89,7 @@ type command struct {
 // NewSet returns a set without commands.
 func NewSet(cfg Config) *Set { return &Set{cfg: cfg, commands: map[string]*command{}} }
 
-// Ended returns the ends that the coordinator has not stored yet. They must survive a reboot.
+// Ended returns the results of commands that the coordinator has not stored yet. They must survive a reboot.
 func (s *Set) Ended() []wire.CommandReport { return s.ended }
 
 // Restore replaces what Ended returns.

@@ -1,4 +1,5 @@
-// A command is claimed, runs at most once, and its end is reported until the order no longer names it.
+// This file tests that a command is claimed, runs at most once, and its end is reported until the order no longer names
+// it.
 
 package tasks
 

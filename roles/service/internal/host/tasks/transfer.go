@@ -1,4 +1,4 @@
-// Transfers: the fast way for large amounts of a command's input and output.
+// This file implements transfers, the fast path for large amounts of a command's input and output.
 
 package tasks
 

@@ -1,4 +1,4 @@
-// Transfers that break off, are repeated, or meet a command that does not keep up.
+// This file tests transfers that break off, are repeated, or meet a command that does not keep up.
 
 package tasks
 

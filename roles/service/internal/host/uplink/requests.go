@@ -1,4 +1,5 @@
-// Typed requests to the daemon. The released protocol carries each as a download whose digest has a special prefix.
+// This file sends typed requests to the daemon. The released protocol carries each as a download whose digest has a
+// special prefix.
 
 package uplink
 
@@ -23,7 +24,7 @@ const (
 // Refusal is the daemon's answer to a request that it does not fulfil.
 type Refusal struct {
 	Reason    string
-	Temporary bool // for example, PostgreSQL is away
+	Temporary bool // for example, PostgreSQL is unavailable
 }
 
 func (r Refusal) Error() string { return r.Reason }

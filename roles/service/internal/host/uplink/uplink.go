@@ -1,4 +1,5 @@
-// Package uplink is what a keeper's environments share of its link: reports on their way out, and downloads.
+// Package uplink is the keeper's end of its connection to the link process. The environments share it to send reports
+// and to download files.
 package uplink
 
 import (
@@ -18,7 +19,7 @@ import (
 // Stall is how long a download may go without receiving a byte.
 const Stall = 30 * time.Second
 
-// Link is what the environments share of the link. None of its methods waits for the link to read.
+// Link is the environments' shared connection to the link process. None of its methods waits for the link to read.
 type Link struct {
 	mu        sync.Mutex
 	reports   map[string]wire.Report
@@ -53,7 +54,7 @@ func toDaemon(m wire.FromHost) local.FromKeeper {
 	return local.FromKeeper{Daemon: raw}
 }
 
-// Begin starts a session, which ends with ctx, and ends the one before. end must end ctx.
+// Begin starts a session that lasts until ctx is done, and ends the previous session. end must cancel ctx.
 func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Session {
 	s := &Session{ended: ctx.Done(), end: end, wake: make(chan struct{}, 1), queue: []local.FromKeeper{toDaemon(first)}}
 	l.mu.Lock()
@@ -68,7 +69,7 @@ func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Sess
 	return s
 }
 
-// Finish follows the end of a session.
+// Finish must be called after a session has ended.
 func (l *Link) Finish(s *Session) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,7 +173,7 @@ func (l *Link) Fetch(ctx context.Context, f wire.Fetch) (Delivery, error) {
 	return Delivery{}, ErrLost
 }
 
-// Deliver reports whether somebody still waits for the download.
+// Deliver passes a download to the Fetch that requested it, and reports whether that call was still waiting.
 func (l *Link) Deliver(d local.Download, conn *local.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,4 +1,4 @@
-// The time of the last change to an inode.
+// This file reads the time of the last change to an inode.
 
 package volumes
 

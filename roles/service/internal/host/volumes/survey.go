@@ -1,4 +1,4 @@
-// Listing volumes, measuring their sizes and finding recent changes, without following a link out of them.
+// This file lists volumes, measures their sizes and finds recent changes, without following a link out of them.
 
 package volumes
 
@@ -36,7 +36,7 @@ func Inode(dir string) uint64 {
 
 // Inventory identifies the present contents of the files that are not empty.
 type Inventory struct {
-	Incomplete bool // a folder may not be read
+	Incomplete bool // some folder could not be read
 	files      map[fileState]bool
 }
 

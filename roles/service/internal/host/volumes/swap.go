@@ -1,7 +1,8 @@
-// Package volumes replaces an environment's volumes and data folder as a whole, and looks at them without opening a file.
+// Package volumes replaces an environment's volumes and data folder as a whole, and looks at them without opening a
+// file.
 //
-// This file: the swap of a restore. It takes several renames, so a journal says how far it has come, and Undo can be
-// repeated after a crash at any point.
+// This file implements the swap of a restore. It takes several renames, so a journal says how far it has come, and Undo
+// can be repeated after a crash at any point.
 package volumes
 
 import (

@@ -1,4 +1,5 @@
-// Undoing a swap that a crash has interrupted, and refusing snapshots and folders that a swap cannot take.
+// This file tests undoing a swap that a crash has interrupted, and refusing snapshots and folders that a swap cannot
+// take.
 
 package volumes
 

@@ -55,7 +55,7 @@ func (gate *Gate) Handler(host Host, next http.Handler) http.Handler {
 // guard holds the rules of one environment in the form that requests need.
 type guard struct {
 	wire.Rules
-	admitted, exempt []netip.Prefix // by the access rule, and from the maintenance
+	admitted, exempt []netip.Prefix // the addresses that the access rule admits, and those exempt from maintenance
 	replaced         chan struct{}
 
 	// verifying has room for one slow verification, so that wrong passwords cannot occupy more than one core.

@@ -1,4 +1,4 @@
-// This file finds the addresses under which a list can name a client.
+// This file finds the addresses by which an address list can match a client.
 
 package access
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// Host knows who is behind an address. *edge.Host implements it.
+// Host identifies the client behind an address. *edge.Host implements it.
 type Host interface {
 	Trust() *edge.Trust
 	HasContainer(netip.Addr) bool

@@ -17,7 +17,7 @@ import (
 
 // These limits apply to the shared ports. The port of a `listen` has more generous ones.
 const (
-	headerTimeout  = 10 * time.Second // also of the TLS handshake
+	headerTimeout  = 10 * time.Second // also limits the TLS handshake
 	maxHeaderBytes = 64 << 10
 )
 
@@ -28,7 +28,7 @@ type Server struct {
 	served   chan struct{}
 	leaving  atomic.Bool
 	conns    atomic.Int64
-	requests atomic.Int64 // with WebSockets and TCP connections, which the HTTP server does not know
+	requests atomic.Int64 // includes WebSockets and TCP connections, which the HTTP server does not track
 }
 
 // Service is an environment that has a port of its own.
@@ -76,9 +76,9 @@ func newServer(listener net.Listener, host *Host, handler http.Handler) *Server 
 			handler.ServeHTTP(w, req)
 		}),
 		ConnState: s.countConnection, ReadHeaderTimeout: time.Minute,
-		ErrorLog:                     log.New(io.Discard, "", 0), // scanners, and clients that go away
+		ErrorLog:                     log.New(io.Discard, "", 0), // the errors come from scanners and from clients that disconnect
 		DisableGeneralOptionsHandler: true,                       // the service answers OPTIONS *
-		IdleTimeout:                  15 * time.Minute,           // longer than balancers keep theirs, so that they are the ones who close
+		IdleTimeout:                  15 * time.Minute,           // longer than a balancer's idle timeout, so that the balancer closes first
 	}
 	return s
 }

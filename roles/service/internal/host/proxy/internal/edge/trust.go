@@ -36,7 +36,7 @@ func newTrust(b model.Balancers) (t Trust, err error) {
 
 // fromBalancer reports whether the request comes from a trusted balancer.
 func (t *Trust) fromBalancer(req *http.Request) bool {
-	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an address that is none is not trusted
+	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an invalid address is not trusted
 	return t.covers(peer.Addr())
 }
 

@@ -60,7 +60,7 @@ func Begin(w http.ResponseWriter, req *http.Request, route *routes.Route, j *jou
 	x.http1, x.http10, x.closing = req.ProtoMajor == 1, !req.ProtoAtLeast(1, 1), w.Header()["Connection"] != nil
 	if req.ContentLength != 0 {
 		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer.
-		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
 		x.upload = &upload{body: req.Body}
 		req = req.WithContext(req.Context())
 		req.Body = x.upload
@@ -129,7 +129,7 @@ func (x *Exchange) WriteHeader(status int) {
 		}
 		for _, guessed := range []string{"Content-Type", "Date"} {
 			if _, sent := h[guessed]; !sent && !x.Local {
-				h[guessed] = nil // the server adds neither then
+				h[guessed] = nil // a nil value stops net/http from adding the header
 			}
 		}
 		if x.Private {

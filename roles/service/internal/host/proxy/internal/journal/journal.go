@@ -27,7 +27,7 @@ func (p Pending) Signal() {
 	}
 }
 
-// Journal is safe for concurrent use.
+// Journal holds the unsent counts and log lines of one environment. It is safe for concurrent use.
 type Journal struct {
 	Pending
 

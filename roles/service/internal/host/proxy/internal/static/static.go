@@ -125,7 +125,8 @@ func setCacheControl(h http.Header, value, name string) {
 	h.Set("Cache-Control", value)
 }
 
-// send gives no Last-Modified: a file's time differs between hosts, and goes backwards in a rollback.
+// send serves a file. It omits Last-Modified, because a file's time differs between hosts, and goes backwards in a
+// rollback.
 func send(m routes.Mount, w http.ResponseWriter, req *http.Request, revision string, f *os.File, info fs.FileInfo) {
 	tag := fmt.Sprintf("%.16s-%x", path.Base(revision), info.Size())
 	if m.Mutable {

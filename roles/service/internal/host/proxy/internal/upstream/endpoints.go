@@ -59,7 +59,7 @@ func endpointOf(req *http.Request) endpoint {
 	return endpoint(h.Sum64())
 }
 
-// endpoints is safe for concurrent use, and its zero value is ready.
+// endpoints records how fast each endpoint answers. It is safe for concurrent use, and its zero value is ready.
 type endpoints struct {
 	mu         sync.Mutex
 	firstQuick sightings[time.Time]
@@ -68,7 +68,7 @@ type endpoints struct {
 
 type lateAnswer struct {
 	at         time.Time
-	quickSince int // answers, up to outlierAfter
+	quickSince int // the number of quick answers since then, up to outlierAfter
 }
 
 // sightings has at most maxEndpoints entries.

@@ -24,7 +24,7 @@ const (
 type wait struct {
 	lasted         time.Duration // since the process has had the whole request
 	abandoned      bool          // the client has given up
-	pace           pace          // of its endpoint
+	pace           pace          // the usual speed of the request's endpoint
 	page           bool          // a browser is opening a page, which is never a long poll
 	stream         bool          // the client has announced that it expects to wait
 	othersAnswered bool          // the process has answered another request meanwhile
@@ -35,7 +35,7 @@ type waitVerdict int
 const (
 	waitShort    waitVerdict = iota
 	waitIntended             // a long poll or a stream
-	waitSuspect              // only more time can tell
+	waitSuspect              // undecided until more time has passed
 	waitHangs
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 )
 
-// What is known about a process's connections.
+// These states record whether a process's connections can be reused.
 const (
 	reuseUntried int32 = iota
 	reuseWorks
