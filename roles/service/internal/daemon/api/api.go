@@ -1,7 +1,7 @@
 // Package api serves the routes of environments, rollouts and hosts. Any daemon answers them: they write settings and
 // requests, and the coordinator acts on those.
 //
-// This file: the routes.
+// This file lists the routes.
 package api
 
 import (
@@ -35,7 +35,7 @@ type API struct {
 	Node     string // this daemon's id
 	Logger   *slog.Logger
 	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
-	ACME     bool         // it has an account too
+	ACME     bool         // this daemon's configuration also has an ACME account
 	Vault    *vault.Vault // nil: no certificate can be stored
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)

@@ -1,4 +1,5 @@
-// Cancelling a running task, or a command of `env exec`. Only its host can stop it, so the request goes straight there.
+// This file cancels a running task, or a command of `env exec`. Only its host can stop it, so the request goes straight
+// there.
 
 package api
 

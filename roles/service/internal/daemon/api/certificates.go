@@ -1,4 +1,4 @@
-// The routes of domains: listing them, and storing and removing certificates of the team's own.
+// This file serves the routes of domains: listing them, and storing and removing certificates of the team's own.
 
 package api
 

@@ -1,4 +1,4 @@
-// Reading the chain of domain set.
+// This file tests how the certificate chain of `forgeyard domain set` is read.
 
 package api
 

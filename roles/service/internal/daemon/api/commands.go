@@ -1,4 +1,4 @@
-// The routes of commands that run once: tasks, and `env exec` with its streams.
+// This file serves the routes of commands that run once: tasks, and `env exec` with its streams.
 
 package api
 

@@ -1,4 +1,5 @@
-// What the status, a plan and a change of labels say about an environment's volumes, its home and its backups.
+// This file builds what the status, a plan and a change of labels say about an environment's volumes, its home and its
+// backups.
 
 package api
 
@@ -81,7 +82,8 @@ func (p place) data() *model.Data {
 	return d
 }
 
-// oldestVolumes returns the host that has had its volumes longest. An earlier keeper reports no time, and counts as the oldest.
+// oldestVolumes returns the host that has had its volumes longest. A keeper before 0.6.0 reports no time, and counts as
+// the oldest.
 func (p place) oldestVolumes(hosts []string) string {
 	return slices.MinFunc(hosts, func(a, b string) int {
 		since := func(host string) time.Time {

@@ -1,4 +1,5 @@
-// Doctor's warning about an untrusted agent that is root, through Docker, on a machine with something to protect.
+// This file implements doctor's warning about an untrusted agent that has root access through Docker, on a machine with
+// something to protect.
 
 package api
 

@@ -1,4 +1,4 @@
-// Domains: which environment may use a name, and the metric of their certificates.
+// This file decides which environment may use a name, and exports the expiry of certificates as a metric.
 
 package api
 

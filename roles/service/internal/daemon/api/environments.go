@@ -1,4 +1,4 @@
-// Environments: their settings, their state and their output.
+// This file serves the settings and the state of environments.
 
 package api
 

@@ -1,4 +1,4 @@
-// The numeric parameters of the routes.
+// This file tests the numeric parameters of the routes.
 
 package api
 

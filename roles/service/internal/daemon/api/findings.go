@@ -1,4 +1,5 @@
-// What doctor and the alerts learn about services. Any daemon reads it from PostgreSQL.
+// This file provides the findings and metrics about services, for doctor and the alerts. Any daemon can read them from
+// PostgreSQL.
 
 package api
 

@@ -1,4 +1,4 @@
-// Hosts: listing, labelling and forgetting them.
+// This file lists, labels and removes hosts.
 
 package api
 

@@ -1,4 +1,4 @@
-// The route of an environment's logs. The hosts keep them, and do the searching.
+// This file serves the route of an environment's logs. The hosts keep them, and do the searching.
 
 package api
 
@@ -79,7 +79,7 @@ func logsDoc() access.Doc {
 		}}
 }
 
-// logQuery returns a nil query for a request that asks for no pages.
+// logQuery returns a nil query for a request that does not use pagination.
 func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
 	in := r.URL.Query()
 	q := model.LogQuery{Requests: in.Get("requests") == "true", Grep: in.Get("grep"), Process: in.Get("process")}

@@ -1,4 +1,4 @@
-// What a deployment or a rollback would do now. Planning stores nothing and changes no host.
+// This file computes what a deployment or a rollback would do now. Planning stores nothing and changes no host.
 
 package api
 
@@ -34,7 +34,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	}
 	plan := model.Plan{Meta: meta("Plan"), Environment: p.Name, Policy: p.Settings.Rollout, Changes: []string{}, Problems: []string{}}
 	var badVersion error
-	var back *model.Revision // that a rollback returns to
+	var back *model.Revision // the revision that a rollback returns to
 	selector := p.Settings.Hosts
 	if q := r.URL.Query(); q.Get("rollback") == "true" {
 		to, err := a.rollbackTarget(r.Context(), p, q.Get("version"))
@@ -108,7 +108,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	return http.StatusOK, plan, err
 }
 
-// notesOn lists what may surprise the operator of a revision on so many hosts. declared has the volumes of its image.
+// notesOn lists what may surprise the operator of a revision on the given number of hosts. declared has the volumes of
+// its image.
 func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (notes []string) {
 	s, notes := revision.Service, revision.Warnings()
 	if warning := s.UnkeptVolumes(declared); warning != "" {

@@ -1,4 +1,4 @@
-// What a plan calls each kind of service.
+// This file tests what a plan calls each kind of service.
 
 package api
 

@@ -1,4 +1,4 @@
-// The routes that change where an environment's data is: restores, moves, and the choice of a home.
+// This file serves the routes that change where an environment's data is: restores, moves, and the choice of a home.
 
 package api
 

@@ -1,4 +1,4 @@
-// Rollouts: requesting, aborting and reading them.
+// This file requests, aborts and reads rollouts.
 
 package api
 
@@ -55,7 +55,7 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 		return http.StatusOK, doc, err
 	}
 	id, err := a.store(r, build, in, key, summary)
-	if err != nil { // a repetition may have overtaken this request
+	if err != nil { // a retry of this request may have been stored first
 		if doc, found, again := a.repeated(ctx, caller(r), key, summary); found {
 			return http.StatusOK, doc, again
 		}

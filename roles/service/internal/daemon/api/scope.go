@@ -1,4 +1,5 @@
-// Limited permissions: which environment a request is about, and which settings would reach beyond it.
+// This file enforces limited permissions. It decides which environment a request is about, and which settings would
+// reach beyond it.
 
 package api
 

@@ -1,4 +1,4 @@
-// What a plan and an environment's status say of stored secrets.
+// This file describes stored secrets in a plan and in an environment's status.
 
 package api
 

@@ -38,7 +38,7 @@ type variableEdit struct {
 
 	place    place
 	secrets  vault.Write
-	versions map[string]int64 // of the secrets that the request names
+	versions map[string]int64 // the versions of the secrets that the request names
 	warnings []string
 }
 

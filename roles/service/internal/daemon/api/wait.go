@@ -1,4 +1,4 @@
-// Showing a rollout, and holding the answer back until the rollout has ended.
+// This file shows a rollout, and holds the answer back until the rollout has ended.
 
 package api
 
@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxWaitMillis is less than the time after which a client passes over a silent daemon.
+	// maxWaitMillis is less than the time after which a client skips a silent daemon.
 	maxWaitMillis = 2000
 	// waitRest is the pause between two reads for one request, because every report of the fleet wakes that request.
 	waitRest = 5 * time.Millisecond

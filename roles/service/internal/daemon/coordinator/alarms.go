@@ -1,4 +1,5 @@
-// When the problems of an environment are news, and storing what people were told. Package judge finds the problems.
+// This file decides when an environment's problems cause a notification, and stores what has been announced. Package
+// judge finds the problems.
 
 package coordinator
 
@@ -22,7 +23,8 @@ import (
 
 const (
 	judgeEvery = 10 * time.Second
-	// newsAfter is how long a failure or a recovery must last to be news. Hosts reconnect sooner after a failover.
+	// newsAfter is how long a failure or a recovery must last before it is announced. Hosts reconnect sooner after a
+	// failover.
 	newsAfter = time.Minute
 	// crashNewsAfter is shorter, because a host reports a process that crashes or hangs itself, and restarts it within newsAfter.
 	crashNewsAfter = 30 * time.Second
@@ -34,15 +36,15 @@ const (
 type alarm struct {
 	judge.Judgement
 	topic    judge.Topic
-	problems []judge.Problem // of the topic, the most urgent first
-	// told has the words of the condition's trouble: the kind of the last message, and from feature version 8 each cause that was
-	// announced since the alarm opened. It is empty while the alarm is closed.
+	problems []judge.Problem // the topic's problems, the most urgent first
+	// told holds the words that are stored in forge.conditions: the kind of the last message, and from feature version
+	// 8 each cause that was announced since the alarm opened. It is empty while the alarm is closed.
 	told []string
 }
 
 const (
 	causeDown = "down"
-	// The changes that are no cause.
+	// These are the changes of an alarm other than a new cause.
 	opens       = "opens"
 	closes      = "closes"
 	servesAgain = "serves again"
@@ -55,7 +57,7 @@ func causeOf(p judge.Problem) string {
 	return p.Code + ":" + p.About
 }
 
-// knows reports whether people have heard of the problem, or of a worse form of it.
+// knows reports whether the problem, or a worse form of it, has been announced.
 func (a alarm) knows(p judge.Problem) bool {
 	wasFull := p.Code == judge.CodeDiskLow && slices.Contains(a.told, causeOf(judge.Problem{Code: judge.CodeDiskFull, About: p.About}))
 	return wasFull || slices.Contains(a.told, causeOf(p))
@@ -82,7 +84,7 @@ func alarmsOf(judgements []judge.Judgement, told map[string]string) map[string]a
 	return all
 }
 
-// changes lists the differences from what people were told. Without byCause an open alarm can only close.
+// changes lists the differences from what has been announced. Without byCause an open alarm can only close.
 func (a alarm) changes(byCause bool) (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
@@ -99,14 +101,14 @@ func (a alarm) changes(byCause bool) (changes []string) {
 			changes = append(changes, causeOf(p))
 		}
 	}
-	// A service that keeps crashing is down between its starts, so only a host that returns is news.
+	// A service that keeps crashing is down between its starts, so only a host that returns is announced.
 	if a.topic == judge.TopicHosts && slices.Contains(a.told, causeDown) && !a.problems[0].Down {
 		changes = append(changes, servesAgain)
 	}
 	return changes
 }
 
-// patience returns how long one of the alarm's changes must last to be news.
+// patience returns how long one of the alarm's changes must last before it is announced.
 func (a alarm) patience(change string) time.Duration {
 	isCrash := func(p judge.Problem) bool {
 		return p.Code == judge.CodeCrashing && (change == opens || change == causeOf(p))
@@ -135,7 +137,8 @@ func (a alarm) trouble(m message, byCause bool) string {
 
 type change struct{ subject, what string }
 
-// alarms remembers since when each change has lasted. A successor begins anew, which delays a notification by newsAfter at most.
+// alarms records when each change began. A new coordinator starts from scratch, which delays a notification by at most
+// newsAfter.
 type alarms struct {
 	judgedAt time.Time
 	since    map[change]time.Time
@@ -143,7 +146,7 @@ type alarms struct {
 
 // news returns the subjects with a change that has lasted long enough.
 func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
-	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery { // the database was away, and the hosts could not report meanwhile
+	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery { // the database was unavailable, and the hosts could not report meanwhile
 		a.since = nil
 	}
 	since := map[change]time.Time{}

@@ -1,4 +1,4 @@
-// Which problems of a live environment are news.
+// This file tests which problems of a live environment cause a notification.
 
 package coordinator
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// watched is an environment on two hosts, with what people have been told of it.
+// watched is an environment on two hosts, with the notifications sent about it.
 type watched struct {
 	record.Snapshot
 	alarms  alarms
@@ -37,8 +37,8 @@ func newWatched() *watched {
 	return w
 }
 
-// hears returns the messages of so many judgements.
-func (w *watched) hears(judgements int) (heard string) {
+// messagesAfter runs the given number of health evaluations, and returns the resulting messages.
+func (w *watched) messagesAfter(judgements int) (heard string) {
 	for range judgements {
 		w.Now = w.Now.Add(judgeEvery)
 		all := alarmsOf(judge.Fleet(w.Snapshot, nil), w.told)
@@ -51,103 +51,103 @@ func (w *watched) hears(judgements int) (heard string) {
 	return heard
 }
 
-func TestOnlyALastingChangeIsNews(t *testing.T) {
+func TestOnlyALastingChangeIsAnnounced(t *testing.T) {
 	w := newWatched()
 	w.Hosts[0].Present = false
-	require.Empty(t, w.hears(6))
+	require.Empty(t, w.messagesAfter(6))
 	w.Hosts[0].Present = true
-	require.Empty(t, w.hears(1))
+	require.Empty(t, w.messagesAfter(1))
 	w.Hosts[0].Present = false
-	require.Empty(t, w.hears(6), "the time begins anew")
+	require.Empty(t, w.messagesAfter(6), "the time begins anew")
 	w.Now = w.Now.Add(time.Hour)
-	require.Empty(t, w.hears(6), "an outage of the database does not count")
-	require.Equal(t, "[host.lost down=false web1 is absent]", w.hears(1))
-	require.Empty(t, w.hears(20), "people know")
+	require.Empty(t, w.messagesAfter(6), "an outage of the database does not count")
+	require.Equal(t, "[host.lost down=false web1 is absent]", w.messagesAfter(1))
+	require.Empty(t, w.messagesAfter(20), "people know")
 	w.Hosts[0].Present = true
-	require.Equal(t, "[host.mended down=false ]", w.hears(7))
+	require.Equal(t, "[host.mended down=false ]", w.messagesAfter(7))
 }
 
-func TestOutageUnderAnOpenAlarmIsNews(t *testing.T) {
+func TestOutageIsAnnouncedWhileAnAlarmIsOpen(t *testing.T) {
 	w := newWatched()
 	w.Hosts[0].Present = false
-	w.hears(20)
+	w.messagesAfter(20)
 	for range 2 {
 		w.Hosts[1].Present = false
-		require.Regexp(t, `^\[host.lost down=true all its hosts are absent: web1, web2[^[]*$`, w.hears(20))
+		require.Regexp(t, `^\[host.lost down=true all its hosts are absent: web1, web2[^[]*$`, w.messagesAfter(20))
 		w.Hosts[1].Present = true
-		require.Equal(t, "[host.lost down=false web1 is absent]", w.hears(20))
+		require.Equal(t, "[host.lost down=false web1 is absent]", w.messagesAfter(20))
 	}
 	w.Hosts = w.Hosts[1:]
-	require.Equal(t, "[host.mended down=false still absent, or removed: web1]", w.hears(20))
+	require.Equal(t, "[host.mended down=false still absent, or removed: web1]", w.messagesAfter(20))
 }
 
 func TestCausesAreNotStoredBeforeFeatureVersion8(t *testing.T) {
 	w := newWatched()
 	w.byCause = false
 	w.Hosts[0].Present = false
-	w.hears(20)
+	w.messagesAfter(20)
 	w.Hosts[1].Present = false
-	require.Empty(t, w.hears(20))
+	require.Empty(t, w.messagesAfter(20))
 	require.Equal(t, map[string]string{"running/shop/live hosts": "host.lost"}, w.told)
 	w.byCause = true
-	require.Contains(t, w.hears(20), "down=true")
+	require.Contains(t, w.messagesAfter(20), "down=true")
 }
 
-func TestDiskIsNewsWhenItGetsWorse(t *testing.T) {
+func TestDiskProblemIsAnnouncedWhenItGetsWorse(t *testing.T) {
 	w := newWatched()
 	for _, step := range []struct {
 		freeGiB int64
 		want    string
 	}{{9, "is nearly full"}, {11, "^$"}, {9, "^$"}, {0, "is full"}, {9, "^$"}, {20, "disk.mended"}, {0, "is full"}, {9, "^$"}} {
 		w.Hosts[0].Disks = []model.Disk{{Size: 100 << 30, Free: step.freeGiB << 30}}
-		require.Regexp(t, step.want, w.hears(20))
+		require.Regexp(t, step.want, w.messagesAfter(20))
 	}
 }
 
-func TestHostOnAnotherVersionIsNews(t *testing.T) {
+func TestHostOnAnotherVersionIsAnnounced(t *testing.T) {
 	w := newWatched()
 	reports := w.Environments[0].Reports
 	reports["web1"] = wire.Report{Serving: "old", Version: "1", Healthy: true}
-	require.Contains(t, w.hears(20), "service.failing down=false web1 serves 1")
+	require.Contains(t, w.messagesAfter(20), "service.failing down=false web1 serves 1")
 	reports["web2"] = wire.Report{Serving: "lost", Version: "3", Healthy: true, Holds: true}
-	require.Contains(t, w.hears(20), "service.failing down=false web2 runs 3")
+	require.Contains(t, w.messagesAfter(20), "service.failing down=false web2 runs 3")
 	w.Strays = []record.Report{{Host: "web1", Report: wire.Report{Environment: "blog/live", Serving: "i", Version: "7"}}}
-	require.Contains(t, w.hears(20), "web1 runs 7, and the database does not have the environment")
+	require.Contains(t, w.messagesAfter(20), "web1 runs 7, and the database does not have the environment")
 }
 
-func TestBackupProblemsWithoutAFailedTaskAreNews(t *testing.T) {
+func TestBackupProblemsWithoutAFailedTaskAreAnnounced(t *testing.T) {
 	w := newWatched()
 	e := w.Environments[0]
 	e.SetAt, e.Home.Host = w.Now, "web1"
 	delete(e.Reports, "web2")
 	e.Settings.Backup = &model.Backup{Repository: "/backups"}
 	e.LastBackup.Repository = "/backups"
-	require.Empty(t, w.hears(20))
+	require.Empty(t, w.messagesAfter(20))
 	e.LastBackup.Fork.Description = "another fleet also stores snapshots"
-	require.Contains(t, w.hears(20), "task.failed down=false another fleet")
+	require.Contains(t, w.messagesAfter(20), "task.failed down=false another fleet")
 	w.Now = w.Now.AddDate(0, 0, 2)
-	require.Contains(t, w.hears(20), "task.failed down=false the backup is overdue")
+	require.Contains(t, w.messagesAfter(20), "task.failed down=false the backup is overdue")
 }
 
-func TestUnhealthyCopyIsNewsBeforeItIsRestarted(t *testing.T) {
+func TestUnhealthyCopyIsAnnouncedBeforeItIsRestarted(t *testing.T) {
 	w := newWatched()
 	e := w.Environments[0]
 	e.Live.FinishedAt = new(w.Now) // The minute after a rollout matters only for the counts of requests.
 	e.Reports["web2"] = wire.Report{Decision: "r", Serving: "i", Problem: "it has answered nobody"}
-	require.Empty(t, w.hears(3))
-	require.Equal(t, "[service.failing down=false it is not healthy on web2: it has answered nobody]", w.hears(1))
+	require.Empty(t, w.messagesAfter(3))
+	require.Equal(t, "[service.failing down=false it is not healthy on web2: it has answered nobody]", w.messagesAfter(1))
 }
 
-func TestHostThatIsCatchingUpIsNoNews(t *testing.T) {
+func TestHostThatIsCatchingUpCausesNoNotification(t *testing.T) {
 	w := newWatched()
 	reports := w.Environments[0].Reports
 	w.Environments[0].Live.Number = 2
 	for _, r := range []wire.Report{{CatchingUp: true}, {CatchingUp: true, Number: 1, Serving: "old", Healthy: true}} {
 		reports["web2"] = r
 		w.Environments[0].Orders = map[string]record.Order{"web2": {StampedAt: w.Now}}
-		require.Empty(t, w.hears(60))
+		require.Empty(t, w.messagesAfter(60))
 		require.Empty(t, judge.Summarize(w.Snapshot, nil).Findings())
 	}
 	reports["web2"] = wire.Report{Problem: "2 is not downloaded and started after 15m0s"}
-	require.Contains(t, w.hears(7), "web2 serves nothing: 2 is not downloaded")
+	require.Contains(t, w.messagesAfter(7), "web2 serves nothing: 2 is not downloaded")
 }

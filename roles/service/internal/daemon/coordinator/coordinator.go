@@ -1,8 +1,8 @@
-// Package coordinator has the DeploymentCoordinator's loops for rollouts and for tasks. PostgreSQL is their only record:
-// each step reads the rows and plans with package plan. Each environment's worker then stores the result in one fenced
-// transaction (workers.go). roles/service/DESIGN.md has the flow.
+// Package coordinator has the DeploymentCoordinator's loops for rollouts and for tasks. PostgreSQL is their only
+// record: each step reads the rows and plans with package plan. Each environment's worker then stores the result in one
+// fenced transaction (workers.go). roles/service/DESIGN.md has the flow.
 //
-// This file: what the loops share, and the reconciliation.
+// This file holds what the loops share, and the reconciliation.
 package coordinator
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// How often the loops read the rows without a wake-up.
+// These are the intervals at which the loops poll without a wake-up.
 const (
 	busyPoll = 250 * time.Millisecond // while a rollout is open
 	poll     = time.Second
@@ -40,8 +40,8 @@ type Config struct {
 	View      func() cluster.View
 	Bus       *events.Bus
 	Releases  record.Releases
-	Retention time.Duration                               // of rollouts that have ended; 0: they stay
-	Before    func(environment string, phase model.Phase) // may block: the phase is about to be stored; "" for a receipt
+	Retention time.Duration                               // how long finished rollouts are kept; 0 means for ever
+	Before    func(environment string, phase model.Phase) // Before is called before a phase is stored, and with "" before a receipt is. It may block.
 	Logger    *slog.Logger
 }
 

@@ -1,5 +1,5 @@
-// Which environments a step reads. A rollout takes many steps in quick succession, and must not pay at each for all
-// the environments in which nothing happens.
+// This file chooses the environments that a step reads. A rollout takes many steps in quick succession, which must not
+// each read all the idle environments.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// The notifications about a live environment.
+// This file builds the notifications about a live environment.
 
 package coordinator
 
@@ -62,7 +62,7 @@ func (a alarm) message(s record.Snapshot) message {
 	switch a.topic {
 	case judge.TopicService:
 		raised, ended = serviceFailing, serviceMended
-		if a.State != "" { // the other topics are no matter of a commit
+		if a.State != "" { // the other topics are unrelated to a commit
 			m.Version = a.Environment.Live.Revision.Version
 		}
 	case judge.TopicHosts:
@@ -88,7 +88,7 @@ func (a alarm) message(s record.Snapshot) message {
 	return m
 }
 
-// cause lists the problems, with those first that people have not heard of. The description of an outage covers all the others.
+// cause lists the problems, beginning with those not yet announced. The description of an outage covers all the others.
 func (a alarm) cause() string {
 	if worst := a.problems[0]; worst.Down && !a.knows(worst) {
 		return worst.Detail

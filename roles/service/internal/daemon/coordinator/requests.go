@@ -1,4 +1,4 @@
-// The rollouts that the coordinator requests itself: the watch's rollback, and those of `follow`.
+// This file builds the rollouts that the coordinator requests itself: the watch's rollback, and those of `follow`.
 
 package coordinator
 

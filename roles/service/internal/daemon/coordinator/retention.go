@@ -1,4 +1,4 @@
-// Retention: deleting old rollouts, and the reports of hosts that have left. Receipts stay.
+// This file deletes old rollouts, and the reports of hosts that have left. Receipts stay.
 
 package coordinator
 
@@ -57,7 +57,7 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 				}
 			}
 		}
-		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // an earlier build finds no receipt without its rollout
+		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 { // a release before 0.4.0 cannot find a receipt without its rollout
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}
 		if r.View().Feature >= fsm.Feature4 {

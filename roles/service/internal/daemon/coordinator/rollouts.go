@@ -1,4 +1,4 @@
-// The loop of rollouts.
+// This file implements the loop that drives rollouts.
 
 package coordinator
 

@@ -1,4 +1,5 @@
-// The loop of tasks. It stores what package plan decides, and the loop of rollouts then names the commands in the hosts' orders.
+// This file implements the loop of tasks. It stores what package plan decides, and the loop of rollouts then names the
+// commands in the hosts' orders.
 
 package coordinator
 
@@ -30,7 +31,7 @@ type taskRun struct {
 // taskOutline has the few facts that tell whether a step must read the whole environment.
 type taskOutline struct {
 	Name    string
-	Version string // of what decides its tasks: the live rollout and the backup
+	Version string // identifies the live rollout and the backup settings, which determine the tasks
 	Due     bool   // a command is open, or a task's time has come
 }
 
@@ -137,7 +138,7 @@ DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, due_at, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c
    WHERE finished_at IS NOT NULL AND NOT coalesce(due_at > coordination.clock() - interval '10 min', false)
      AND (place > $2 OR place > 1 AND $1::interval > interval '0' AND finished_at < coordination.clock() - $1::interval) LIMIT 5000)`
-	keptCommands = 200 // of each task
+	keptCommands = 200 // for each task
 )
 
 func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {

@@ -1,4 +1,5 @@
-// The workers of a loop: one for each environment, so that an environment fails alone. Their failures are stored for `env status`.
+// This file gives a loop one worker for each environment, so that one environment's failure affects no other. Failures
+// are stored for `env status`.
 
 package coordinator
 

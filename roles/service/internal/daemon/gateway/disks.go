@@ -1,4 +1,4 @@
-// What is stored of a host's report about its disks.
+// This file sanitizes a host's report about its disks before it is stored.
 
 package gateway
 

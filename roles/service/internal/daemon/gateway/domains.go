@@ -1,4 +1,4 @@
-// Domains with their keys, which go only to the hosts of their environment.
+// This file serves domains with their keys, but only to the hosts of their environment.
 
 package gateway
 

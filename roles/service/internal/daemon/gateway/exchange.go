@@ -1,4 +1,5 @@
-// One transaction for all hosts of this daemon: it stores their links and reports, and reads their orders.
+// This file runs one transaction for all hosts of this daemon, which stores their links and reports, and reads their
+// orders.
 
 package gateway
 
@@ -34,8 +35,8 @@ type exchanger struct {
 	*Gateway
 	seenAt   time.Time
 	forgotAt time.Time
-	savedAt  time.Time                        // of the counts of requests
-	rollouts map[string]record.OrderedRollout // that the last orders named
+	savedAt  time.Time                        // when the request counts were last saved
+	rollouts map[string]record.OrderedRollout // the rollouts that the last orders named
 	suspects suspects
 	// The last errors of the parts that do not hold up the exchange.
 	refused, withheld, unsavedCounts, staleCounts error
@@ -156,7 +157,7 @@ type batch struct {
 	hosts   []hostRow
 	reports []reportRow
 	ended   []string
-	news    bool // for the coordinator
+	news    bool // the batch has changes that concern the coordinator
 
 	needsPeers   bool // a host has a copy that does not serve
 	newReadiness bool // such a host waits to see its new readiness in a snapshot
@@ -364,7 +365,7 @@ func (l *link) understands(o *wire.Order) bool {
 	if o.Rollout != nil {
 		needs = append(needs, wire.Needs(o.Rollout.Candidate.Revision)...)
 	}
-	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil { // an earlier keeper would start the candidate on the volumes that it has
+	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil { // a keeper before 0.6.0 would start the candidate on the volumes that it has
 		needs = append(needs, wire.CanBackups)
 	}
 	return wire.Missing(l.capabilities, needs...) == nil

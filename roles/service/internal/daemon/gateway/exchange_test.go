@@ -1,4 +1,4 @@
-// An exchange that hangs is reported.
+// This file tests that an exchange that hangs is reported.
 
 package gateway
 

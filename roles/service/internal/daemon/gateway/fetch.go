@@ -1,4 +1,4 @@
-// Downloads. A host gets only the files of the revisions that its own orders name.
+// This file serves downloads. A host gets only the files of the revisions that its own orders name.
 
 package gateway
 

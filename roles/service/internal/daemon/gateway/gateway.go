@@ -1,7 +1,7 @@
 // Package gateway is a daemon's side of its hosts' links. It decides nothing: it sends each host the orders that
 // PostgreSQL holds, and stores what the host reports.
 //
-// This file: the links.
+// This file manages the links.
 package gateway
 
 import (
@@ -32,7 +32,7 @@ import (
 
 const (
 	frameTimeout    = 10 * time.Second
-	maxEnvironments = 1024 // for which one host may have reports
+	maxEnvironments = 1024 // the most environments about which one host may report
 	maxCapabilities = 64
 )
 
@@ -53,8 +53,8 @@ type Gateway struct {
 	Config
 	Traffic   Traffic
 	wake      *loop.Wake
-	entry     atomic.Pointer[actors.Entry] // of Run; the links are its workers
-	transfers sync.Map                     // of awaitedTransfer, by host and id
+	entry     atomic.Pointer[actors.Entry] // the status entry of Run, whose workers are the links
+	transfers sync.Map                     // maps a host and an id to an awaitedTransfer
 
 	mu    sync.Mutex
 	links map[string]*link // by host
@@ -76,7 +76,7 @@ func New(cfg Config) *Gateway {
 // link is one host's session. The gateway's mutex guards the fields that follow the field end.
 type link struct {
 	id, host, build string
-	expires         time.Time // of the host's certificate
+	expires         time.Time // when the host's certificate expires
 	sending         *loop.Wake
 	end             context.CancelFunc
 
@@ -91,7 +91,7 @@ type link struct {
 	unsaved      map[string]wire.Report // by environment
 	reported     map[string]bool        // the environments that the host has reported
 	idle         map[string]bool        // the environments that the host may forget once they have no order
-	stamps       map[string]wire.Stamp  // of the orders that have been queued
+	stamps       map[string]wire.Stamp  // the stamps of the orders that have been queued
 	queue        []wire.ToHost
 	greeted      bool
 	complete     bool
@@ -241,7 +241,7 @@ func (l *link) receive(frame wire.FromHost) error {
 	}
 	l.readiness.receive(frame)
 	if answer := frame.Answer; answer != nil && l.asked[answer.ID] != nil {
-		l.asked[answer.ID] <- *answer // it has room for one
+		l.asked[answer.ID] <- *answer // the channel has a buffer of one
 		delete(l.asked, answer.ID)
 	}
 	if frame.Report != nil {
@@ -263,7 +263,7 @@ func (l *link) receiveReport(r wire.Report) error {
 		if len(l.reported) > maxEnvironments {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
-	case !ordered && len(l.idle) >= maxEnvironments: // the first keepers report every environment that they have ever had
+	case !ordered && len(l.idle) >= maxEnvironments: // keepers of 0.3.0 report every environment that they have ever had
 		return nil
 	default:
 		l.idle[r.Environment] = true
@@ -307,7 +307,7 @@ func storable(r wire.Report) wire.Report {
 	for _, text := range texts {
 		*text = store.Text(*text, maxText)
 	}
-	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // a hundred names
+	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // enough for a hundred names
 	r.Number = min(r.Number, 1<<53)                               // the next decision's number must still fit into its column
 	return r
 }

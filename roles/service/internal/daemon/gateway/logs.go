@@ -1,4 +1,5 @@
-// Asking a host for logs, a check of secrets or a command's streams, through whichever daemon holds that host's link.
+// This file asks a host for logs, a check of secrets or a command's streams, through whichever daemon holds that host's
+// link.
 
 package gateway
 

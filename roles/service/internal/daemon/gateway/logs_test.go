@@ -1,4 +1,4 @@
-// The bytes of requests to hosts, which released daemons and hosts read and write.
+// This file tests the encoding of requests to hosts, which released daemons and hosts depend on.
 
 package gateway
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// releasedRequest is hostRequest as release 570f1911 declares it.
+// releasedRequest is hostRequest as release 0.5.0 declares it.
 type releasedRequest struct {
 	Host, Environment string
 	Lines             int

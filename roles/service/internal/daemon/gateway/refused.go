@@ -1,5 +1,5 @@
-// Reports that PostgreSQL refuses. They are stored apart, so that one environment's report cannot hold up the other
-// environments' reports and orders.
+// This file handles reports that PostgreSQL refuses. They are stored separately, so that one environment's report
+// cannot hold up the other environments' reports and orders.
 
 package gateway
 

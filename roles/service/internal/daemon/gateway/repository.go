@@ -1,5 +1,5 @@
-// The repository of a backup with its secrets. A host gets it only for a backup that it has claimed, or for a restore or a
-// move that its own order names.
+// This file serves the repository of a backup with its secrets. A host gets it only for a backup that it has claimed,
+// or for a restore or a move that its own order names.
 
 package gateway
 
@@ -44,7 +44,8 @@ func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// repository has the newest values of the secrets. The host says which are missing, because it may have them as files.
+// repository returns a backup's repository with the newest values of its secrets. It is left to the host to report
+// which are missing, because it may have them as files.
 func (g *Gateway) repository(ctx context.Context, environment string, backup model.Backup) (r *wire.Repository, err error) {
 	r = &wire.Repository{Backup: backup, Of: environment}
 	if err := g.addHistory(ctx, r); err != nil {

@@ -1,4 +1,4 @@
-// The hosts' counts of requests: this daemon's metrics, and its part of the last hour's figures in PostgreSQL.
+// This file adds the hosts' request counts to this daemon's metrics, and to the last hour's figures in PostgreSQL.
 
 package gateway
 

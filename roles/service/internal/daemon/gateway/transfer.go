@@ -1,4 +1,4 @@
-// Opening a transfer to a host's keeper, through whichever daemon holds that host's link.
+// This file opens a transfer to a host's keeper, through whichever daemon holds that host's link.
 
 package gateway
 
@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// transferOpening is how long a link may take to open a transfer. The link of an earlier build never does.
+	// transferOpening is how long a link may take to open a transfer. The link of a release before 0.5.0 never does.
 	transferOpening = 2 * time.Second
 	// transferPriority is the lowest priority, so that a transfer delays no other stream of the connection.
 	transferPriority = 6

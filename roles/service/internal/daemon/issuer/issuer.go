@@ -1,7 +1,7 @@
 // Package issuer gets and renews the certificates of domains with `tls: auto`. It works only under the
 // DeploymentCoordinator's fence, and stores each step that a successor must know of before it takes the next.
 //
-// This file: what work a name needs, and what is stored of it.
+// This file decides what work a name needs, and stores its progress.
 package issuer
 
 import (
@@ -32,11 +32,11 @@ type Config struct {
 	Bus       *events.Bus
 	Email     string
 	Directory string
-	Transport http.RoundTripper // to the authority
+	Transport http.RoundTripper // the connection to the authority
 	Logger    *slog.Logger
 }
 
-// Issuer is safe for the workers of one loop.
+// Issuer obtains and renews certificates. The workers of one loop may use it concurrently.
 type Issuer struct {
 	Config
 	wake *loop.Wake
@@ -78,7 +78,7 @@ type attempt struct {
 	ahead     time.Duration // the offset of the database's clock, which all stored times use
 	work      loop.Work
 	notBefore time.Time // what the authority's Retry-After has asked for
-	absent    []string  // hosts of the name
+	absent    []string  // the absent hosts of the name's environment
 }
 
 func (i *Issuer) attemptOn(g cluster.RoleGuard, d record.Domain, now time.Time) *attempt {

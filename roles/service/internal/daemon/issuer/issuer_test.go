@@ -1,4 +1,4 @@
-// When a failure is announced, and how often a challenge is posted.
+// This file tests when a failure is announced, and how often a challenge is posted.
 
 package issuer
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestFirstRefusalOfARenewalIsQuiet(t *testing.T) {
+func TestFirstRefusedRenewalCausesNoNotification(t *testing.T) {
 	refused := refusal{errors.New("connection: timeout")}
 	for name, c := range map[string]struct {
 		certificate *model.Certificate

@@ -1,4 +1,5 @@
-// Keys, storing a certificate, and the fleet's own authority for the names below localhost.
+// This file generates keys, stores certificates, and implements the fleet's own authority for the names below
+// localhost.
 
 package issuer
 
@@ -67,7 +68,8 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 	return nil
 }
 
-// newLocalAuthority can sign nothing outside of localhost, so a developer risks little by trusting it.
+// newLocalAuthority creates an authority that can sign nothing outside of localhost, so a developer risks little by
+// trusting it.
 func (a *attempt) newLocalAuthority() (private, public string, err error) {
 	key, text := newKey()
 	template := &x509.Certificate{

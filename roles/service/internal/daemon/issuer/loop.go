@@ -1,4 +1,4 @@
-// The loop of certificates: which names need work, each in a worker of its own.
+// This file implements the certificate loop, which starts a worker for each name that needs work.
 
 package issuer
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
 
-// How often the loop reads the rows without a wake-up.
+// These are the intervals at which the loop polls without a wake-up.
 const (
 	poll     = time.Second
 	idlePoll = 5 * time.Second // while there is no domain

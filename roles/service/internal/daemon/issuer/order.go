@@ -1,4 +1,5 @@
-// One ACME order, from wherever it stands. The authority's state decides each step, so any coordinator can take the next.
+// This file advances one ACME order from any state. The authority's state decides each step, so any coordinator can
+// take the next.
 
 package issuer
 
@@ -41,7 +42,8 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// retryAfter is at most a week away, which is the longest period of Let's Encrypt's limits.
+// retryAfter returns the time in the Retry-After header. It is at most a week away, which is the longest period of
+// Let's Encrypt's limits.
 func retryAfter(res *http.Response) time.Time {
 	const week = 7 * 24 * time.Hour
 	pause, found := retryafter.Pause(res.Header, time.Now())

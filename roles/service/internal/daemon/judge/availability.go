@@ -1,4 +1,5 @@
-// Whether a live environment serves its users: by its hosts' reports, and by the outcome of its requests.
+// This file decides whether a live environment serves its users: by its hosts' reports, and by the outcome of its
+// requests.
 
 package judge
 
@@ -152,7 +153,8 @@ func (p Place) regainHost(absent []model.Host) string {
 	return "bring " + record.Names(namesOf(absent)) + " back; if that is not possible, " + advice
 }
 
-// judgeRequests leaves a rollout and its watch to judge for themselves. A recovery needs more than the end of the failure.
+// judgeRequests evaluates the error rate, except during a rollout and its watch, which do that themselves. The
+// condition for a recovery is stricter than the absence of a failure.
 func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	since := *p.Live.FinishedAt
 	if n := p.Newest; n != nil && (n.State == model.Reverted || n.State == model.Failed) && n.FinishedAt.After(since) {

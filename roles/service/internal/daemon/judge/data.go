@@ -1,4 +1,4 @@
-// The problems of an environment's home and of its backups.
+// This file finds the problems of an environment's home and of its backups.
 
 package judge
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Labels returns those of the hosts that are to run the environment now.
+// Labels returns the labels that select the hosts which should run the environment now.
 func (p Place) Labels() []string {
 	if p.Serves() {
 		return p.Live.Selector
@@ -29,7 +29,7 @@ func (p Place) HomeProblem() string {
 	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
 }
 
-// WaitingNote says that a host with the environment's labels does not run the service; "" if that is not so.
+// WaitingNote returns a note if a host has the environment's labels but does not run the service, and otherwise "".
 func (p Place) WaitingNote(h model.Host) string {
 	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
 	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving {
@@ -71,7 +71,7 @@ func (p Place) BackupProblems(service model.Service, hosts []string) (problems [
 	return problems
 }
 
-// LiveBackupProblems also has an overdue backup.
+// LiveBackupProblems is like BackupProblems for the live service, and also reports an overdue backup.
 func (p Place) LiveBackupProblems() (problems []string) {
 	if !p.Serves() || p.Settings.Backup == nil {
 		return nil
@@ -126,7 +126,8 @@ func (p Place) judgeData(j *Judgement) {
 	}
 }
 
-// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, a second history, and a doubt.
+// judgeBackups raises an alarm for what no failed task announces: a backup that never starts, a forked history, and a
+// warning about the repository.
 func (p Place) judgeBackups(j *Judgement) {
 	if p.Settings.Backup == nil {
 		return

@@ -1,4 +1,4 @@
-// The state of an environment's domains.
+// This file determines the state of an environment's domains.
 
 package judge
 

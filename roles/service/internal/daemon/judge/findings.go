@@ -1,4 +1,4 @@
-// The kinds of problem, and the findings in which doctor and the metrics sum them up.
+// This file defines the kinds of problem, and the findings in which doctor and the metrics sum them up.
 
 package judge
 
@@ -37,7 +37,7 @@ const (
 	warning = health.SeverityWarning
 )
 
-// kinds has the most urgent first. The environment's name completes each Fix.
+// kinds lists the kinds of problem, the most urgent first. The environment's name completes each Fix.
 var kinds = []health.Finding{
 	{Code: CodeRequests, Severity: failure, Summary: "environments whose requests fail or hang", Fix: "forgeyard env logs"},
 	{Code: CodeDown, Severity: failure, Summary: "environments with a process that no host runs", Fix: "forgeyard env status"},

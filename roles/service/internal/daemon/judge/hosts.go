@@ -1,4 +1,4 @@
-// The problems of each host of an environment, and of its disks.
+// This file finds the problems of each host of an environment, and of its disks.
 
 package judge
 
@@ -130,7 +130,7 @@ func diskProblems(host string, disks []model.Disk) (found []Problem) {
 	return found
 }
 
-// judgeDisks takes a disk for recovered only well above the limit.
+// judgeDisks adds the problems of disks. A disk counts as recovered only when its free space is well above the limit.
 func (p Place) judgeDisks(j *Judgement) {
 	nearlyLow := func(d model.Disk) bool {
 		d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2

@@ -1,7 +1,7 @@
-// Package judge decides what is wrong with services. Its functions are pure. Status, doctor, the console, the notifications and
-// the metrics only present its judgements.
+// Package judge decides what is wrong with services. Its functions are pure. Status, doctor, the console, the
+// notifications and the metrics only present its judgements.
 //
-// This file: the judgement of one environment, and of all.
+// This file evaluates one environment, and the whole fleet.
 package judge
 
 import (
@@ -52,8 +52,8 @@ type Judgement struct {
 	Environment *record.Environment // nil if only a host knows the environment
 	State       model.HealthState   // "" if it is not meant to run anything
 	Problems    []Problem           // the most urgent first
-	// Unsettled has the topics that are not sound for certain, even without a problem. Their alarms stay open, so that a service
-	// near a limit sends no stream of messages.
+	// Unsettled has the topics that are not certainly healthy, even without a problem. Their alarms stay open, so that
+	// a service near a limit sends no stream of messages.
 	Unsettled map[Topic]bool
 	// Changing says that a rollout or its watch is judging the service, and has notifications of its own.
 	Changing bool

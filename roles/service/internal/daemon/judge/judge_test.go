@@ -1,4 +1,4 @@
-// The judgement of an environment on two hosts, after each kind of fault.
+// This file tests the judgement of an environment on two hosts, after each kind of fault.
 
 package judge
 
@@ -163,7 +163,7 @@ func TestWhenAServiceFailsAndRecovers(t *testing.T) {
 	}
 }
 
-func TestLossSpreadsThroughUsesThatFormACircle(t *testing.T) {
+func TestOutageSpreadsThroughCircularDependencies(t *testing.T) {
 	p := healthy()
 	homeOnFirst(p)
 	p.Live.Revision.Uses = map[string]string{"x": "c/live"}

@@ -1,4 +1,5 @@
-// What the loss of hosts would do. The forecast is the judgement of a fleet in which those hosts are absent.
+// This file predicts what the loss of hosts would do. The forecast is the judgement of a fleet in which those hosts are
+// absent.
 
 package judge
 

@@ -1,7 +1,7 @@
-// Giving an environment the new address of one that it uses.
+// This file gives an environment the new address of one that it uses.
 //
-// A restart does that without an outage, but would end the watch of the live rollout. So during a watch the orders carry the new
-// address, the hosts start the watched processes again in place, and the restart follows the watch.
+// A restart does that without an outage, but would end the watch of the live rollout. So during a watch the orders
+// carry the new address, the hosts start the watched processes again in place, and the restart follows the watch.
 
 package plan
 

@@ -1,4 +1,5 @@
-// The lease of `before`. A rollout does not end while that command may be running, so the next one cannot start a second.
+// This file manages the lease of `before`. A rollout does not end while that command may be running, so the next one
+// cannot start a second.
 
 package plan
 

@@ -1,5 +1,5 @@
-// Choosing the waiting request that begins next. A rollback or a stop has priority: it is decided at once, and each host
-// converges by itself.
+// This file chooses the waiting request that begins next. A rollback or a stop has priority: it is decided at once, and
+// each host converges by itself.
 
 package plan
 

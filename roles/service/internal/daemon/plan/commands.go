@@ -1,7 +1,8 @@
-// Commands that run once: which are due, which host is offered each, and how they end.
+// This file plans one-off commands: which are due, which host is offered each, and how they end.
 //
 // The coordinator never starts one. A host claims it, and PostgreSQL grants one claim (gateway/claim.go). So a command
-// that still waits can safely be offered to another host, and one that runs ends only by its report, its lease or the removal of its host.
+// that still waits can safely be offered to another host, and one that runs ends only by its report, its lease or the
+// removal of its host.
 
 package plan
 
@@ -39,7 +40,7 @@ type CommandChanges struct {
 	Added     []record.Command
 	Schedules []record.Schedule
 	Rewound   []record.Schedule // those of Schedules whose due times from NextAt on only seemed missed, because the clock was ahead
-	Removed   []string          // tasks
+	Removed   []string          // the names of removed tasks
 	Backup    *record.LastBackup
 	Snapshots []model.Snapshot // replace the stored list, unless they are nil
 }

@@ -1,4 +1,4 @@
-// The task planner's decisions: which starts are due, which host gets them, and how they end.
+// This file tests the task planner's decisions: which starts are due, which host gets them, and how they end.
 
 package plan
 
@@ -69,7 +69,7 @@ func TestDueTimesOfATask(t *testing.T) {
 	}
 }
 
-func TestWhatBecomesOfAStart(t *testing.T) {
+func TestStateTransitionsOfATaskRun(t *testing.T) {
 	type change = func(*planner, *record.Command)
 	unchanged := func(*planner, *record.Command) {}
 	after := func(d time.Duration) change {
@@ -132,7 +132,7 @@ func TestWaitsThatBeganInTheFutureCountFromTheClocksCorrection(t *testing.T) {
 	future := noon.Add(8 * time.Hour)
 	for _, c := range []struct {
 		from, want model.CommandState
-		corrected  time.Duration // so long ago
+		corrected  time.Duration // how long ago the clock was corrected
 	}{
 		{model.CommandRunning, model.CommandRunning, 59 * time.Second},
 		{model.CommandRunning, model.CommandLost, 61 * time.Second},

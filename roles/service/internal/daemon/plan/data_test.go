@@ -1,4 +1,4 @@
-// The planner's decisions about backups, homes and addresses.
+// This file tests the planner's decisions about backups, homes and addresses.
 
 package plan
 
@@ -109,7 +109,7 @@ func TestOnlyHostOfABackupBecomesItsHome(t *testing.T) {
 	require.Equal(t, "web1", p.Step().After.Home.Host)
 }
 
-func TestDoubtsLastUntilAPersonAcceptsThem(t *testing.T) {
+func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 	p := newTaskPlanner(noon.Add(time.Hour))
 	p.Settings.Backup = &model.Backup{}
 	after := func(result wire.BackupResult) wire.Doubts {

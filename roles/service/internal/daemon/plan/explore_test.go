@@ -1,7 +1,8 @@
-// Every order in which two hosts and the coordinator can take the steps of a move, a restore or a change of the home, with faults.
+// This file tests every order in which two hosts and the coordinator can take the steps of a move, a restore or a
+// change of the home, with faults.
 //
-// The planner, the orders and package home are the real ones. Any message may wait for ever, which is the same as its loss, because
-// the next one replaces it. An order may also arrive late or twice.
+// The planner, the orders and package home are the real ones. Any message may wait for ever, which is the same as its
+// loss, because the next one replaces it. An order may also arrive late or twice.
 
 package plan
 
@@ -42,9 +43,9 @@ type world struct {
 	Dump       *rows // a backup of the database, which is yet to be restored
 	Generation uint64
 	Hosts      [2]modelHost
-	Late       [2]record.Order // earlier orders that may still arrive
+	Late       [2]record.Order // older orders that may still arrive
 	Snapshot   content
-	Faults     int // that may still happen
+	Faults     int // the number of faults that may still happen
 
 	violation string
 	trail     *event
@@ -162,7 +163,7 @@ type bounds struct {
 	dumpsAtAnyStep bool // otherwise the database is restored to the first state only, though at any step
 }
 
-// exploration is a search in breadth, so the trail to a violation is a shortest one.
+// exploration is a breadth-first search, so the path to a violation is a shortest one.
 type exploration struct {
 	t *testing.T
 	bounds

@@ -1,5 +1,5 @@
-// The host of the exploration. Package home makes all its decisions about the data. Its files, its processes and the steps of its
-// rollout are a model of the keeper's.
+// This file models the host of the exploration. Package home makes all its decisions about the data. Its files, its
+// processes and the steps of its rollout are a model of the keeper's.
 
 package plan
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// content is what a copy of the volumes is worth.
+// content says how current a copy of the volumes is.
 type content int
 
 const (

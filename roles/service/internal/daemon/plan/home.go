@@ -1,4 +1,4 @@
-// When an environment's home changes. Package home has the rules of such a change.
+// This file decides when an environment's home changes. Package home has the rules of such a change.
 
 package plan
 

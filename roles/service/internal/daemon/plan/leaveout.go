@@ -55,7 +55,7 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	// A coordinator of an earlier release would order `before` again from the next host, if it took over afterwards.
+	// A coordinator of 0.8.0 or older would order `before` again from the next host, if it took over afterwards.
 	required := r.Progress.Applying
 	if r.Progress.Phase == model.Before {
 		required = 1

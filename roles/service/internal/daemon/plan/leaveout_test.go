@@ -1,4 +1,4 @@
-// Which silent hosts a running rollout leaves out, and which its watch does.
+// This file tests which silent hosts a running rollout leaves out, and which its watch does.
 
 package plan
 

@@ -1,4 +1,4 @@
-// The old home's part in a restore or a move to another host.
+// This file plans the old home's part of a restore or a move to another host.
 
 package plan
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// oldHome judges the host that a rollout takes the data from. Its methods also accept a rollout without such a host.
+// oldHome tracks the host that a rollout takes the data from. Its methods also accept a rollout without such a host.
 type oldHome struct {
 	p *Planner
 	r *record.Rollout

@@ -1,4 +1,4 @@
-// What each host is to do about an environment. It follows from the environment's rows alone.
+// This file derives each host's order from an environment's rows alone.
 
 package plan
 

@@ -1,7 +1,7 @@
-// The phases of a deployment, a restore and a move.
+// This file defines the phases of a deployment, a restore and a move.
 //
-// The only host of a restore or a move is the new home. The old home, if it is another host, takes part as oldhome.go says. The
-// home changes in the transaction that makes the rollout live, and only that opens the new home's port.
+// The only host of a restore or a move is the new home. The old home, if it is another host, takes part as oldhome.go
+// says. The home changes in the transaction that makes the rollout live, and only that opens the new home's port.
 
 package plan
 
@@ -23,13 +23,13 @@ const (
 // phase is one row of a table of phases.
 type phase struct {
 	name    model.Phase
-	step    model.Step                  // that the hosts are to reach
-	hosts   func(r *record.Rollout) int // only so many hosts reach step, and the others stay prepared; nil: all
-	oldHome wire.HandoverStep           // that the old home is to reach
+	step    model.Step                  // the step that the hosts must reach
+	hosts   func(r *record.Rollout) int // how many hosts must reach step while the others stay prepared; nil means all
+	oldHome wire.HandoverStep           // the step that the old home must reach
 	slow    bool                        // restic or `load` runs, so the backup's time limit is added
 
-	needed  func(r *record.Rollout) bool // nil: always
-	repeats bool                         // for as long as it is needed
+	needed  func(r *record.Rollout) bool // reports whether the phase applies; nil means always
+	repeats bool                         // the phase is repeated for as long as it is needed
 	begin   func(p *Planner, r *record.Rollout)
 }
 
@@ -175,7 +175,7 @@ func timeout(r *record.Rollout) time.Duration {
 		if r.Progress.Phase != model.Revert {
 			limit += time.Duration(s.FirstStartWithin() - s.Health.Within)
 		}
-		var slowest model.Duration // of the workers, which start after web
+		var slowest model.Duration // the slowest of the workers, which start after web
 		for _, p := range s.Processes {
 			slowest = max(slowest, p.Health.Within+*cmp.Or(p.Health.Steady, new(model.Duration)))
 		}

@@ -1,10 +1,10 @@
-// Package plan decides what the coordinator stores next about an environment. It is pure: it reads the rows of one moment, and
-// uses neither SQL nor a clock.
+// Package plan decides what the coordinator stores next about an environment. It is pure: it reads the rows of one
+// moment, and uses neither SQL nor a clock.
 //
-// [Planner.Step] advances the home and the rollouts, and derives each host's order. phases.go has one table of phases each for a
-// deployment, a restore and a move. [Planner.CommandChanges] does the same for tasks.
+// [Planner.Step] advances the home and the rollouts, and derives each host's order. phases.go has one table of phases
+// each for a deployment, a restore and a move. [Planner.CommandChanges] does the same for tasks.
 //
-// This file: the planner's input and output, and what its parts ask about hosts.
+// This file defines the planner's input and output, and its predicates on hosts.
 package plan
 
 import (
@@ -52,14 +52,14 @@ func Each(s record.Snapshot, term Term) []*Planner {
 
 // Step is what the coordinator must store in one transaction.
 type Step struct {
-	After       *record.Environment // as it is once the step is stored, apart from its orders
+	After       *record.Environment // the environment after the step is stored, apart from its orders
 	Rollouts    []record.Rollout    // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
-	Variables   *record.VariableUpdate // only beside the receipt of a live rollout
+	Variables   *record.VariableUpdate // set only together with the receipt of a live rollout
 	// Narrowed is the live rollout if hosts have been left out of its watch. Only its progress changes.
 	Narrowed *record.Rollout
-	Orders   []Order  // that need a new stamp
+	Orders   []Order  // the orders that need a new stamp
 	Done     []string // the hosts whose order is no longer needed
 }
 
@@ -104,7 +104,7 @@ func (p *Planner) WantsToFollow() bool {
 	return due && !p.term.Gated
 }
 
-// leases reports whether every daemon knows the lease of `before`.
+// leases reports whether every daemon supports the lease of `before`, which 0.4.0 introduced.
 func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }

@@ -1,4 +1,5 @@
-// Taking the running rollout through its phases. A failure, a deadline, a lost host or an abort makes it revert.
+// This file takes the running rollout through its phases. A failure, a deadline, a lost host or an abort makes it
+// revert.
 //
 // A rollout goes live only when every one of its hosts reports, under this epoch, that it has committed. One that has
 // begun to revert never goes forward again. A rollback or a stop has no phases: it is decided at once (claim.go).
@@ -36,7 +37,7 @@ func (p *rolloutPlanner) advance() {
 	case r == nil:
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
-	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // a coordinator of an earlier build has begun it
+	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation: // a coordinator of 0.3.0 began it
 		p.decide(r)
 	default:
 		p.forward(r)
@@ -271,7 +272,7 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
-	} else if p.Live != nil { // a coordinator of an earlier build has claimed it
+	} else if p.Live != nil { // a coordinator of 0.3.0 claimed it
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {

@@ -1,4 +1,4 @@
-// The rollout planner's decisions, without a database or a host.
+// This file tests the rollout planner's decisions, without a database or a host.
 
 package plan
 
@@ -121,7 +121,7 @@ func TestPhasesOfARollout(t *testing.T) {
 	}
 }
 
-func TestOnlyHostChecksAhead(t *testing.T) {
+func TestSingleHostRunsItsChecksOnePhaseEarly(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*record.Rollout)
 		orders, stored string
@@ -171,7 +171,7 @@ func TestWhatKeepsARolloutFromGoingLive(t *testing.T) {
 	fails := reports(func(r *wire.Report) { r.Failure = "exit status 1" })
 	for name, c := range map[string]struct {
 		change    func(*planner)
-		reason    string // of the revert; "" if the rollout waits
+		reason    string // the reason for the revert, or "" if the rollout waits
 		blameless bool
 	}{
 		"a host has not committed":           {change: behind},

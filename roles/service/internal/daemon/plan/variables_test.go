@@ -1,4 +1,4 @@
-// A deployment never begins with variables that have been replaced since its request.
+// This file tests that a deployment never begins with variables that have been replaced since its request.
 
 package plan
 

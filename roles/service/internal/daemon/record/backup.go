@@ -1,4 +1,4 @@
-// What the fleet knows about an environment's backups.
+// This file defines what the database records about an environment's backups.
 
 package record
 
@@ -19,13 +19,13 @@ type LastBackup struct {
 
 	// The following are stored from feature version 7 on.
 	wire.Doubts
-	Generation uint64        `json:"generation,omitempty"` // in which Taken was recorded
+	Generation uint64        `json:"generation,omitempty"` // the generation in which Taken was recorded
 	At         time.Time     `json:"at,omitzero"`          // when Taken was requested, by the database's clock; the host's may be wrong
 	Took       time.Duration `json:"took,omitempty"`
 	Older      int           `json:"older,omitempty"` // the number of snapshots that the column snapshots leaves out
 
 	// The following are stored from feature version 8 on.
-	Origin   restic.Origin `json:"origin,omitzero"` // of Taken
+	Origin   restic.Origin `json:"origin,omitzero"` // the origin of Taken
 	Fork     restic.Fork   `json:"fork,omitzero"`
 	Overrule bool          `json:"overrule,omitempty"` // see wire.Repository
 }
@@ -38,7 +38,7 @@ func (b LastBackup) In(repository string) LastBackup {
 	return b
 }
 
-// After adds the result of a backup or of a check.
+// After returns the record updated with the result of a backup or a check.
 func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time.Time) LastBackup {
 	b = b.In(r.Repository)
 	if r.Checked {
@@ -50,19 +50,20 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	b.At = requested
 	b.Origin, b.Fork = r.Origin, r.Fork
 	b.Overrule = false
-	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // an earlier keeper compares no sizes
+	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // a keeper before 0.7.0 does not compare sizes
 	switch {
 	case r.Shrunk != "":
 		b.Shrunk = r.Shrunk
 	case r.Oversized || !plausible:
-	case b.Shrunk == "" || b.Sound.ID != "": // without a sound snapshot, nothing shows that the size is back
+	case b.Shrunk == "" || b.Sound.ID != "": // without a good snapshot to compare with, the size cannot be known to have recovered
 		b.Sound = r.Taken
 		b.Shrunk = ""
 	}
 	return b
 }
 
-// Accepted ends all doubts and the fork, and makes the last snapshot the one with which the next is compared.
+// Accepted returns the record with its warnings and its fork cleared. The last snapshot becomes the baseline for the
+// next one.
 func (b LastBackup) Accepted() LastBackup {
 	if b.Shrunk != "" {
 		b.Sound = b.Taken

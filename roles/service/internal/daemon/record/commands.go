@@ -1,4 +1,4 @@
-// The rows of commands that run once, and where processes and tasks can run.
+// This file reads the rows of one-off commands, and decides where processes and tasks can run.
 
 package record
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// BySchedule requests the starts of due times.
+// BySchedule is the requester that is recorded for the scheduled runs of a task.
 const BySchedule = "schedule"
 
 // Command is a row of forge.commands without its log.
@@ -29,10 +29,10 @@ type Command struct {
 // CommandRequest is the column request of forge.commands.
 type CommandRequest struct {
 	model.ExecRequest
-	Extra bool `json:"extra,omitempty"` // of a backup whose caller may not delete snapshots
+	Extra bool `json:"extra,omitempty"` // set for a backup whose caller may not delete snapshots
 }
 
-// CommandJSON makes a Command of a row c of forge.commands.
+// CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
 const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
 	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run', 'host_named', c.request->>'host' <> '',
   'state', c.state, 'host', c.host, 'offered_at', c.offered_at, 'version', c.version, 'revision', c.revision, 'exit_code', c.exit_code, 'reason', c.reason,
@@ -43,8 +43,8 @@ type Schedule struct {
 	Environment, Task, Cron, Zone string
 	NextAt                        *time.Time
 	Generation                    uint64
-	UnsureUntil                   *time.Time     // a start that a restore has lost may be running until then
-	Last                          *model.Command // the newest start that has ended
+	UnsureUntil                   *time.Time     // until then, a run that the restored database has lost may still be in progress
+	Last                          *model.Command // the newest finished run
 }
 
 const schedulesSQL = `
@@ -53,7 +53,7 @@ SELECT s.environment, s.task, s.cron, s.zone, s.next_at, s.generation, s.unsure_
        	WHERE (c.environment, c.task) = (s.environment, s.task) AND c.finished_at IS NOT NULL ORDER BY c.ordinal DESC LIMIT 1)
   FROM forge.task_schedules s WHERE $1 IN ('', s.environment) ORDER BY 1, 2`
 
-// commandRows is what Read reads of commands.
+// commandRows holds the rows about commands that Read loads.
 type commandRows struct {
 	open      []Command
 	schedules []Schedule
@@ -113,7 +113,7 @@ func (e *Environment) CommandNeeds(task string) []wire.Capability {
 	return needs
 }
 
-// OpenStart returns the start of a task that waits or runs, or nil.
+// OpenStart returns the task's run that is waiting or in progress, or nil.
 func (e *Environment) OpenStart(task string) *Command {
 	if i := slices.IndexFunc(e.Commands, func(c Command) bool { return c.Task == task && !c.State.Final() }); i >= 0 {
 		return &e.Commands[i]
@@ -121,7 +121,7 @@ func (e *Environment) OpenStart(task string) *Command {
 	return nil
 }
 
-// Adopted lists the hosts that have adopted what is live, and are neither absent nor stopping.
+// Adopted lists the hosts that have adopted the live decision, and are neither absent nor stopping.
 func (s Snapshot) Adopted(e *Environment) []model.Host {
 	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h model.Host) bool {
 		r := e.Reports[h.Name]

@@ -1,4 +1,4 @@
-// Decoding the rows of a snapshot, so that a row which cannot be decoded fails only its own environment.
+// This file decodes the rows of a snapshot, so that a row which cannot be decoded fails only its own environment.
 
 package record
 

@@ -1,4 +1,4 @@
-// The rows of domains and their certificates.
+// This file defines the rows of domains and their certificates.
 
 package record
 
@@ -32,19 +32,19 @@ type Issuance struct {
 	Certificate model.Certificate `json:"certificate,omitzero"`
 	IssuedBy    string            `json:"issued_by,omitempty"` // the directory of Certificate's authority
 	RenewAt     time.Time         `json:"renew_at,omitzero"`
-	AskAt       time.Time         `json:"ask_at,omitzero"`    // for renewal information; zero: the authority has none
+	AskAt       time.Time         `json:"ask_at,omitzero"`    // when to request renewal information; zero if the authority offers none
 	Window      time.Time         `json:"window,omitzero"`    // the start of the renewal window in which RenewAt was chosen
 	Replaces    string            `json:"replaces,omitempty"` // Certificate's id in renewal information
 
 	// The remaining fields describe the order for the next certificate, at the authority of Directory.
 	Directory string    `json:"directory,omitempty"`
-	Order     string    `json:"order,omitempty"`    // its URL
+	Order     string    `json:"order,omitempty"`    // the order's URL
 	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
 	Refusals  int       `json:"refusals,omitempty"` // orders in a row that the authority has refused
 	Failures  int       `json:"mishaps,omitempty"`  // other failures in a row
 	RetryAt   time.Time `json:"retry_at,omitzero"`
 	Error     string    `json:"error,omitempty"`
-	Alarm     bool      `json:"alarm,omitempty"` // people are notified
+	Alarm     bool      `json:"alarm,omitempty"` // the failure is serious enough for a notification
 }
 
 // Domain is a name with all that is stored about it.
@@ -52,13 +52,14 @@ type Domain struct {
 	Name, Environment string
 	TLS               model.TLS
 	Since             time.Time
-	Thumbprint        string             // of the ACME account; "" unless the name's challenges are to be answered
+	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the name's challenges
 	Certificate       *model.Certificate // nil unless the vault has it
 	Issuance          Issuance
-	StoredAt          time.Time // of Certificate
+	StoredAt          time.Time // when Certificate was stored
 }
 
-// expiryWarning is how long before its end people are warned of a certificate, if that is less than a sixth of its life.
+// expiryWarning is how long before a certificate expires the warning begins. It is capped at a sixth of the
+// certificate's lifetime.
 const expiryWarning = 14 * 24 * time.Hour
 
 // ExpiresSoon reports whether the domain has a certificate that is about to expire, or has expired.

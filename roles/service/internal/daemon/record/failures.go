@@ -1,4 +1,4 @@
-// Why the coordinator cannot go on with an environment.
+// This file reads the errors that keep the coordinator from making progress on an environment.
 
 package record
 
@@ -15,7 +15,7 @@ SELECT coalesce(string_agg(coalesce(nullif(job, ''), loop) || ': ' || error, '; 
   FROM forge.environment_failures WHERE environment = $1 AND epoch = $2`
 
 // QueueFailure reads the last errors of an environment's workers, or "". It ignores those of earlier epochs, because a
-// coordinator of an earlier build does not delete them.
+// coordinator before 0.6.0 does not delete them.
 func QueueFailure(b *pgx.Batch, failure *string, view cluster.View, environment string) {
 	query.Row(b, failure, failureSQL, environment, int64(view.Role(fsm.DeploymentCoordinator).Epoch))
 }

@@ -1,5 +1,5 @@
-// The setting `follow` as a desired state: whether an environment must request its channel's release now, and otherwise why
-// the environment is behind.
+// This file treats the setting `follow` as a desired state. It decides whether an environment must request its
+// channel's release now, and otherwise why the environment is behind.
 
 package record
 

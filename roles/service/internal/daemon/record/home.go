@@ -1,4 +1,5 @@
-// An environment's home, which is the one host that holds its data, and the rollouts that move that data.
+// This file defines an environment's home, which is the one host that holds its data, and the rollouts that move that
+// data.
 
 package record
 
@@ -16,11 +17,12 @@ import (
 type HomeRequest struct {
 	ID         string `json:"id"`
 	Host       string `json:"host"`
-	Replaces   uint64 `json:"replaces"` // the number of the home that the person has seen
+	Replaces   uint64 `json:"replaces"` // the home's number at the time of the request
 	Generation uint64 `json:"generation"`
 }
 
-// Restore is the column restore of forge.rollouts. The rollout is stored as a restart, which it is for gates and for `follow`.
+// Restore is the column restore of forge.rollouts. The rollout is stored as a restart, and gates and `follow` treat it
+// as one.
 type Restore struct {
 	Action   model.Action `json:"action"` // model.Restore or model.Move
 	To       string       `json:"to"`
@@ -29,7 +31,7 @@ type Restore struct {
 	Snapshot string       `json:"snapshot,omitempty"`
 	// OldHomeIsOff says that the rollout need not wait for the old home while that is absent.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
-	// The request holds only while the following are as the person has seen them.
+	// The request is valid only while the following fields match the environment's state.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`
 	Generation uint64 `json:"generation"`
@@ -41,7 +43,7 @@ func (e *Environment) HasHome() bool { return e.Home.Host != "" }
 // Waits reports whether a host must not run the service, whatever its labels are.
 func (e *Environment) Waits(host string) bool { return e.HasHome() && host != e.Home.Host }
 
-// Member reports whether a host is to run what is live.
+// Member reports whether a host should run the live revision.
 func (e *Environment) Member(h model.Host) bool {
 	return e.Live != nil && h.Carries(e.Live.Selector) && !e.Waits(h.Name)
 }
@@ -51,7 +53,7 @@ func (e *Environment) Fleet(generation uint64) home.Fleet {
 	return home.Fleet{Generation: generation, Reports: e.Reports, Selects: e.Selects}
 }
 
-// Doubt says why nobody can tell which host holds the newest data; "" if that is clear.
+// Doubt explains why it is unknown which host holds the newest data. It returns "" if that host is known.
 func (e *Environment) Doubt(generation uint64) string {
 	if rival, found := e.Home.Rival(e.Fleet(generation)); found {
 		return fmt.Sprintf("both %s and %s have been the home, and a restore of the database has lost which came last, so nothing new starts; "+
@@ -110,7 +112,7 @@ func (e *Environment) ChangeHome(host string) string {
 // HomeObstacle says why the home keeps a rollout with these labels from beginning; "" if it does not.
 func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	present, absent := s.Select(labels)
-	target := "HOST" // of the advice, which names no host that is absent
+	target := "HOST" // the host that the advice names, which is never an absent one
 	if len(present) > 0 {
 		target = present[0]
 	}

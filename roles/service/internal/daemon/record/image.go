@@ -1,4 +1,4 @@
-// Reading the configuration of a release's image.
+// This file reads the configuration of a release's image.
 
 package record
 

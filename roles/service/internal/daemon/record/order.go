@@ -1,4 +1,4 @@
-// Turning a stored order, which names rollouts, into the order that a host gets.
+// This file turns a stored order, which names rollouts, into the order that a host gets.
 
 package record
 

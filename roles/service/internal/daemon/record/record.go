@@ -1,6 +1,6 @@
-// Package record is the rows of services as the coordinator, the gateway and the routes share them.
+// Package record defines the database rows of services, which the coordinator, the gateway and the API share.
 //
-// This file: the rows, and reading them in one transaction.
+// This file defines the main rows, and reads them in one transaction.
 package record
 
 import (
@@ -38,18 +38,18 @@ type Rollout struct {
 	Progress     Progress
 	Number       uint64
 	FinishedAt   *time.Time
-	Undoes       string   // of a rollback: the rollout that was served last at the request
+	Undoes       string   // for a rollback, the rollout that had been served last when it was requested
 	Undone       bool     // a rollback of it is live, or on its way
 	Irreversible bool     // the watch's rollback of it was refused or aborted, and is not requested again
-	Skipped      []string // secrets; see model.Rollout
-	Restore      *Restore // of a restore or a move
+	Skipped      []string // the skipped secrets; see model.Rollout.SkippedSecrets
+	Restore      *Restore // set for a restore or a move
 	Commit       string
 
 	Overlay        Overlay
-	VariableChange *VariableChange // of a restart that changes variables
+	VariableChange *VariableChange // set for a restart that changes variables
 }
 
-// ByFollow and ByWatch request the rollouts that no person has asked for.
+// ByFollow and ByWatch are the requesters that are recorded for automatic rollouts.
 const (
 	ByFollow = "follow"
 	ByWatch  = "watch"
@@ -65,31 +65,31 @@ func (r Rollout) Needs() []wire.Capability { return wire.Needs(r.Revision) }
 type Progress struct {
 	Phase      model.Phase        `json:"phase,omitempty"`
 	Phases     []model.PhaseStart `json:"phases,omitempty"`
-	Since      time.Time          `json:"since,omitzero"` // of the current wait
+	Since      time.Time          `json:"since,omitzero"` // when the current wait began
 	Generation uint64             `json:"generation,omitempty"`
 	Epoch      uint64             `json:"epoch,omitempty"`
-	Prior      string             `json:"prior,omitempty"`    // the rollout that was live at the claim
-	Hosts      []string           `json:"hosts,omitempty"`    // chosen at the claim, the canaries first; none is added
+	Prior      string             `json:"prior,omitempty"`    // the rollout that was live when this one began
+	Hosts      []string           `json:"hosts,omitempty"`    // fixed when the rollout begins, with the canaries first
 	Absent     []string           `json:"absent,omitempty"`   // left out of the rollout, or later of its watch
-	Applying   int                `json:"applying,omitempty"` // so many of Hosts are to start the candidate
+	Applying   int                `json:"applying,omitempty"` // how many of Hosts should start the candidate
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
 	// Blameless says that the rollout reverts through no fault of its candidate, so `follow` tries it again.
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeUntil ends the lease of `before` on the first host. It is zero unless that command may be running.
 	BeforeUntil time.Time `json:"before_until,omitzero"`
-	// Replaces is what was live at the claim. A rollback may replace that before this rollout ends.
+	// Replaces is what was live when the rollout began. A rollback may replace that before this rollout ends.
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is what the first host has resolved a registry's name to. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// Addresses are those of the used environments at the claim. RevisionSQL adds them to the revision.
+	// Addresses are those of the used environments when the rollout began. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
 	// OtherPorts are those that the variables and secrets must not name; from feature version 7.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
 
 	// A restore or a move has the following. OldHome is "" unless the data leaves a host that runs the service.
 	OldHome     string            `json:"old_home,omitempty"`
-	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // that it is to reach
+	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
 }
 
@@ -145,20 +145,20 @@ type Wanted struct {
 	Number  uint64     `json:"number,omitempty"`
 	Runs    bool       `json:"runs,omitempty"` // the host is to run that decision's instance
 	Leave   bool       `json:"leave,omitempty"`
-	Rollout string     `json:"rollout,omitempty"` // in flight
+	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
 	Step    model.Step `json:"step,omitempty"`
 	Before  bool       `json:"before,omitempty"`
 	Traffic bool       `json:"traffic,omitempty"`
 	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` may finish
-	Domains string     `json:"domains,omitempty"` // their digest
+	Domains string     `json:"domains,omitempty"` // the digest of the domains
 	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
 	Commands string `json:"commands,omitempty"`
-	Labels   string `json:"labels,omitempty"` // of the host, if they decide which processes it runs
+	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
 
 	Dormant  string        `json:"dormant,omitempty"` // the rollout with whose instance the commands of a stopped environment run
 	Home     wire.Home     `json:"home,omitzero"`
 	Handover wire.Handover `json:"handover,omitzero"`
-	Snapshot string        `json:"snapshot,omitempty"` // that the old home has taken for a move
+	Snapshot string        `json:"snapshot,omitempty"` // the snapshot that the old home took for a move
 
 	// The following are set from feature version 7 on.
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
@@ -203,7 +203,7 @@ type Environment struct {
 	Maintenance        *model.Maintenance
 	PasswordVersion    int64         // see PasswordVersionSQL
 	StoredEditions     wire.Editions // see RuleEditions
-	Variables          Variables     // of `env var`; never nil in a row that was read
+	Variables          Variables     // the variables set by `env var`; never nil in a row that was read
 
 	Live      *Rollout               `db:"-"`
 	Served    *Rollout               `db:"-"` // Live, or the decision before the stop; never one of a deleted environment of this name
@@ -212,14 +212,14 @@ type Environment struct {
 	Newest    *Rollout               `db:"-"`
 	Orders    map[string]Order       `db:"-"` // by host
 	Reports   map[string]wire.Report `db:"-"`
-	Commands  []Command              `db:"-"` // that have not ended, oldest first
+	Commands  []Command              `db:"-"` // the unfinished commands, oldest first
 	Schedules []Schedule             `db:"-"`
 	Domains   []Domain               `db:"-"`
 	// selected has the home, and the hosts that the settings, the live rollout or the running one select.
 	selected map[string]bool
 }
 
-// NoteSelected works out the answers of Selects.
+// NoteSelected computes the set of hosts for which Selects returns true.
 func (e *Environment) NoteSelected(hosts []model.Host) {
 	e.selected = map[string]bool{}
 	for _, h := range hosts {
@@ -278,10 +278,10 @@ type Snapshot struct {
 	Now          time.Time // by the database's clock
 	Hosts        []model.Host
 	Environments []*Environment // by name, with the deleted ones that some host still has
-	Strays       []Report       // about environments that the database does not have
+	Strays       []Report       // reports about environments that the database does not have
 	// Unreadable has the errors of the environments with a row that cannot be decoded. Environments lacks those.
 	Unreadable map[string]error
-	// Generation is the present one. Read leaves it to its caller.
+	// Generation is the current generation. Read does not set it, so the caller must.
 	Generation uint64
 
 	Used []UsedEnvironment // see readUsed
@@ -300,7 +300,7 @@ SELECT name, labels, forge.host_present(h),
        (readiness_link = link AND readiness ? 'stopping' AND forge.host_present(h)) IS TRUE
   FROM forge.hosts h ORDER BY name`
 
-// environmentsSQL leaves out, from a list of all, the deleted environments that no host has anything of.
+// environmentsSQL leaves out, from a list of all, the deleted environments that have left nothing on any host.
 const environmentsSQL = `
 SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesce(e.live, ''), e.followed,
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),

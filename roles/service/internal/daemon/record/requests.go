@@ -1,4 +1,4 @@
-// A request for a rollout: making its revision from a release, and storing it.
+// This file builds a rollout request's revision from a release, and stores the request.
 
 package record
 
@@ -23,10 +23,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ReadService reads a service.yaml and lets check judge it. Its errors name the line.
+// ReadService reads a service.yaml and validates it with check. Its errors name the line.
 type ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 
-// Releases makes revisions.
+// Releases builds revisions from releases.
 type Releases struct {
 	Store *store.Store
 	Files artifact.Kept // nil without an artifact store
@@ -67,7 +67,7 @@ func (r Releases) Revision(ctx context.Context, settings model.Settings, version
 	return model.NewRevision(version, files, service, settings), nil
 }
 
-// NoRelease says that a release does not exist.
+// NoRelease returns the error for a release that does not exist.
 func NoRelease(project, version string) error {
 	return access.ErrNotFound.Because("no release %s %.140s", project, version).Hinted("list them with: forgeyard release list %s", project)
 }
@@ -93,7 +93,7 @@ type Request struct {
 	ID, Environment  string
 	Action           model.Action
 	Revision         *model.Revision
-	Overlay          Overlay // of Revision
+	Overlay          Overlay // the variables of Revision that come from `env var`
 	VariableChange   *VariableChange
 	From             string
 	Instance         string // "": a new one
@@ -103,7 +103,7 @@ type Request struct {
 	Restore          *Restore
 	By, Key, Summary string
 	Refusal          string // why it is stored as refused; only the coordinator may set it
-	Version          string // of a request that is refused and has no revision
+	Version          string // set for a refused request that has no revision
 	// The coordinator sets these for the requests that it makes itself.
 	Channel string // the publication that it is for; "": the channel's latest
 	Unless  *int64 // it is dropped if the environment has a rollout above this ordinal, which the coordinator has not seen

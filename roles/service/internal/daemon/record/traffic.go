@@ -1,4 +1,4 @@
-// The rows that count the last hour's requests.
+// This file reads and writes the request counts of the last hour.
 
 package record
 

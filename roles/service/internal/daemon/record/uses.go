@@ -1,4 +1,4 @@
-// The present addresses of the environments that others name under `uses`.
+// This file resolves the current addresses of the environments that others name under `uses`.
 
 package record
 
@@ -18,13 +18,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ByAddress requests the restart of an environment when one that it uses has a new address.
+// ByAddress is the requester that is recorded when an environment restarts because one that it uses has a new address.
 const ByAddress = "address"
 
 // SetPrivateAddress says how a host gets a private address.
 const SetPrivateAddress = "add it to private_addresses in fleet.yaml, or start its keeper with --private-address"
 
-// UsedEnvironment is what decides the address of an environment.
+// UsedEnvironment holds the facts that determine the address of an environment.
 type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string

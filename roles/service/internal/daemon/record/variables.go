@@ -106,7 +106,7 @@ type VariableChange struct {
 	Base      string           `json:"base"`   // the rollout that was live at the request
 	Before    Variables        `json:"before"` // the environment's variables at the request
 	After     Variables        `json:"after"`
-	Versions  map[string]int64 `json:"versions,omitempty"` // of all stored secrets that the new instance gets
+	Versions  map[string]int64 `json:"versions,omitempty"` // the versions of all stored secrets that the new instance gets
 	Proposals []vault.Proposal `json:"proposals,omitempty"`
 }
 
