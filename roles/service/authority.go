@@ -1,4 +1,4 @@
-// The connection to the ACME authority.
+// This file sets up the connection to the ACME authority.
 
 package service
 

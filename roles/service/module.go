@@ -40,9 +40,9 @@ type Options struct {
 // ModuleConfig is what the subsystem uses besides its host.
 type ModuleConfig struct {
 	Options
-	Retention time.Duration // of rollouts that have ended; 0: they stay
+	Retention time.Duration // how long finished rollouts are kept; 0 means for ever
 	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
-	Vault     *vault.Vault  // of stored secrets; nil: hosts get none
+	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
 	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)

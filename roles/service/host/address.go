@@ -1,4 +1,4 @@
-// Giving a running keeper another private address.
+// This file gives a running keeper another private address.
 
 package host
 

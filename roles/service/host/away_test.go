@@ -1,4 +1,5 @@
-// A host that was away, hung or moved, and services that must stop first or be deactivated; in virtual time.
+// This file tests, in virtual time, hosts that were disconnected, hung or moved, and services that must stop first or
+// be deactivated.
 
 package host_test
 
@@ -16,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestHungKeeperIsAbsentAndSkipsWhatWaited(t *testing.T) {
+func TestHungKeeperCountsAsAbsentAndDropsStaleOrders(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		r := s.commit(s.web("2"))
 		s.host.HangKeeper(true)

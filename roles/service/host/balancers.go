@@ -1,4 +1,4 @@
-// This file tells the proxy which balancers to believe. The lists come from the keeper's flags and from a file, which can
+// This file tells the proxy which balancers to trust. The lists come from the keeper's flags and from a file, which can
 // change while the services run.
 
 package host

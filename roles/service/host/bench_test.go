@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The keeper's proxy beside Caddy, in front of the same process.
+// This file compares the keeper's proxy with Caddy, in front of the same process.
 
 package host_test
 

@@ -1,4 +1,5 @@
-// A stand-in for the control plane: it sends a test's orders over real QUIC, serves files, and keeps the reports.
+// This file implements a fake control plane. It sends a test's orders over real QUIC, serves files, and keeps the
+// reports.
 
 package host_test
 
@@ -26,14 +27,14 @@ import (
 
 const shop = "shop/production"
 
-// born is before the year in which a bubble's clock starts.
+// born is a certificate validity that begins before the start of synctest's clock.
 var born = pki.Validity{NotBefore: time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)}
 
 type daemon struct {
 	t         testing.TB
 	authority *pki.Authority
 	address   string
-	name      string // of the environment that the methods are about
+	name      string // the environment on which the methods act
 	live      wire.Decision
 	stamp     wire.Stamp
 	domains   string // the digest in its orders
@@ -52,7 +53,7 @@ type received struct {
 	logs        *wire.Answer
 	blobs       map[string][]byte
 	faults      map[string]fetchFault // by digest; each happens once
-	offsets     []int64               // of the fetches
+	offsets     []int64               // the offset of each fetch
 	breakAfter  int                   // a fetch ends after so many bytes; 0: never
 }
 

@@ -1,4 +1,4 @@
-// A volume on a disk of its own, whose free space the host reports.
+// This file tests a volume on a disk of its own, whose free space the host reports.
 
 package host_test
 

@@ -1,4 +1,5 @@
-// Package host is the two processes of a machine that runs services: the keeper and the link. See docs/hosts.md.
+// Package host implements the two processes of a machine that runs services: the keeper and the link. See
+// docs/hosts.md.
 package host
 
 import (
@@ -137,7 +138,7 @@ func privateAddress(cfg KeeperConfig) (string, error) {
 	return "", nil
 }
 
-// socketFolder decides by its permissions who may give orders to the keeper.
+// socketFolder returns the folder of the keeper's socket. Its permissions decide who may give orders to the keeper.
 func socketFolder(dir string) string { return filepath.Join(dir, "link") }
 
 // atSocket calls use with a path of the keeper's socket. It goes through /proc, because the path of a socket has at
@@ -171,11 +172,11 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 		return nil, err
 	}
 	err = atSocket(dir, func(path string) error {
-		_ = os.Remove(path) // of the last keeper
+		_ = os.Remove(path) // the previous keeper may have left its socket
 		if listener, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path}); err != nil {
 			return err
 		}
-		listener.SetUnlinkOnClose(false) // by then the path means something else
+		listener.SetUnlinkOnClose(false) // the path through /proc is no longer valid when the listener is closed
 		return os.Chmod(path, 0o666)
 	})
 	return listener, err
@@ -184,13 +185,13 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 // LinkConfig configures Link. All fields are required.
 type LinkConfig struct {
 	Endpoint *transport.Endpoint // with the host's certificate
-	Daemons  []string            // their addresses for agents
-	Dir      string              // the keeper's
+	Daemons  []string            // the addresses at which the daemons accept agents
+	Dir      string              // the keeper's folder
 	Build    string
 	Logger   *slog.Logger
 }
 
-// Link connects the keeper to a daemon until ctx ends. Its end never affects a service.
+// Link connects the keeper to a daemon until ctx ends. Stopping it never affects a service.
 func Link(ctx context.Context, cfg LinkConfig) {
 	link.Run(ctx, link.Config{
 		Endpoint: cfg.Endpoint, Daemons: cfg.Daemons, Build: cfg.Build, Logger: cfg.Logger,

@@ -1,4 +1,4 @@
-// HTTP services as real processes behind the real proxy.
+// This file tests HTTP services as real processes behind the real proxy.
 
 package host_test
 
@@ -210,7 +210,7 @@ func TestRebootWithoutControlPlaneAndOldEpoch(t *testing.T) {
 	m.send(wire.Order{Environment: shop, Stamp: wire.Stamp{Generation: 1, Epoch: 4, Seq: 999}, Live: wire.Decision{ID: "stop", Number: 9}})
 	m.startLink()
 	m.await("the report of the reboot", func(r wire.Report) bool { return r.Failure != "" })
-	m.output(1) // is answered after the order
+	m.output(1) // the answer shows that the order has been processed
 	m.order(nil)
 	require.False(t, m.awaitServing(*m.live.Instance).Holds)
 }

@@ -1,4 +1,5 @@
-// A working server is not stopped for an attempt that cannot work, nor before its clients, nor by an upgrade of the keeper.
+// This file tests that a working server is not stopped for an attempt that cannot work, nor before its clients, nor by
+// an upgrade of the keeper.
 
 package host_test
 

@@ -1,4 +1,4 @@
-// Workers and files as real processes, users, and a full disk.
+// This file tests workers and files as real processes, users, and a full disk.
 
 package host_test
 

@@ -1,4 +1,4 @@
-// A host of real processes: a keeper in a process of its own, and a link in the test's.
+// This file implements a host of real processes: a keeper in a process of its own, and a link in the test's.
 
 package host_test
 
@@ -31,7 +31,7 @@ import (
 type machine struct {
 	*daemon
 	dir, self string
-	option    string // of the keeper
+	option    string // an option for the keeper
 	public    string
 	client    *http.Client
 	dialer    *transport.Endpoint

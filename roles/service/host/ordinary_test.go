@@ -1,6 +1,7 @@
 //go:build e2e
 
-// What ordinary services need of a host, with real processes: probes, archives, writable folders and signals.
+// This file tests what ordinary services need of a host, with real processes: probes, archives, writable folders and
+// signals.
 
 package host_test
 

@@ -1,4 +1,4 @@
-// The test binary is also the keeper and the service of the tests with real processes.
+// This file lets the test binary act as the keeper and as the service in the tests with real processes.
 
 package host_test
 

@@ -1,4 +1,4 @@
-// The keeper's rules that depend on time, in virtual time with simulated processes.
+// This file tests the keeper's rules that depend on time, in virtual time with simulated processes.
 
 package host_test
 
@@ -68,7 +68,7 @@ func TestTokenRunsUntilCommit(t *testing.T) {
 			<-time.After(8 * time.Second)
 		}
 		s.answers("2")
-		s.send(s.orders[shop]) // a repeated order does not
+		s.send(s.orders[shop]) // a repeated order does not renew the token
 		<-time.After(3 * time.Second)
 		s.answers("1")
 		require.Contains(t, s.advance(r, model.Committed).Failure, "token expired")
@@ -137,7 +137,7 @@ func TestRebootInARollout(t *testing.T) {
 	})
 }
 
-func TestBootAsksFirst(t *testing.T) {
+func TestBootWaitsForOrdersBeforeStartingTheService(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.net.Isolate(s.host.Address())
 		s.host.Reboot()
@@ -169,7 +169,7 @@ func TestConvergenceRetriesBesideTheOldInstance(t *testing.T) {
 	})
 }
 
-func TestHoldAndLeave(t *testing.T) {
+func TestHostHoldsALostDecisionAndLeavesOnOrder(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first, v2 := s.live, s.web("2")
 		s.deploy(v2, 0)

@@ -1,4 +1,4 @@
-// Changing the user of a stopped environment, on its host.
+// This file changes the user of a stopped environment, on its host.
 
 package host
 
@@ -15,9 +15,9 @@ var errUser = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-KEEPER-003"
 
 // UserChange configures ChangeUser. Dir and Environment are required.
 type UserChange struct {
-	Dir         string // the keeper's
+	Dir         string // the keeper's folder
 	Environment string
-	Account     string // of this machine; "": the user stays
+	Account     string // an account on this machine; if empty, the user is unchanged
 	Namespace   bool   // give its containers a user namespace, and its files the ids of that namespace
 }
 

@@ -1,4 +1,4 @@
-// The workers, tasks and images of a simulated host.
+// This file implements the workers, tasks and images of a simulated host.
 
 package hosttest
 

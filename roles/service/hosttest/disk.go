@@ -1,4 +1,4 @@
-// The simulated machine's only file system.
+// This file implements the simulated machine's only file system.
 
 package hosttest
 

@@ -55,13 +55,13 @@ type Network interface {
 	Unplug(address string)
 }
 
-// Config says where a host lives. All fields are required.
+// Config configures a simulated host. All fields are required.
 type Config struct {
 	Dir      string
-	Identity *pki.Identity // of the kind host; its id is the host's name
+	Identity *pki.Identity // a host identity, whose id is the host's name
 	Network  Network
 	Address  string
-	Daemons  []string // their addresses for agents
+	Daemons  []string // the addresses at which the daemons accept agents
 	Logger   *slog.Logger
 }
 
@@ -76,10 +76,10 @@ type Host struct {
 	hidden     string // see HideCapability
 
 	mu       sync.Mutex
-	machine  *machine // of the present boot
+	machine  *machine // the machine of the current boot
 	ran      []string
 	diskFull bool
-	befores  map[string]int // that run now, by environment
+	befores  map[string]int // the number of running `before` commands, by environment
 }
 
 // Start starts a host's keeper and link. The caller must Stop it before the bubble ends.
@@ -90,7 +90,7 @@ func Start(t testing.TB, cfg Config) *Host {
 	return h
 }
 
-// Address is the link's socket, for cuts of the network.
+// Address returns the address of the link's socket, with which tests can partition the network.
 func (h *Host) Address() string { return h.cfg.Address }
 
 // Dir is the keeper's folder.
@@ -211,7 +211,7 @@ func (h *Host) StartLink() {
 	}
 }
 
-// KillLink ends the link without a word to its daemon.
+// KillLink ends the link without notifying its daemon.
 func (h *Host) KillLink() {
 	h.cfg.Network.Unplug(h.cfg.Address)
 	h.endLink()
@@ -224,7 +224,7 @@ func (h *Host) endLink() {
 	}
 }
 
-// Reboot cuts the power, unless the host is stopped, and starts it again. Cuts of the network stay.
+// Reboot cuts the power, unless the host is stopped, and starts it again. Network partitions remain.
 func (h *Host) Reboot() {
 	h.KillLink()
 	h.KillKeeper()

@@ -1,4 +1,4 @@
-// The simulated machine of one boot, and its processes.
+// This file implements the simulated machine of one boot, and its processes.
 
 package hosttest
 

@@ -1,4 +1,4 @@
-// The volumes and the backup repositories of a simulated host.
+// This file implements the volumes and the backup repositories of a simulated host.
 
 package hosttest
 

@@ -1,4 +1,4 @@
-// The keeper's socket, in memory. Like a real one it buffers what a stopped keeper does not read.
+// This file implements the keeper's socket, in memory. Like a real one it buffers what a stopped keeper does not read.
 
 package hosttest
 

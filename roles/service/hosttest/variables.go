@@ -1,4 +1,4 @@
-// The variables of simulated processes.
+// This file exposes the variables of simulated processes.
 
 package hosttest
 

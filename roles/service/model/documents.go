@@ -263,7 +263,7 @@ type Environment struct {
 	// has no volumes and no backup, and is not pinned to a host.
 	Data *Data `json:"data,omitempty"`
 	// Health says whether the environment is serving its users. It is absent if the environment is not meant to run
-	// anything, or if the daemon is from an earlier release.
+	// anything, or if the daemon is older than 0.8.0.
 	Health *EnvironmentHealth `json:"health,omitempty"`
 	// Maintenance is present while visitors get the maintenance page.
 	Maintenance *Maintenance `json:"maintenance,omitempty"`

@@ -31,8 +31,8 @@ type Problem struct {
 	Fix    string `json:"fix,omitempty"`
 }
 
-// HealthState returns the environment's health, or "" if it is not meant to run anything. A daemon of an earlier
-// release sends no Health, so the result is then Healthy if all hosts serve, and Degraded otherwise.
+// HealthState returns the environment's health, or "" if it is not meant to run anything. A daemon before 0.8.0 sends
+// no Health, so the result is then Healthy if all hosts serve, and Degraded otherwise.
 func (e Environment) HealthState() HealthState {
 	notServing := func(h HostStatus) bool { return !h.Present || !h.Current || !h.Healthy }
 	switch {

@@ -37,8 +37,8 @@ type Service struct {
 	Drain    Duration `json:"drain,omitempty"`   // how long open requests may take to finish, and also the time from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values come from stored secrets, or from files on the host
 
-	// Hosts that run the first release do not know the following fields. An unset field must be omitted from the hash,
-	// so that existing revisions keep their ids.
+	// Hosts that run release 0.3.0 do not know the following fields. An unset field must be omitted from the hash, so
+	// that existing revisions keep their ids.
 	Deactivate []string `json:"deactivate,omitempty"` // for a service that consists only of files: undoes Activate when it stops
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
 	Signal     Signal   `json:"signal,omitempty"`
@@ -50,14 +50,14 @@ type Service struct {
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
 	Static    map[string]string  `json:"static,omitempty"` // folders that the proxy serves, by URL path prefix
 
-	// Hosts that support only feature version 4 do not know the following fields.
+	// Hosts that support only feature version 4 (0.4.0) do not know the following fields.
 	Args     []string          `json:"args,omitempty"`    // arguments for the image's ENTRYPOINT, instead of its CMD
 	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
 	Limits   Limits            `json:"limits,omitzero"`   // the limits of each container that sets none of its own
 	Protocol Protocol          `json:"protocol,omitempty"`
 	Proxy    Proxy             `json:"proxy,omitzero"`
 
-	// Hosts that support only feature version 5 do not know the following fields. ShmSize is the size of each
+	// Hosts that support only feature version 5 (0.5.0) do not know the following fields. ShmSize is the size of each
 	// container's /dev/shm. It defaults to the container's memory limit, but at least 1GiB.
 	ShmSize Memory `json:"shm_size,omitempty"`
 	// Hostname is the host name of each container. For a service with volumes it defaults to the environment's name.

@@ -1,4 +1,4 @@
-// The keys backup, uses and home, as people write them.
+// This file tests the keys backup, uses and home, as people write them.
 
 package servicefile
 

@@ -1,4 +1,5 @@
-// Compose and Kamal syntax in service.yaml. Unambiguous forms are accepted, and the others get an error that says what to write.
+// This file handles Compose and Kamal syntax in service.yaml. Unambiguous forms are accepted, and the others get an
+// error that says what to write.
 
 package servicefile
 
@@ -76,7 +77,7 @@ func refuseComposeFields(v ron.Value) error {
 }
 
 // readVolumes turns each spelling of volumes into a map from names to paths. Files with an entry that cannot be mounted
-// are live, and must keep their meaning, so such an entry is left out with a warning.
+// are already deployed, and must keep their meaning, so such an entry is left out with a warning.
 func readVolumes(v *ron.Value) (ignored []string, err error) {
 	if v.Kind == ron.String {
 		v.Kind, v.Items = ron.List, []ron.Value{*v}

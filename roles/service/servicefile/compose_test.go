@@ -1,4 +1,5 @@
-// The spellings of Compose that are read, and those that have always been accepted without the effect that was meant.
+// This file tests the spellings of Compose that are read, and those that have always been accepted without the effect
+// that was meant.
 
 package servicefile
 

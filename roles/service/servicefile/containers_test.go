@@ -1,4 +1,5 @@
-// The fields that describe a container: volumes, args, limits, protocol, and static folders of an image.
+// This file tests the fields that describe a container: volumes, args, limits, protocol, and static folders of an
+// image.
 
 package servicefile
 

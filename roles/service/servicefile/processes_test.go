@@ -1,4 +1,4 @@
-// What a service.yaml with processes, tasks or an image is told when it is wrong.
+// This file tests the errors for invalid processes, tasks and images in service.yaml.
 
 package servicefile_test
 

@@ -1,4 +1,5 @@
-// Revision ids stay, so an upgrade restarts nothing; and what a released keeper would run wrongly needs a capability.
+// This file tests that revision ids are stable, so that an upgrade restarts nothing, and that settings which a released
+// keeper would mishandle require a capability.
 
 package servicefile
 
@@ -22,7 +23,7 @@ func revision(service, environment string) (model.Revision, error) {
 	return model.NewRevision("1.4.0", files, s, settings), err
 }
 
-// The ids were computed by the build 2bd2da6. Between them, the cases set every field that it has.
+// The ids were computed by release 0.3.0. Between them, the cases set every field that it has.
 func TestRevisionsKeepTheirIDs(t *testing.T) {
 	for _, c := range []struct{ service, environment, id string }{
 		{"run: [./shop]", "", "17f091975781fe1fc6ac66cf2f4790b29f24d894ad711df59858443e13ea6051"},

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ReadService reads a service.yaml and lets check judge it. Errors name the file and, where there is one, the line.
+// ReadService reads a service.yaml and validates it with check. Errors name the file and, where there is one, the line.
 func ReadService(path string, r io.Reader, check func(model.Service) error) (model.Service, error) {
 	var ignored []string
 	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate for one of files"}
@@ -33,7 +33,7 @@ func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
 	return file.Settings, err
 }
 
-// readDocument lets prepare see the document as it is written, and check see it decoded.
+// readDocument parses and decodes a file. It calls prepare with the parsed document, and check with the decoded value.
 func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepare func(*ron.Value) error, check func(T) error) (out T, err error) {
 	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
 	if err != nil {
@@ -46,7 +46,8 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 	if err != nil {
 		return out, err
 	}
-	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") }) // room for YAML anchors
+	// extension fields are ignored, so that they can hold YAML anchors
+	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") })
 	var places ron.Places
 	err = prepare(&v)
 	if err == nil {
@@ -88,7 +89,7 @@ func checkLimitsHaveProcesses(environment *ron.Value) error {
 	return nil
 }
 
-// loosenService rewrites, in place, the spellings of the field name that have only one possible meaning.
+// loosenService expands the unambiguous shorthand forms of the named field in place.
 func loosenService(name string, v *ron.Value) error {
 	if name == "processes" || name == "tasks" || name == "count" && v.Kind == ron.Map {
 		return loosenNamed(name, v)
@@ -96,7 +97,7 @@ func loosenService(name string, v *ron.Value) error {
 	if name == "backup" {
 		return loosenBackup(v)
 	}
-	if name == "limits" || name == "uses" { // the user chooses their keys, and their values need no loosening
+	if name == "limits" || name == "uses" { // the user chooses their keys, and their values have no shorthand
 		return nil
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
@@ -173,7 +174,7 @@ func loosenService(name string, v *ron.Value) error {
 	return nil
 }
 
-// loosenNamed loosens a map whose keys the user chooses, so that a key is never taken for a field.
+// loosenNamed expands the shorthand in a map whose keys the user chooses, so that a key is never taken for a field.
 func loosenNamed(name string, v *ron.Value) error {
 	for i := range v.Fields {
 		entry, field := &v.Fields[i].Value, ""
@@ -193,7 +194,8 @@ func loosenNamed(name string, v *ron.Value) error {
 	return nil
 }
 
-// loosenBackup reads the keys of `backup` in both files as their namesakes elsewhere are read.
+// loosenBackup expands the shorthand in the `backup` section of either file, as for the fields of the same names
+// elsewhere.
 func loosenBackup(v *ron.Value) error {
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return f.Value.Kind == ron.Variant && f.Value.Name == "null" })
 	for i, f := range v.Fields {

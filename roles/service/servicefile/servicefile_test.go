@@ -1,4 +1,4 @@
-// The files of services and environments, as people write them and with their mistakes.
+// This file tests the files of services and environments, as people write them and with their mistakes.
 
 package servicefile
 

@@ -1,5 +1,5 @@
-// The coordinator's side: which host is the home. That changes only when a person asks for it, or when a host's record shows that
-// the database has lost such a change.
+// This file holds the coordinator's rules for which host is the home. That changes only when a person asks for it, or
+// when a host's record shows that the database has lost such a change.
 
 package home
 
@@ -17,7 +17,7 @@ const numbersPerGeneration = 1000
 type Choice struct {
 	Host       string `json:"host,omitempty"`       // "": there is no home
 	Number     uint64 `json:"number,omitempty"`     // only rises
-	Generation uint64 `json:"generation,omitempty"` // in which the coordinator chose the host
+	Generation uint64 `json:"generation,omitempty"` // the generation in which the coordinator chose the host
 	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
 	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled
 	Stored     bool   `json:"stored,omitempty"`     // the host has reported that it has synced this number
@@ -35,7 +35,7 @@ type Fleet struct {
 	Selects    func(host string) bool // whether the environment has chosen a host; any host can report about any name
 }
 
-// For returns the choice as a host is told of it.
+// For returns the choice in the form that is sent to the given host.
 func (c Choice) For(host string) wire.Home {
 	here := c.Host == host
 	return wire.Home{Number: c.Number, Host: c.Host, Here: here, Rollout: c.Rollout, Stored: c.Stored && here, Restored: c.Restored}
@@ -96,7 +96,7 @@ func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	return Choice{Host: host, Number: 1, Generation: f.Generation, Request: c.Request}
 }
 
-// former lists the hosts that must hear that another one is the home.
+// former lists the hosts that must be told that another one is the home.
 func (c Choice) former(home string, f Fleet) []string {
 	if home == "" {
 		return nil

@@ -1,4 +1,4 @@
-// Each rule alone. Package plan explores how they work together.
+// This file tests each rule in isolation. Package plan explores how they work together.
 
 package home
 

@@ -1,17 +1,18 @@
 // Package home has the rules that keep a service from running on the wrong volumes. They are pure functions, which the
 // coordinator and the hosts share.
 //
-// The home is the one host that holds an environment's data. The coordinator stores its [Choice] of that host with a number
-// that only rises, and sends the choice with each order. Each host stores the highest choice that it has seen as a [Record]
-// beside its volumes. After a restore of the database, those records win.
+// The home is the one host that holds an environment's data. The coordinator stores its [Choice] of that host with a
+// number that only rises, and sends the choice with each order. Each host stores the highest choice that it has seen as
+// a [Record] beside its volumes. After a restore of the database, those records win.
 //
-// A restore or a move changes the home in three stored steps. The old home stores a [Stop] and ends the service. The new home
-// swaps its volumes under a journal, and starts the service with its port closed. The coordinator then stores the new choice,
-// which lets the new home keep its volumes and open the port. Until that last step, any failure brings the old state back.
+// A restore or a move changes the home in three stored steps. The old home stores a [Stop] and ends the service. The
+// new home swaps its volumes under a journal, and starts the service with its port closed. The coordinator then stores
+// the new choice, which lets the new home keep its volumes and open the port. Until that last step, any failure brings
+// the old state back.
 //
 // [Host.Permit] is the only place that decides what a host may do with its volumes.
 //
-// This file: that decision.
+// This file implements that decision.
 package home
 
 import (
@@ -25,7 +26,7 @@ import (
 // Host is what one host knows about an environment's data.
 type Host struct {
 	Environment string
-	Generation  uint64 // of the last order
+	Generation  uint64 // the generation of the last order
 
 	Record Record // stored in home.json
 	Stop   Stop   // stored in state.json
@@ -39,7 +40,7 @@ type Host struct {
 
 // Activity is what the host is doing. Restore and Undecided are ids of rollouts, or "".
 type Activity struct {
-	Restore string // whose candidate is to run on restored volumes
+	Restore string // the rollout whose candidate should run on restored volumes
 	// Undecided is a rollout to which the host has committed without hearing how it ended. The old volumes must not serve then,
 	// because their writes would be set aside if the rollout went live.
 	Undecided string
@@ -71,7 +72,7 @@ type SwapAction int
 // The actions.
 const (
 	SwapNothing SwapAction = iota
-	SwapWait               // for processes to end, or for the rollout's outcome
+	SwapWait               // wait for processes to exit, or for the rollout's outcome
 	SwapBegin              // put the fetched volumes in place
 	SwapTry                // let the candidate run on them
 	SwapKeep               // store the record, and then delete the journal
@@ -129,7 +130,7 @@ func (h Host) barred() string {
 	return h.Loss()
 }
 
-// Loss says that the home no longer has its data, and what to do; "" if nothing is lost.
+// Loss returns a message with advice if the home has lost its data, and otherwise "".
 func (h Host) Loss() string {
 	if !h.Lost && !h.Record.Emptied {
 		return ""

@@ -1,4 +1,4 @@
-// What a host stores about the home, and how an order changes that.
+// This file defines what a host stores about the home, and how an order changes that.
 
 package home
 
@@ -17,7 +17,8 @@ type Record struct {
 	Volumes      map[string]Volume `json:"volumes,omitempty"`      // those that have had files; from feature version 7
 }
 
-// In returns the record as far as it holds in a cluster. Another fleet counts from the beginning.
+// In returns the part of the record that is valid in the given cluster. The numbering of homes restarts in another
+// fleet.
 func (r Record) In(cluster string) Record {
 	if r.Cluster != "" && cluster != "" && r.Cluster != cluster {
 		return Record{VolumesSince: r.VolumesSince}

@@ -1,5 +1,5 @@
-// Telling a volume that was lost from one that the service itself has emptied. A marker in the volume cannot do that, because
-// databases refuse to initialize a folder that is not empty.
+// This file distinguishes a volume that was lost from one that the service itself has emptied. A marker in the volume
+// cannot do that, because databases refuse to initialize a folder that is not empty.
 
 package home
 
@@ -11,7 +11,7 @@ import (
 
 // Volume is what the home knows about a volume that has had files.
 type Volume struct {
-	Inode   uint64 `json:"inode"`             // of its folder; a disk that is not mounted shows another one
+	Inode   uint64 `json:"inode"`             // the inode of its folder, which differs if the disk is not mounted
 	Filled  bool   `json:"filled,omitempty"`  // it had files when the host last looked
 	Scratch bool   `json:"scratch,omitempty"` // the service has emptied it before, and may have done so again just before a crash
 	Lost    bool   `json:"lost,omitempty"`
@@ -24,7 +24,7 @@ type Folder struct {
 	Changed time.Time // when a file was last added or removed
 }
 
-// Survey is one look at the volumes.
+// Survey is one inspection of the volumes.
 type Survey struct {
 	Look   func(volume string) Folder
 	Track  []string // the volumes that are recorded once they have files

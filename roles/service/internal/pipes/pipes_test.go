@@ -1,4 +1,4 @@
-// Pipes in the machine's real shell.
+// This file tests pipes in the machine's real shell.
 
 package pipes
 

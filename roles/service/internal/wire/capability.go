@@ -1,4 +1,5 @@
-// What a keeper can do. It ignores fields that it does not know, so it must never be sent a revision that needs more.
+// This file defines a keeper's capabilities. A keeper ignores unknown fields, so it must never be sent a revision that
+// needs a capability which it lacks.
 
 package wire
 
@@ -10,11 +11,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Capability is something that the first keepers could not do. Its text is stored and shown, and never changes.
+// Capability is a feature that the keepers of 0.3.0 lack. Its text is stored and shown, and never changes.
 //
-// A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if revisions
-// depend on it. The plan, the claim and the gateway then keep such revisions from older keepers, and from a fleet below its
-// feature version.
+// A new one needs a constant, a place in the list of a feature version that is not released yet, and a line in Needs if
+// revisions depend on it. The plan, the claim and the gateway then keep such revisions from older keepers, and from a
+// fleet below its feature version.
 type Capability string
 
 // The capabilities.
@@ -58,24 +59,24 @@ const (
 	CanCacheControl Capability = "cache-control"
 )
 
-// feature4 lists what the keepers of feature version 4 can do.
+// feature4 lists the capabilities that feature version 4 (0.4.0) added.
 var feature4 = []Capability{
 	CanLease, CanCheck, CanProbe, CanDeactivate, CanWritable, CanSignalMain, CanStopFirst, CanStore, CanProcesses, CanCommands, CanImage, CanDomains, CanStatic,
 }
 
-// feature5 lists what the keepers of feature version 5 can do besides.
+// feature5 lists the capabilities that feature version 5 (0.5.0) added.
 var feature5 = []Capability{CanWatchFirst, CanCancel, CanProxySettings, CanArgs, CanVolumes, CanLimits, CanProtocols, CanImageStatic}
 
-// feature6 lists what the keepers of feature version 6 can do besides.
+// feature6 lists the capabilities that feature version 6 (0.6.0) added.
 var feature6 = []Capability{CanContainerSettings, CanBackups, CanAddresses, CanDormant}
 
-// feature7 lists what the keepers of feature version 7 can do besides.
+// feature7 lists the capabilities that feature version 7 (0.7.0) added.
 var feature7 = []Capability{CanVerifyBackups}
 
-// feature9 lists what the keepers of feature version 9 can do besides.
+// feature9 lists the capabilities that feature version 9 (0.9.0) added.
 var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 
-// feature10 lists what the keepers of feature version 10 can do besides.
+// feature10 lists the capabilities that feature version 10 (0.10.0) added.
 var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl}
 
 // Capabilities lists what the keeper of this build can do.
@@ -158,7 +159,7 @@ func Missing(has []string, needs ...Capability) (missing []string) {
 // Can reports whether a host's keeper has a capability.
 func Can(h model.Host, c Capability) bool { return Missing(h.Capabilities, c) == nil }
 
-// Keeper is the first frame of a keeper's session. The first keepers send none.
+// Keeper is the first frame of a keeper's session. Keepers of 0.3.0 send none.
 type Keeper struct {
 	Capabilities []Capability `json:"capabilities"`
 }

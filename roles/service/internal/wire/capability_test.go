@@ -1,4 +1,4 @@
-// Every field of service.yaml is kept from the keepers that would ignore it.
+// This file tests that every field of service.yaml is kept from the keepers that would ignore it.
 
 package wire
 
@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fieldsOf lists the fields that each capability has brought. The first keepers knew those without one. A keeper that was released
-// with a capability does not know a later field, so a new field needs a new capability.
+// fieldsOf lists the fields that each capability has brought. Keepers of 0.3.0 knew those without one. A keeper that
+// was released with a capability does not know a later field, so a new field needs a new capability.
 var fieldsOf = map[Capability]string{
 	"":            "run unpack before activate check health.http health.within health.steady timeout drain secrets",
 	CanProbe:      "health.host health.timeout health.interval",

@@ -1,4 +1,4 @@
-// Commands that run once: claiming one, its end, and the streams of `env exec`.
+// This file defines the messages for one-off commands: claims, results, and the streams of `env exec`.
 
 package wire
 
@@ -34,7 +34,7 @@ func (f Fetch) ClaimOf() (Claim, bool) {
 type ClaimedCommand struct {
 	Task string `json:"task,omitempty"` // "" for `env exec`
 	model.ExecRequest
-	Repository *Repository `json:"repository,omitempty"` // of a task that runs restic
+	Repository *Repository `json:"repository,omitempty"` // set for a task that runs restic
 }
 
 // Lease is how long after its claim the command may be running. The margin is for killed processes and their container to end.
@@ -53,7 +53,7 @@ type CommandReport struct {
 	State    model.CommandState `json:"state"`
 	ExitCode *int               `json:"exit_code,omitempty"`
 	Reason   string             `json:"reason,omitempty"`
-	Log      string             `json:"log,omitempty"` // masked
+	Log      string             `json:"log,omitempty"` // the output, with secrets masked
 	Backup   *BackupResult      `json:"backup,omitempty"`
 }
 

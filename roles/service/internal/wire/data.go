@@ -1,4 +1,5 @@
-// The parts of orders and reports that concern an environment's data: its home, its backups, and restores and moves.
+// This file defines the parts of orders and reports that concern an environment's data: its home, its backups, and
+// restores and moves.
 
 package wire
 
@@ -63,9 +64,9 @@ type HandoverReport struct {
 type Repository struct {
 	model.Backup
 	Of     string            `json:"of"`     // the environment whose snapshots these are
-	Values map[string]string `json:"values"` // of the stored secrets, by name
+	Values map[string]string `json:"values"` // the values of the stored secrets, by name
 
-	Origin   restic.Origin  `json:"origin,omitzero"`    // of a new snapshot
+	Origin   restic.Origin  `json:"origin,omitzero"`    // the origin to record in a new snapshot
 	Extra    bool           `json:"extra,omitempty"`    // see restic.Snapshot
 	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
 	Restored bool           `json:"restored,omitempty"` // the fleet's database was restored since then
@@ -78,7 +79,8 @@ type Repository struct {
 	Overrule bool `json:"overrule,omitempty"`
 }
 
-// Doubts are the reasons for which no snapshot is deleted until the cause has gone or a person has accepted it.
+// Doubts holds the warnings about a repository. No snapshot is deleted until their cause is gone or a user has accepted
+// them.
 type Doubts struct {
 	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not in doubt
 	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot that was less than half as large

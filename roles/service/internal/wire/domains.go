@@ -1,4 +1,4 @@
-// An environment's domains on their way to a host, and the host's count of requests on its way back.
+// This file defines the domains that a daemon sends to a host, and the request counts that the host sends back.
 
 package wire
 
@@ -39,7 +39,7 @@ type Domain struct {
 	Thumbprint string    `json:"thumbprint,omitempty"` // of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
 	// StoredAs is the name or wildcard under which the database has PEM, and StoredAt is since when. By them a host
-	// recognises a restored database. An older daemon sends neither.
+	// recognises a restored database. A daemon before 0.5.0 sends neither.
 	StoredAs string    `json:"stored_as,omitempty"`
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
@@ -85,7 +85,7 @@ func LatencyBounds() [10]float64 { return [...]float64{.005, .01, .025, .05, .1,
 type Traffic struct {
 	Requests uint64     `json:"requests"`
 	Errors   uint64     `json:"errors,omitempty"` // answers of 500 and above, and requests that hang
-	Seconds  float64    `json:"seconds"`          // until the answers' headers, summed
+	Seconds  float64    `json:"seconds"`          // the total time until the response headers
 	Within   [10]uint64 `json:"within"`           // each request counts under the first bound that it meets
 }
 

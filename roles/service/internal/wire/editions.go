@@ -22,7 +22,7 @@ type Editions struct {
 	Maintenance Edition `json:"maintenance,omitzero"`
 }
 
-// Including gives the lowest edition to each rule that exists without one, because an earlier release has stored it.
+// Including gives the lowest edition to each rule that exists without one, because release 0.9.0 stored it.
 func (e Editions) Including(access, maintenance bool) Editions {
 	if access {
 		e.Access = cmp.Or(e.Access, Edition{Number: 1})

@@ -1,5 +1,6 @@
-// Finding settings that name a used environment with the port of another one. A name under `uses` is only the address of a host,
-// so such a setting reaches whichever environment has that port there, such as production's database from staging.
+// This file finds settings that name a used environment with the port of another one. A name under `uses` is only the
+// address of a host, so such a setting reaches whichever environment has that port there, such as production's database
+// from staging.
 
 package wire
 
@@ -15,7 +16,7 @@ import (
 
 // OtherPort is a port of another environment that a name under `uses` also leads to.
 type OtherPort struct {
-	Name     string `json:"name"` // under `uses`
+	Name     string `json:"name"` // the name under `uses`
 	Used     string `json:"used"`
 	UsedPort string `json:"used_port"`
 	Other    string `json:"other"`

@@ -1,4 +1,4 @@
-// The spellings in which a setting can name the port of another environment.
+// This file tests the spellings in which a setting can name the port of another environment.
 
 package wire
 

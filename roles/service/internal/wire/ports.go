@@ -1,4 +1,4 @@
-// Public ports, as the plan and the keeper compare them.
+// This file compares public ports, for the plan and for the keeper.
 
 package wire
 

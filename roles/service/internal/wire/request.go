@@ -1,5 +1,5 @@
-// The requests that a daemon sends to a host, and their answers. The first release had only requests for logs, so all
-// kinds share one encoding, under the key "logs".
+// This file defines the requests that a daemon sends to a host, and their answers. Release 0.3.0 had only requests for
+// logs, so all kinds share one encoding, under the key "logs".
 
 package wire
 

@@ -1,4 +1,4 @@
-// Detecting a crash loop from the restarts in a report. Doctor and the notifications share this rule.
+// This file detects a crash loop from the restarts in a report. Doctor and the notifications share this rule.
 
 package wire
 
@@ -12,7 +12,7 @@ const CrashLimit = 3
 
 // MostRestarted returns the process with the most restarts. Several that have each crashed once are no crash loop.
 func (r Report) MostRestarted() (process string, restarts int) {
-	if len(r.ProcessRestarts) == 0 { // a single process, or an older keeper that does not count restarts by process
+	if len(r.ProcessRestarts) == 0 { // a single process, or a keeper before 0.5.0, which does not count restarts by process
 		return "its process", r.Restarts
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ProcessRestarts)) {

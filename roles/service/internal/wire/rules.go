@@ -69,7 +69,7 @@ func (v Verifier) Matches(password string) bool {
 }
 
 // RequireRules makes the order name the environment's rules. It also sets Leave, which only the keepers that know rules
-// disregard. An older keeper therefore stops the service, and does not serve it unprotected.
+// disregard. A keeper before 0.9.0 therefore stops the service, and does not serve it unprotected.
 func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
 
 // Leaves reports whether a keeper that knows rules is to leave the environment.

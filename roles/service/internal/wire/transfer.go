@@ -1,4 +1,5 @@
-// Transfers: large amounts of a command's input or output, as plain bytes on a stream of their own.
+// This file defines transfers, which carry large amounts of a command's input or output, as plain bytes on a stream of
+// their own.
 //
 // A daemon sends a ToHost with a Transfer id. The link opens a stream with that id, reads a Transfer from it, and
 // connects the stream to the keeper. A transfer may break off at any byte, or never begin, as with an earlier link or

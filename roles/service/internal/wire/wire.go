@@ -15,9 +15,11 @@ import (
 
 // Opening is the first frame of a stream. Exactly one field is set.
 type Opening struct {
-	// Link: then the host sends FromHost frames and the daemon ToHost frames. The daemon's first frame says that it has stored the link.
+	// Link opens a link. The host then sends FromHost frames and the daemon ToHost frames. The daemon's first frame
+	// says that it has stored the link.
 	Link *Hello `json:"link,omitempty"`
-	// Fetch: the daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and closes the stream.
+	// Fetch requests a file. The daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and
+	// closes the stream.
 	Fetch *Fetch `json:"fetch,omitempty"`
 	// Transfer is the id from a ToHost. The daemon answers with a Transfer, and raw frames follow in both directions.
 	Transfer string `json:"transfer,omitempty"`
@@ -38,7 +40,7 @@ type Fetch struct {
 // FetchAnswer precedes a file's bytes.
 type FetchAnswer struct {
 	Error string `json:"error,omitempty"` // no bytes follow
-	Retry bool   `json:"retry,omitempty"` // the error may pass, as when PostgreSQL is away
+	Retry bool   `json:"retry,omitempty"` // the error is temporary, as when PostgreSQL is unavailable
 	// NoKey says that this daemon lacks a key for secrets. Another daemon may have it.
 	NoKey bool `json:"no_key,omitempty"`
 }
@@ -73,7 +75,8 @@ type FromHost struct {
 	Usage *model.Usage `json:"usage,omitempty"`
 }
 
-// Stamp orders the orders of one environment. A host syncs the highest that it has accepted, and refuses lower ones.
+// Stamp is the position of an order in its environment's sequence of orders. A host syncs the highest that it has
+// accepted, and refuses lower ones.
 type Stamp struct {
 	Generation uint64 `json:"generation"`
 	Epoch      uint64 `json:"epoch"`
@@ -100,7 +103,8 @@ type Order struct {
 	// Rollout is in flight on this host. If it is nil, or another one than before, the earlier one has ended: with its
 	// candidate as Live.Instance the host finalizes, and otherwise it reverts at once, even if it had committed.
 	Rollout *Rollout `json:"rollout,omitempty"`
-	// Leave: the host stops the service and deletes the environment's revisions and output, unless it holds.
+	// Leave tells the host to stop the service and delete the environment's revisions and output, unless it holds a
+	// decision that the database has lost (see Decision).
 	Leave bool `json:"leave,omitempty"`
 	// Lease names the rollout whose `before`, if it has started, may run to its own end even if that rollout has failed
 	// or ended. The coordinator starts no other one meanwhile.
@@ -133,7 +137,7 @@ type Order struct {
 // and switches, without `before`, and retries with backoff while the old instance goes on serving. If a working instance
 // must be stopped for the attempt, the host tries once, and then reports GaveUp until the next decision.
 type Decision struct {
-	ID       string    `json:"id,omitempty"` // of the rollout that made it; "" with Number 0: nothing was ever live
+	ID       string    `json:"id,omitempty"` // the id of the rollout that made the decision; "" with Number 0 means that nothing was ever live
 	Number   uint64    `json:"number"`
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
 	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
@@ -157,8 +161,9 @@ type Rollout struct {
 	Candidate Instance   `json:"candidate"` // may be an instance that the host runs, or serves, already
 	Step      model.Step `json:"step"`      // go this far, and no further
 	Before    bool       `json:"before,omitempty"`
-	// Traffic: an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds MaxErrors. Without
-	// it, it gets none before the host finalizes. Workers and files always switch in the step Applied.
+	// Traffic means that an HTTP candidate gets the requests as soon as it is Applied, and fails if it exceeds
+	// MaxErrors. Without it, it gets none before the host finalizes. Workers and files always switch in the step
+	// Applied.
 	Traffic   bool    `json:"traffic,omitempty"`
 	MaxErrors float64 `json:"max_errors,omitempty"`
 	// TokenTTL runs on the host's monotonic clock from Prepared until Committed. Each order with a higher Stamp starts
@@ -174,23 +179,23 @@ type Report struct {
 	Environment string `json:"environment"`
 	Stamp       Stamp  `json:"stamp"` // the highest accepted; the rest of the report has taken that order into account
 
-	Decision string `json:"decision,omitempty"` // the ID of the last one adopted
-	Number   uint64 `json:"number,omitempty"`   // and its Number
+	Decision string `json:"decision,omitempty"` // the ID of the last adopted decision
+	Number   uint64 `json:"number,omitempty"`   // the Number of that decision
 	Holds    bool   `json:"holds,omitempty"`
 	// Serving is the instance that gets the requests, or runs as the worker, or is `current`; "" if there is none.
 	Serving  string `json:"serving,omitempty"`
-	Revision string `json:"revision,omitempty"` // of Serving
-	Version  string `json:"version,omitempty"`  // of Serving
-	Healthy  bool   `json:"healthy,omitempty"`  // Serving is
-	Restarts int    `json:"restarts,omitempty"` // of Serving after a crash, within the last ten minutes
+	Revision string `json:"revision,omitempty"` // the revision of Serving
+	Version  string `json:"version,omitempty"`  // the version of Serving
+	Healthy  bool   `json:"healthy,omitempty"`  // whether Serving is healthy
+	Restarts int    `json:"restarts,omitempty"` // how often Serving was restarted after a crash in the last ten minutes
 	Problem  string `json:"problem,omitempty"`  // why Serving is not healthy, or why the host has not converged or reverted
 	Watching bool   `json:"watching,omitempty"`
 	Rejected string `json:"rejected,omitempty"` // why the host has switched back from Decision during the watch
-	Left     bool   `json:"left,omitempty"`     // Leave is done
+	Left     bool   `json:"left,omitempty"`     // the host has carried out Order.Leave
 	Warning  string `json:"warning,omitempty"`  // the texts of Warnings, joined
 	Before   string `json:"before,omitempty"`   // the rollout whose `before` is running
 
-	// Warnings are about Serving, although it is healthy. Use Warn and WarningOf, which also serve older releases.
+	// Warnings are about Serving, although it is healthy. Use Warn and WarningOf, which also serve 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`
 	// WatchFailure says why Decision has failed its watch although the host goes on serving it, having nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
@@ -205,24 +210,24 @@ type Report struct {
 
 	ProcessRestarts map[string]int `json:"process_restarts,omitempty"` // by the name of a process, like web or worker.2
 
-	Domains       string `json:"domains,omitempty"`        // the digest of those that it serves
-	DomainProblem string `json:"domain_problem,omitempty"` // why it does not serve those of the order
-	Rules         string `json:"rules,omitempty"`          // the digest of those that it enforces
+	Domains       string `json:"domains,omitempty"`        // the digest of the domains that the host serves
+	DomainProblem string `json:"domain_problem,omitempty"` // why the host does not serve the ordered domains
+	Rules         string `json:"rules,omitempty"`          // the digest of the rules that the host enforces
 	// Editions are the newest that the host has accepted. It is nil if the host's order has none.
 	Editions  *Editions `json:"editions,omitempty"`
 	KeptRules KeptRules `json:"kept_rules,omitzero"`
 	// NewerCertificates lists, with spaces, the names for which it keeps a certificate that a restored database lacks.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
-	Home         *Home            `json:"home,omitempty"` // as the host has synced it
+	Home         *Home            `json:"home,omitempty"` // the record that the host has synced to disk
 	Handover     *HandoverReport  `json:"handover,omitempty"`
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
 
-	// The last rollout that the host has heard of. These fields stay after it has ended.
+	// Rollout is the last rollout that the host has received. These fields stay after it has ended.
 	Rollout string     `json:"rollout,omitempty"`
-	Step    model.Step `json:"step,omitempty"`    // reached; NoStep once the host has reverted and the prior instance serves again
-	Failure string     `json:"failure,omitempty"` // why the host has failed in it, also after it had reached the step
+	Step    model.Step `json:"step,omitempty"`    // the step reached; NoStep once the host has reverted and the prior instance serves again
+	Failure string     `json:"failure,omitempty"` // why the rollout failed on this host, possibly after Step was reached
 	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate, from Verified on
 	Log     []string   `json:"log,omitempty"`     // with Failure or Rejected: the candidate's last 20 lines, masked
 	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry, from Staged on
@@ -232,7 +237,7 @@ type Report struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// Refusal says why the host may not use its volumes until a person decides.
 	Refusal string `json:"refusal,omitempty"`
-	// Blameless says that Failure lies with the host and not with the candidate.
+	// Blameless says that Failure was caused by the host and not by the candidate.
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeFailed says that Failure comes from `before`, which has exited.
 	BeforeFailed bool `json:"before_failed,omitempty"`
