@@ -1,4 +1,4 @@
-// Which agents are trusted, and which values the job of a lease gets.
+// This file decides which agents are trusted, and which values the job of a lease gets.
 
 package secret
 
@@ -20,7 +20,7 @@ import (
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// errWithheld (FY-SECRET-004): the lease gives no right to stored secrets.
+// errWithheld (FY-SECRET-004) means that the lease gives no right to stored secrets.
 var errWithheld = &access.Fault{Status: http.StatusForbidden, Code: "FY-SECRET-004", Message: "the lease gives no right to stored secrets"}
 
 const (

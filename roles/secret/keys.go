@@ -1,4 +1,4 @@
-// The keys: their routes, and the findings that name a missing one before a job or a rollout needs it.
+// This file serves the routes for keys, and reports a missing key before a job or a rollout needs it.
 
 package secret
 

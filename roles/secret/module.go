@@ -1,7 +1,7 @@
 // Package secret is the daemon's side of stored secrets: their routes, their keys, trusted agents, and what a job gets.
 // Any daemon serves all of it, so it needs no role. The encryption is in roles/internal/vault.
 //
-// This file: the module and its routes.
+// This file defines the module and its routes.
 package secret
 
 import (
@@ -81,7 +81,7 @@ func (s *Secrets) routes() []access.Route {
 	}
 }
 
-// active refuses a request until the feature version is active, because a daemon of an earlier release would ignore stored
+// active refuses a request until the feature version is active, because a daemon before 0.4.0 would ignore stored
 // secrets.
 func (s *Secrets) active(what string) error {
 	return cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature4, what)

@@ -1,4 +1,4 @@
-// Bringing back a secret's previous value, which never leaves the daemon.
+// This file brings back a secret's previous value, which never leaves the daemon.
 
 package secret
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// errNoPrevious (FY-SECRET-005): no earlier value of the secret is stored.
+// errNoPrevious (FY-SECRET-005) means that no earlier value of the secret is stored.
 var errNoPrevious = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-005", Message: "the secret has no previous value"}
 
 func (s *Secrets) revert(w http.ResponseWriter, r *http.Request) (_ int, doc model.Change, err error) {

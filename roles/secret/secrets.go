@@ -1,4 +1,4 @@
-// The handlers that list, set and remove secrets. No answer, error or audit record has a value.
+// This file implements the handlers that list, set and remove secrets. No answer, error or audit record has a value.
 
 package secret
 

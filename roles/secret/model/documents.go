@@ -14,7 +14,7 @@ import (
 // MaxValue is the size of the largest value in bytes. Linux takes at most 128 KiB in one variable.
 const MaxValue = 64 << 10
 
-// ErrInvalid (FY-SECRET-001): a name, a value or a scope is refused.
+// ErrInvalid (FY-SECRET-001) means that a name, a value or a scope is refused.
 var ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SECRET-001", Message: "the secret is refused"}
 
 // CheckName checks a secret's name. Its error does not quote the name, which may be a value by mistake.
@@ -41,8 +41,8 @@ func CheckValue(name, value string) error {
 	return nil
 }
 
-// Entered returns the value that a person means by a text. From a single line it removes the line break that echo and editors
-// add. A text of several lines stays unchanged, since a key in PEM needs its last line break.
+// Entered normalizes a value that a user has typed or piped in. From a single line it removes the line break that echo
+// and editors add. A text of several lines stays unchanged, since a key in PEM needs its last line break.
 func Entered(text string) string {
 	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
 		return line
@@ -118,9 +118,9 @@ type Change struct {
 // Key is a key that the daemon has, or that stored versions need.
 type Key struct {
 	ID       string `json:"id"`
-	Held     bool   `json:"held"`     // the daemon has it
-	Encrypts bool   `json:"encrypts"` // it is the daemon's first
-	Versions int    `json:"versions"` // that are encrypted under it
+	Held     bool   `json:"held"`     // whether the daemon has the key
+	Encrypts bool   `json:"encrypts"` // whether it is the daemon's first key, which encrypts new values
+	Versions int    `json:"versions"` // the number of secret versions that are encrypted with the key
 }
 
 // Keys is what one daemon knows of the keys.
@@ -128,8 +128,8 @@ type Keys struct {
 	Meta
 	Keys    []Key    `json:"keys"`
 	Problem string   `json:"problem,omitempty"` // why a file of secrets.keys cannot be read
-	Moved   int      `json:"moved,omitempty"`   // versions that this request has encrypted again
-	Removed []string `json:"removed,omitempty"` // secrets that this request has given up
+	Moved   int      `json:"moved,omitempty"`   // the number of versions that this request has re-encrypted
+	Removed []string `json:"removed,omitempty"` // the secrets that this request has deleted
 }
 
 // TrustRequest is the body of POST /v1/agents/{id}/trust.
@@ -137,7 +137,7 @@ type TrustRequest struct {
 	Trusted bool `json:"trusted"`
 }
 
-// Trust is its answer.
+// Trust is the response to a TrustRequest.
 type Trust struct {
 	Meta
 	Agent    string   `json:"agent"`
