@@ -1,4 +1,4 @@
-// The routes of repositories and builds.
+// This file calls the routes of repositories and builds.
 
 package client
 

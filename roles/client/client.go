@@ -1,10 +1,10 @@
 // Package client is the Go client of Forgeyard's API. It has a typed method for every route, and tries one endpoint
 // after the other, so one dead daemon neither stops nor slows a call. A refused or failed call returns an [*Error].
 //
-// A method that takes an idempotency key makes up one when it is "". Give your own to repeat a call whose outcome is
+// A method that takes an idempotency key generates one when it is "". Give your own to repeat a call whose outcome is
 // unknown: the daemon then returns the first result.
 //
-// This file: endpoints, and the failover between them.
+// This file manages the endpoints, and fails over between them.
 package client
 
 import (
@@ -26,10 +26,10 @@ import (
 	"github.com/forgeyard/forgeyard/transport/lookup"
 )
 
-// Bounds of a call.
+// These are the timeouts and limits of a call.
 const (
-	DialTimeout = 500 * time.Millisecond // of one endpoint among several
-	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is passed over
+	DialTimeout = 500 * time.Millisecond // for connecting to one of several endpoints
+	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is skipped
 	TryTimeout  = 5 * time.Second        // for one endpoint's answer to a change that may be repeated at another one
 	maxAnswer   = 16 << 20               // bytes
 	maxIdle     = 32                     // connections to one endpoint, enough for concurrent uploads over HTTP/1
@@ -57,19 +57,19 @@ func (e *Error) Error() string { return e.Problem.Code + ": " + e.Problem.Messag
 // Unwrap gives the local cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Client is safe for concurrent use.
+// Client calls the API of a fleet's daemons. It is safe for concurrent use.
 type Client struct {
 	endpoints []*endpoint
 	good      atomic.Int32 // index of the endpoint that answered last: the next call begins there
 }
 
-// from are the endpoints in the order in which a call tries them.
+// from returns the endpoints in the order in which a call tries them.
 func (c *Client) from() []*endpoint {
 	good := int(c.good.Load())
 	return slices.Concat(c.endpoints[good:], c.endpoints[:good])
 }
 
-// answered notes an endpoint that did.
+// answered records that e has answered, so that the next call starts there.
 func (c *Client) answered(e *endpoint) { c.good.Store(int32(slices.Index(c.endpoints, e))) }
 
 // Others returns a client for each endpoint but the one that answered last. They share c's connections.
@@ -131,8 +131,8 @@ func NewSecured(endpoints []string, s Security) (*Client, error) {
 	return c, nil
 }
 
-// NewWithTransport makes a client that sends its requests through rt, which also sees to TLS and credentials.
-// Endpoints are URLs such as "https://10.0.0.11:7480".
+// NewWithTransport makes a client that sends its requests through rt, which also handles TLS and credentials. Endpoints
+// are URLs such as "https://10.0.0.11:7480".
 func NewWithTransport(endpoints []string, rt http.RoundTripper) (*Client, error) {
 	if len(endpoints) == 0 {
 		return nil, errNoEndpoint
@@ -146,7 +146,8 @@ func NewWithTransport(endpoints []string, rt http.RoundTripper) (*Client, error)
 
 var errNoEndpoint = errors.New("no endpoint is given")
 
-// No daemon redirects; following one could leak a request to somebody else.
+// withoutRedirects returns a client that follows no redirect. Daemons never redirect, and following one could leak a
+// request to a third party.
 func withoutRedirects(rt http.RoundTripper) *http.Client {
 	return &http.Client{Transport: rt, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
@@ -170,7 +171,7 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 			return e.names.Dial(ctx, address, func(ctx context.Context, ip string) (net.Conn, error) { return dialer.DialContext(ctx, network, ip) })
 		},
 		MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: 30 * time.Second,
-		ExpectContinueTimeout: time.Second, // for uploads: a refusal comes before the bytes
+		ExpectContinueTimeout: time.Second, // lets a daemon refuse an upload before its body is sent
 	}
 	secured, err := s.protect(name, u.Scheme, u.Hostname(), tr)
 	if err != nil {
@@ -221,10 +222,10 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 	})
 }
 
-// Post sends in and reads the answer into out. Without an idempotency key it
-// goes on to the next endpoint only when the request certainly did nothing; else
-// the error has Problem.OutcomeUnknown. With a key a repetition is harmless, so
-// it goes on then too. Among several endpoints, a request without a key is sent only to one that has just answered a probe.
+// Post sends in and decodes the response into out. Without an idempotency key, it tries the next endpoint only if the
+// request certainly had no effect; otherwise the error has Problem.OutcomeUnknown. With a key, a retry is harmless, so
+// it also tries the next endpoint after an unknown outcome. If there are several endpoints, a request without a key is
+// sent only to one that has just answered a probe.
 func (c *Client) Post(ctx context.Context, path, key string, in, out any) error {
 	return c.postTo(ctx, path, key, key != "", in, out)
 }
@@ -256,7 +257,7 @@ func (e *endpoint) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
 	err := e.call(ctx, request{method: http.MethodGet, path: "/livez"}, nil)
-	if refusal := (*Error)(nil); errors.As(err, &refusal) && !passOn(refusal, true) {
+	if refusal := (*Error)(nil); errors.As(err, &refusal) && !shouldTryNext(refusal, true) {
 		return nil // such as the 404 of a proxy that forwards only the API
 	}
 	return err
@@ -299,7 +300,7 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Co
 			continue
 		}
 		var failed *Error
-		if !errors.As(err, &failed) || !passOn(failed, repeatable) {
+		if !errors.As(err, &failed) || !shouldTryNext(failed, repeatable) {
 			c.answered(e)
 			return err
 		}
@@ -328,9 +329,8 @@ func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Co
 	}}
 }
 
-// passOn says whether another endpoint may do better: this one did nothing, and
-// the reason is its own.
-func passOn(e *Error, repeatable bool) bool {
+// shouldTryNext reports whether to try another endpoint, because the failure is specific to this one and a retry is safe.
+func shouldTryNext(e *Error, repeatable bool) bool {
 	if e.Problem.OutcomeUnknown && !repeatable {
 		return false
 	}
@@ -374,7 +374,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	}
 	if resp.StatusCode >= 300 {
 		err := refused(resp, answer)
-		// A proxy also answers so when its daemon died or hung after it took the request.
+		// A proxy also sends this status if its daemon died or hung after receiving the request.
 		if e := (*Error)(nil); r.method != http.MethodGet && errors.As(err, &e) && e.Problem.Code == CodeAnswer && unavailable(e.Status) {
 			e.Problem.OutcomeUnknown, e.Problem.Hint = true, hintUnknown
 		}

@@ -1,4 +1,4 @@
-// The routes that administer a cluster: members, maintenance, certificates and recovery.
+// This file calls the routes that administer a cluster: members, maintenance, certificates and recovery.
 
 package client
 

@@ -1,4 +1,4 @@
-// Service tokens, logins and sessions.
+// This file calls the routes of service tokens, logins and sessions.
 
 package client
 

@@ -1,4 +1,4 @@
-// The routes of an environment's data: its snapshots, restores, moves, and its home.
+// This file calls the routes of an environment's data: its snapshots, restores, moves, and its home.
 
 package client
 

@@ -1,4 +1,4 @@
-// The routes of deployments, hooks and migrations.
+// This file calls the routes of deployments, hooks and migrations.
 
 package client
 

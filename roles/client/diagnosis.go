@@ -1,4 +1,4 @@
-// The routes that show and explain the state of a daemon and its cluster.
+// This file calls the routes that show and explain the state of a daemon and its cluster.
 
 package client
 
@@ -55,7 +55,7 @@ func (c *Client) ClusterStatus(ctx context.Context) (health.ClusterStatus, error
 	return get[health.ClusterStatus](ctx, c, v1("cluster", "status"), nil)
 }
 
-// Members lists members.
+// Members lists the cluster's members.
 func (c *Client) Members(ctx context.Context) (health.MemberList, error) {
 	return get[health.MemberList](ctx, c, v1("cluster", "members"), nil)
 }

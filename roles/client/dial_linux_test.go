@@ -1,4 +1,4 @@
-// How long the client waits for a connection.
+// This file tests how long the client waits for a connection.
 
 package client
 

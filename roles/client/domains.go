@@ -1,4 +1,4 @@
-// Domains and their certificates.
+// This file calls the routes of domains and their certificates.
 
 package client
 

@@ -1,4 +1,4 @@
-// Server-sent events: read from daemon to daemon without a gap and without a repetition.
+// This file reads server-sent events, and resumes at another daemon without losing or repeating any.
 
 package client
 
@@ -14,33 +14,34 @@ import (
 )
 
 const (
-	eventQuiet = 40 * time.Second // daemons say every 15 s that they are there
+	eventQuiet = 40 * time.Second // daemons send a heartbeat every 15 s
 	maxEvent   = 1 << 20          // bytes of one line
-	endEvent   = "end"            // the kind of the event behind the past
+	endEvent   = "end"            // the kind of the event that marks the end of the past events
 )
 
 // Event is one server-sent event with data.
 type Event struct {
-	ID   string // cursor: where to go on after this event
+	ID   string // the cursor from which to resume after this event
 	Kind string
 	Data []byte
 }
 
-// Events are followed from a cursor.
+// Events describes a stream of events, which is read from a cursor.
 type Events struct {
 	Path     string
 	Subject  string // only events about it or something below it; "" for all
-	After    string // cursor; "" leaves the beginning to the daemon. It moves on with what was read
+	After    string // the cursor, which advances as events are read; if empty, the daemon chooses the start
 	Patience time.Duration
-	Past     bool              // only what has happened: the daemon says when that was all
-	Opened   func() error      // called when a daemon begins to answer; may be nil. An error of it ends the stream
-	Each     func(Event) error // an error of it ends the stream
+	Past     bool              // read only past events, and stop when the daemon marks their end
+	Opened   func() error      // optional; called when a daemon begins to answer, and ends the stream if it fails
+	Each     func(Event) error // called for each event; an error ends the stream
 }
 
-// Events reads events until ctx ends, the daemons refuse for good, Each fails, or the Past is all read.
+// Events reads events until ctx is done, the daemons refuse permanently, or Each fails. If Past is set, it also stops
+// after the last past event.
 func (c *Client) Events(ctx context.Context, s *Events) error {
 	quiet := eventQuiet
-	if s.Past { // also what waits is answered several times a second
+	if s.Past { // past events arrive without long pauses, so silence means that the daemon hangs
 		quiet = ReadTimeout
 	}
 	return c.Follow(ctx, Stream{Quiet: quiet, Patience: s.Patience, Request: s.request, Read: s.read})
@@ -58,8 +59,8 @@ func (s *Events) request() (string, url.Values, http.Header) {
 	return s.Path, q, h
 }
 
-// read takes events apart as the HTML standard says. An event that was cut in
-// the middle is not dispatched, and its id not taken.
+// read parses events as the HTML standard specifies. A truncated event is not dispatched, and does not advance the
+// cursor.
 func (s *Events) read(_ *http.Response, r io.Reader) error {
 	if s.Opened != nil {
 		if err := s.Opened(); err != nil {
@@ -108,5 +109,5 @@ func (s *Events) read(_ *http.Response, r io.Reader) error {
 	} else if err != nil {
 		return &brokenError{err}
 	}
-	return Broken("the daemon ended the stream") // without saying that this was all
+	return Broken("the daemon ended the stream") // the stream closed without an end event
 }

@@ -1,4 +1,4 @@
-// Fuzzing of what a daemon answers: the event stream, and the document of a refusal.
+// This file fuzzes the parsing of a daemon's event streams and error responses.
 
 package client
 

@@ -1,4 +1,4 @@
-// The routes of the fleet's own backup.
+// This file calls the routes of the fleet's own backup.
 
 package client
 

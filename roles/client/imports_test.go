@@ -1,4 +1,4 @@
-// A program that uses the client links none of the daemon's engines.
+// This file tests that a program that uses the client links none of the daemon's engines.
 
 package client
 

@@ -1,4 +1,4 @@
-// A run's streams: logs, outputs and events.
+// This file reads a run's logs, outputs and events.
 
 package client
 
@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// DefaultPatience is how long no daemon may serve a log or an output before the call fails.
+	// DefaultPatience is how long reading a log or an output is retried while no daemon can serve it.
 	DefaultPatience = time.Minute
 
-	logQuiet      = 10 * time.Second // a followed log that is silent so long is asked for at the next daemon
+	logQuiet      = 10 * time.Second // after this much silence, a followed log is requested from the next daemon
 	downloadQuiet = 30 * time.Second
 )
 
@@ -29,13 +29,13 @@ const (
 type Log struct {
 	Run, Job string
 	Attempt  int   // 0: the newest, whose number CopyLog then sets
-	Offset   int64 // where to begin; it moves on with what was read
+	Offset   int64 // the position from which to read; it advances as the log is read
 	Follow   bool  // wait for the attempt to begin and for its log to end; its result may be recorded later
 	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
 	Short bool
 }
 
-// CopyLog writes a log to w. When a daemon is lost it goes on at the next one: no byte is lost and none comes twice.
+// CopyLog writes a log to w. If a daemon fails, it resumes at the next one without losing or repeating a byte.
 func (c *Client) CopyLog(ctx context.Context, w io.Writer, l *Log) error {
 	read := func(resp *http.Response, r io.Reader) error { return l.read(w, resp, r) }
 	return c.Follow(ctx, Stream{Request: l.request, Read: read, Quiet: logQuiet, Patience: DefaultPatience})
@@ -73,8 +73,9 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	return err
 }
 
-// ReadOutput gives read an output of a job, a tar in zstd. When a daemon is lost on the way, read gets an error, which
-// it must return, and is called again with the output from its beginning. Outputs lists the digests to check.
+// ReadOutput calls read with a job's output, which is a zstd-compressed tar archive. If the daemon fails midway, read
+// gets an error, which it must return, and is called again from the beginning of the output. Outputs lists the digests
+// to check.
 func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read func(io.Reader) error) error {
 	return c.Follow(ctx, Stream{
 		Quiet: downloadQuiet, Patience: DefaultPatience, Restarts: true,

@@ -1,4 +1,4 @@
-// A client with a slow name server.
+// This file tests a client with a slow name server.
 
 package client
 

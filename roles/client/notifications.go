@@ -1,4 +1,4 @@
-// Notifications.
+// This file calls the routes of notifications.
 
 package client
 

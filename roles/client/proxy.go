@@ -1,4 +1,4 @@
-// Reaching an https endpoint through the proxy that HTTPS_PROXY names.
+// This file reaches an https endpoint through the proxy that HTTPS_PROXY names.
 
 package client
 

@@ -1,4 +1,4 @@
-// What a proxy's own errors mean for a change.
+// This file tests what a proxy's own errors mean for a change.
 
 package client_test
 

@@ -1,4 +1,4 @@
-// The routes of releases, channels and promotions.
+// This file calls the routes of releases, channels and promotions.
 
 package client
 

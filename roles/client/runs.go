@@ -1,4 +1,4 @@
-// The routes of runs, queues, agents and garbage collection.
+// This file calls the routes of runs, queues, agents and garbage collection.
 
 package client
 
@@ -60,7 +60,7 @@ func (c *Client) UploadSource(ctx context.Context, digest artifact.Digest, archi
 	return upload[runner.SourceDocument](ctx, c, v1("sources"), http.Header{
 		"Content-Type":   {"application/x-tar+zstd"},
 		"Content-Digest": {"sha-256=:" + base64.StdEncoding.EncodeToString(digest.Bytes()) + ":"},
-		"Expect":         {"100-continue"}, // a daemon that refuses does so before the bytes
+		"Expect":         {"100-continue"}, // lets the daemon refuse before the body is sent
 	}, archive)
 }
 
@@ -79,7 +79,7 @@ func (c *Client) Agent(ctx context.Context, id string) (runner.AgentDocument, er
 	return get[runner.AgentDocument](ctx, c, v1("agents", id), nil)
 }
 
-// DrainAgent leases nothing new to an agent.
+// DrainAgent stops new jobs from being leased to an agent.
 func (c *Client) DrainAgent(ctx context.Context, id string, in runner.AgentRequest) (runner.AgentDocument, error) {
 	return post[runner.AgentDocument](ctx, c, v1("agents", id, "drain"), "", in)
 }
@@ -99,7 +99,7 @@ func (c *Client) ReleaseAgent(ctx context.Context, id string, in runner.AgentReq
 	return post[runner.AgentDocument](ctx, c, v1("agents", id, "release"), "", in)
 }
 
-// RemoveAgent forgets an agent that is away.
+// RemoveAgent forgets an agent that is disconnected.
 func (c *Client) RemoveAgent(ctx context.Context, id string, in runner.AgentRequest) (runner.AgentDocument, error) {
 	return post[runner.AgentDocument](ctx, c, v1("agents", id, "remove"), "", in)
 }
@@ -114,7 +114,7 @@ func (c *Client) LastCollection(ctx context.Context) (artifact.Collection, error
 	return get[artifact.Collection](ctx, c, v1("gc"), nil)
 }
 
-// Collect deletes the blobs that nothing names.
+// Collect deletes the blobs that are no longer referenced.
 func (c *Client) Collect(ctx context.Context, in artifact.CollectRequest) (artifact.Collection, error) {
 	return postOnce[artifact.Collection](ctx, c, v1("gc"), in)
 }

@@ -1,4 +1,4 @@
-// The routes of stored secrets, their keys and trusted agents. No answer has a value.
+// This file calls the routes of stored secrets, their keys and trusted agents. No answer has a value.
 
 package client
 

@@ -1,4 +1,5 @@
-// What a client shows and whom it trusts: a token or a certificate, and the authority of the cluster for https.
+// This file defines the client's credentials, which are a token or a certificate, and the authorities that it trusts
+// for https.
 
 package client
 
@@ -24,12 +25,14 @@ func (t Token) String() string { return "(hidden)" }
 // GoString hides the token.
 func (t Token) GoString() string { return "(hidden)" }
 
-// Security is how calls are protected. The zero value calls without a
-// credential, and trusts the system's authorities.
+// Security holds a client's credentials and trusted authorities. The zero value calls without a credential, and trusts
+// the system's authorities.
 type Security struct {
-	Token       Token            // sent with every request, but never in plain text to another machine
-	Authorities *pki.Authorities // whose nodes https endpoints must be; nil: they need an ordinary certificate for their host name
-	Certificate *tls.Certificate // shown to https endpoints; nil for none
+	Token Token // sent with every request, but never in plain text to another machine
+	// the cluster authorities that verify https endpoints; if nil, endpoints need an ordinary certificate for their
+	// host name
+	Authorities *pki.Authorities
+	Certificate *tls.Certificate // the client certificate for https endpoints, or nil
 	Roots       *x509.CertPool   // the issuers of an ordinary certificate; nil: those of the system. Ignored with Authorities
 }
 
@@ -53,7 +56,7 @@ func (s Security) protect(name, scheme, host string, tr *http.Transport) (http.R
 		tr.TLSHandshakeTimeout, tr.ForceAttemptHTTP2 = ReadTimeout, true
 	}
 	switch {
-	case s.Token == "" || scheme == "unix": // whoever opens the socket needs no token
+	case s.Token == "" || scheme == "unix": // access to the socket is sufficient authentication
 		return tr, nil
 	case scheme == "http" && !loopback(host):
 		return nil, fmt.Errorf("endpoint %q: the token would travel in plain text; write https://", name)
@@ -72,7 +75,8 @@ func (s Security) tlsConfig() *tls.Config {
 	return config
 }
 
-// defaultPort is the daemon's port, except that an https URL with an ordinary certificate means what it means to curl.
+// defaultPort returns the daemon's default port. For an https URL with an ordinary certificate it returns the standard
+// HTTPS port, as curl would.
 func (s Security) defaultPort(endpoint string) string {
 	if s.Authorities == nil && strings.HasPrefix(endpoint, "https://") {
 		return "443"
@@ -93,8 +97,8 @@ func unreachableHint(failures ...error) string {
 	return "is a daemon running? name one with --endpoint or FORGEYARD_ENDPOINTS; on its machine, unix:///path of its admin socket works too"
 }
 
-// handshake says why no TLS connection came about; "" when the error is another.
-// Nothing of a request has been sent then.
+// handshake describes a failed TLS handshake, and returns "" for any other error. After such a failure, no part of the
+// request has been sent.
 func handshake(err error) string {
 	var refused *pki.Error
 	var plain tls.RecordHeaderError

@@ -1,4 +1,4 @@
-// Reading the logs of a service's hosts page by page, and merging them by time.
+// This file reads the logs of a service's hosts page by page, and merges them by time.
 
 package client
 
@@ -15,7 +15,7 @@ type LogSearch struct {
 	Environment string
 	Host        string // "": all
 	Query       service.LogQuery
-	Lines       int // the last so many of each host; 0: all
+	Lines       int // the number of most recent lines from each host; 0 means all
 }
 
 // LogReader reads the pages of one host. Once a page has no More, the next ones have the lines that are written later.
@@ -29,8 +29,8 @@ type LogReader struct {
 	trouble string
 }
 
-// LogReaders returns a reader for each host that has run the environment. A daemon of an earlier release lists only
-// ten hosts; omitted counts the others, which can be read by name.
+// LogReaders returns a reader for each host that has run the environment. A daemon before 0.5.0 lists only ten hosts;
+// omitted counts the others, which can be read by name.
 func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {

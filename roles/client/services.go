@@ -1,4 +1,4 @@
-// The routes of environments, rollouts and hosts. An environment's name is PROJECT/NAME.
+// This file calls the routes of environments, rollouts and hosts. An environment's name is PROJECT/NAME.
 
 package client
 
@@ -82,7 +82,7 @@ func (c *Client) Rollout(ctx context.Context, id string) (service.Rollout, error
 }
 
 // AwaitRollout is Rollout, except that the daemon waits up to wait, at most two seconds, for the rollout to end and its
-// hosts to switch. An older daemon answers at once.
+// hosts to switch. A daemon before 0.7.0 answers at once.
 func (c *Client) AwaitRollout(ctx context.Context, id string, wait time.Duration) (service.Rollout, error) {
 	return get[service.Rollout](ctx, c, v1("rollouts", id), query("wait_ms", number(int(wait.Milliseconds()))))
 }
@@ -137,7 +137,7 @@ func (c *Client) RunTask(ctx context.Context, key, environment, task string) (se
 	return post[service.Command](ctx, c, below("environments", environment+"/tasks/"+task+"/run"), key, noFields{})
 }
 
-// CancelTask stops the running start of a task. It returns before that start has ended.
+// CancelTask stops the current run of a task. It returns before that run has ended.
 func (c *Client) CancelTask(ctx context.Context, environment, task string) (service.Command, error) {
 	return post[service.Command](ctx, c, below("environments", environment+"/tasks/"+task+"/cancel"), "", noFields{})
 }
@@ -152,7 +152,7 @@ func (c *Client) Exec(ctx context.Context, key, environment string, in service.E
 	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)
 }
 
-// Commands lists the starts of a task, newest first. A task of "" means all, and the commands of Exec too.
+// Commands lists the runs of a task, newest first. A task of "" means all, and the commands of Exec too.
 func (c *Client) Commands(ctx context.Context, environment, task string, p Page) (service.CommandList, error) {
 	return get[service.CommandList](ctx, c, below("environments", environment)+"/commands", p.query("task", task))
 }

@@ -1,4 +1,4 @@
-// Avoiding the sick daemon while another one can serve.
+// This file avoids the sick daemon while another one can serve.
 
 package client
 

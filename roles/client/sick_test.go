@@ -1,4 +1,4 @@
-// Which daemon serves a client that has a sick one in its list.
+// This file tests which daemon serves a client that has a sick one in its list.
 
 package client
 

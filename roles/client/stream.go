@@ -1,4 +1,4 @@
-// Streams: answers that may break off and go on at another daemon.
+// This file reads streamed responses, which can be resumed at another daemon after an interruption.
 
 package client
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Bounds of the pauses between attempts to go on with a stream, once every endpoint was tried in vain.
+// These constants limit the backoff between attempts to resume a stream, once every endpoint has failed.
 const (
 	minPause = 50 * time.Millisecond
 	maxPause = 2 * time.Second
@@ -24,24 +24,24 @@ const (
 // codeCorrupt is the code of artifact.ErrCorrupt, whose package needs PostgreSQL's driver.
 const codeCorrupt = "FY-CAS-002"
 
-// maxRestarts is more than a restart of every daemon costs a download.
+// maxRestarts limits how often a download starts over. It is high enough to survive a restart of every daemon.
 const maxRestarts = 10
 
-// Stream is an answer that is read over as many connections as it takes.
+// Stream is a response that is resumed over a new connection whenever it is interrupted.
 type Stream struct {
 	// Request says what to ask for. It is called again for each connection, and
 	// so can ask for what has not been read yet.
 	Request func() (path string, query url.Values, header http.Header)
-	// Read reads the answer of one connection; nil ends the stream. An error of
-	// the reader, or one made by Broken, makes the next endpoint go on; any other ends the stream.
+	// Read reads the response of one connection, and returns nil when the stream is complete. After an error from the
+	// reader, or one made by Broken, the stream resumes at the next endpoint. Any other error ends it.
 	Read func(*http.Response, io.Reader) error
-	// Quiet is after which silence a connection is left for the next endpoint:
-	// a daemon that hangs says nothing.
+	// Quiet is how long a connection may be silent before the daemon is assumed to hang, and the next endpoint is
+	// tried.
 	Quiet time.Duration
-	// Patience is how long no daemon may serve before the stream fails.
+	// Patience is how long the stream is retried while no daemon can serve it.
 	Patience time.Duration
-	// Restarts tells that each connection reads from the beginning, so that what it read is no progress
-	// that lasts: the stream fails once maxRestarts answers have broken off.
+	// Restarts means that each connection reads from the beginning, so partial reads do not count as progress. The
+	// stream then fails after maxRestarts interrupted responses.
 	Restarts bool
 }
 
@@ -51,7 +51,7 @@ type brokenError struct{ err error }
 func (e *brokenError) Error() string { return e.err.Error() }
 func (e *brokenError) Unwrap() error { return e.err }
 
-// Broken marks an answer as broken off: the next endpoint may go on.
+// Broken returns an error that marks a response as interrupted, so that the stream resumes at the next endpoint.
 func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(format, args...)} }
 
 // Follow reads a stream to its end, or until ctx ends. It goes on at the next
@@ -76,7 +76,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 			return err
 		case s.Restarts && progress:
 			if restarts++; restarts == maxRestarts {
-				return neverWhole(err)
+				return tooManyRestarts(err)
 			}
 		}
 		failures++
@@ -85,7 +85,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 			pause.Reset()
 			mayDecline = len(order) > 1
 		}
-		if time.Since(served) > s.Patience || failures >= len(c.endpoints) && !passing(err) {
+		if time.Since(served) > s.Patience || failures >= len(c.endpoints) && !isTemporary(err) {
 			return abandoned(e.name, err)
 		}
 		if failures > 0 && failures%len(c.endpoints) == 0 {
@@ -96,7 +96,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 	}
 }
 
-// resumable tells what another connection may do better from an answer that will not change.
+// resumable reports whether another connection might succeed after err.
 func resumable(err error) bool {
 	var broken *brokenError
 	var failed *Error
@@ -106,8 +106,8 @@ func resumable(err error) bool {
 	return errors.As(err, &failed) && (failed.Status == 0 || failed.Status >= 500 || failed.Status == http.StatusTooManyRequests)
 }
 
-// passing tells an outage from a lack that every endpoint may have, and keeps.
-func passing(err error) bool {
+// isTemporary reports whether err is a temporary outage, as opposed to a permanent condition that all endpoints may share.
+func isTemporary(err error) bool {
 	var failed *Error
 	if !errors.As(err, &failed) || failed.Status == 0 || failed.Status == http.StatusTooManyRequests {
 		return true
@@ -115,7 +115,7 @@ func passing(err error) bool {
 	return failed.Problem.Kind != "Request" && failed.Problem.Code != codeCorrupt
 }
 
-// abandoned is the error of a stream that nobody goes on with.
+// abandoned returns the error for a stream that will not be resumed.
 func abandoned(endpoint string, err error) error {
 	var failed *Error
 	if errors.As(err, &failed) && failed.Status != 0 {
@@ -128,8 +128,8 @@ func abandoned(endpoint string, err error) error {
 	}}
 }
 
-// neverWhole is the error of a stream that was begun anew too often.
-func neverWhole(err error) error {
+// tooManyRestarts returns the error for a stream that has started over too often.
+func tooManyRestarts(err error) error {
 	return &Error{Err: err, Problem: access.Problem{
 		Code: CodeUnreachable, Kind: "TransportFailure",
 		Message: fmt.Sprintf("the download broke off %d times: %s", maxRestarts, reason(err)),
@@ -189,7 +189,7 @@ type body struct {
 }
 
 func (b *body) Read(p []byte) (int, error) {
-	b.watch.Reset(b.quiet) // only while waiting: a slow reader is not the daemon's silence
+	b.watch.Reset(b.quiet) // the timer runs only during the read, so that a slow consumer is not mistaken for a silent daemon
 	n, err := b.Reader.Read(p)
 	b.watch.Stop()
 	b.read += int64(n)

@@ -1,4 +1,4 @@
-// Streams in virtual time: how long silence and outages are borne.
+// This file tests, in virtual time, how long streams tolerate silence and outages.
 
 package client
 
@@ -60,8 +60,8 @@ func drain(_ *http.Response, r io.Reader) error {
 	return err
 }
 
-// A log of a job that says nothing for an hour is no outage.
-func TestSilenceIsNoOutage(t *testing.T) {
+// A job that logs nothing for an hour is not mistaken for an outage.
+func TestSilentStreamIsNotTreatedAsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		count := func(r *http.Request) (*http.Response, error) { asked++; return silent(r) }
@@ -73,7 +73,7 @@ func TestSilenceIsNoOutage(t *testing.T) {
 	})
 }
 
-func TestAnOutageEndsTheStreamAfterItsPatience(t *testing.T) {
+func TestStreamFailsAfterALongOutage(t *testing.T) {
 	for name, daemon := range map[string]answer{"gone": gone, "hung": hung} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
@@ -87,7 +87,7 @@ func TestAnOutageEndsTheStreamAfterItsPatience(t *testing.T) {
 	}
 }
 
-func TestAHungDaemonIsPassedOver(t *testing.T) {
+func TestStreamSkipsAHungDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		whole := func(*http.Request) (*http.Response, error) {
@@ -107,8 +107,8 @@ func TestAnErrorOfTheReaderEndsTheStream(t *testing.T) {
 	require.ErrorIs(t, err, own)
 }
 
-// A change under a key goes on to the next daemon before the time for all is over.
-func TestAHungDaemonDoesNotTakeTheTimeOfAllOthers(t *testing.T) {
+// A request with an idempotency key moves to the next daemon before the overall timeout expires.
+func TestHungDaemonDoesNotUseUpTheWholeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var keys []string
 		note := func(f answer) answer {
@@ -129,7 +129,7 @@ func TestAHungDaemonDoesNotTakeTheTimeOfAllOthers(t *testing.T) {
 	})
 }
 
-// What answered once is asked first: a hung daemon slows the first call of a command, not each of them.
+// The endpoint that answered last is tried first, so a hung daemon slows only a command's first call.
 func TestTheEndpointThatAnsweredIsAskedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole := func(*http.Request) (*http.Response, error) {
@@ -145,12 +145,13 @@ func TestTheEndpointThatAnsweredIsAskedFirst(t *testing.T) {
 	})
 }
 
-// All daemons read the same blob: one that is damaged is not asked for without end, whether they say so or break off.
+// All daemons read the same blob, so a damaged one is not retried for ever, whether they report the damage or cut the
+// response short.
 func TestDamagedBlobEndsAStream(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int
 		rest   error
-		most   int // requests
+		most   int // the maximum number of requests
 	}{
 		"refused":    {http.StatusServiceUnavailable, io.EOF, 2},
 		"broken off": {http.StatusOK, io.ErrUnexpectedEOF, maxRestarts},
@@ -172,7 +173,7 @@ func TestDamagedBlobEndsAStream(t *testing.T) {
 	}
 }
 
-// A download that is broken off here and there, as by restarts of daemons, is no damaged one.
+// A download that is interrupted a few times, as by daemon restarts, is not treated as damaged.
 func TestDownloadOutlastsRestarts(t *testing.T) {
 	cuts := maxRestarts - 1
 	daemon := func(*http.Request) (*http.Response, error) {
@@ -189,8 +190,9 @@ func TestDownloadOutlastsRestarts(t *testing.T) {
 	require.Zero(t, cuts)
 }
 
-// Events of the past come without a pause, so a daemon that hangs amid them is left before the command's timeout.
-func TestPastEventsLeaveASilentDaemon(t *testing.T) {
+// Past events arrive without pauses, so the client abandons a daemon that hangs while sending them, before the command
+// times out.
+func TestPastEventsFailOverFromASilentDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole := func(*http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("event: end\ndata: {}\n\n"))}, nil

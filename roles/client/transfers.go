@@ -1,4 +1,4 @@
-// Large amounts of the input and output of an Exec.
+// This file transfers large amounts of the input and output of an Exec.
 //
 // These calls ask only the endpoint that answered last, and may move nothing. CommandOutput and SendCommandInput always
 // go on from where they have ended, also at another daemon.

@@ -1,4 +1,4 @@
-// What the typed methods share: paths, queries and the kinds of call.
+// This file holds the helpers that the typed methods share for paths, queries and calls.
 
 package client
 
@@ -16,7 +16,7 @@ import (
 
 // Page selects a part of a list.
 type Page struct {
-	Limit int    // most rows; 0 is the daemon's default
+	Limit int    // the maximum number of rows; 0 selects the daemon's default
 	After string // the Next of the page before; "" for the first
 }
 
@@ -36,7 +36,7 @@ func query(pairs ...string) url.Values {
 	return q
 }
 
-// number is "" for 0.
+// number formats n, and returns "" for 0.
 func number[N ~int | ~int64 | ~uint64](n N) string {
 	if n == 0 {
 		return ""
@@ -44,7 +44,7 @@ func number[N ~int | ~int64 | ~uint64](n N) string {
 	return fmt.Sprint(n)
 }
 
-// instant is "" for the zero time.
+// instant formats t, and returns "" for the zero time.
 func instant(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -74,7 +74,7 @@ func get[T any](ctx context.Context, c *Client, path string, q url.Values) (doc 
 	return doc, err
 }
 
-// postOnce is for a change that must not be sent twice.
+// postOnce sends a change that must not be sent twice.
 func postOnce[T, In any](ctx context.Context, c *Client, path string, in In) (doc T, err error) {
 	err = c.Post(ctx, path, "", in, &doc)
 	return doc, err
@@ -86,13 +86,13 @@ func postChange[T, In any](ctx context.Context, c *Client, path string, dryRun b
 	return doc, err
 }
 
-// post is for a change that may be repeated at another daemon.
+// post sends a change that may be repeated at another daemon.
 func post[T, In any](ctx context.Context, c *Client, path, key string, in In) (doc T, err error) {
 	err = c.Post(ctx, path, cmp.Or(key, rand.Text()), in, &doc)
 	return doc, err
 }
 
-// Content is the bytes of an upload. An *io.SectionReader, a *bytes.Reader and a *strings.Reader are one.
+// Content is the bytes of an upload. An *io.SectionReader, a *bytes.Reader and a *strings.Reader implement it.
 type Content interface {
 	io.ReaderAt
 	Size() int64

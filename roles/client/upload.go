@@ -1,4 +1,4 @@
-// Uploads: a body that is no document, sent again from its beginning when a daemon is lost on the way.
+// This file uploads raw request bodies. If a daemon fails midway, the body is sent again from its beginning.
 
 package client
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// uploadPause is after which time without a byte taken, or, access.StoreTime later, without an answer after the last
-// one, a daemon is given up.
+// uploadPause is how long a daemon may accept no bytes before the upload to it is abandoned. After the last byte, the
+// daemon has this time plus access.StoreTime to respond.
 const uploadPause = 30 * time.Second
 
 // Upload is the body of a request.
@@ -41,10 +41,10 @@ func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 	})
 }
 
-// errSilent is why a call ended whose daemon was given up.
+// errSilent is the cause with which a call to an unresponsive daemon is cancelled.
 var errSilent = errors.New("the daemon is silent")
 
-// watched puts the end of an upload off for as long as bytes are taken.
+// watched extends an upload's deadline whenever more of its body is read.
 type watched struct {
 	io.ReadCloser
 	watch       *time.Timer

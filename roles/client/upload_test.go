@@ -1,4 +1,4 @@
-// Uploads in virtual time: how long a daemon is waited for once it has all bytes.
+// This file tests, in virtual time, how long the client waits for a daemon that has received a whole upload.
 
 package client
 
@@ -15,9 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// TestLargeUploadHasTimeToBeStored: a daemon that stores a large source for
-// longer than a small one is given has it sent once; one that hangs is passed
-// over, and one that takes no bytes sooner.
+// A daemon gets more time to store a large source than a small one, so the source is sent only once. A daemon that
+// hangs is skipped, and one that accepts no bytes is skipped sooner.
 func TestLargeUploadHasTimeToBeStored(t *testing.T) {
 	const size = 64 << 20
 	most := uploadPause + access.StoreTime(size)
