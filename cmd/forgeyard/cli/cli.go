@@ -1,6 +1,6 @@
 // Package cli is the command line: every command, one output contract, one set of exit codes.
 //
-// This file: the command tree.
+// This file builds the command tree.
 package cli
 
 import (
@@ -35,7 +35,8 @@ type Deps struct {
 	HostAddress *cobra.Command
 	// Version is the build's version. When it is empty, see BuildVersion.
 	Version string
-	// Transport carries the calls of the API in place of the network, and sees to TLS and credentials itself. It may be nil.
+	// Transport carries the calls of the API in place of the network, and handles TLS and credentials itself. It may be
+	// nil.
 	Transport http.RoundTripper
 }
 
@@ -47,7 +48,7 @@ type app struct{ *shell.App }
 func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 	a := &app{&shell.App{IO: io, Transport: deps.Transport}}
 	root := a.tree(deps)
-	root.SetArgs(append([]string{}, args...)) // for nil, cobra would take the process's own
+	root.SetArgs(append([]string{}, args...)) // given nil, cobra would use the process's own arguments
 	defer a.Close()
 	if ran, err := root.ExecuteContextC(ctx); err != nil {
 		if wrong := (*shell.UsageError)(nil); errors.As(err, &wrong) && !a.Structured() {

@@ -1,6 +1,6 @@
 // Package releasefiles gathers the files of a release on this machine, and uploads them.
 //
-// This file: plain files and folders.
+// This file handles plain files and folders.
 package releasefiles
 
 import (
@@ -25,7 +25,7 @@ import (
 // File is an entry of a release, with the place of its bytes.
 type File struct {
 	model.File
-	path    string      // of a file on this machine
+	path    string      // the path of a local file
 	content io.ReaderAt // if there is no path; nil for a layer that only the fleet has
 }
 

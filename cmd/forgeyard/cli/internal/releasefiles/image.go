@@ -1,4 +1,4 @@
-// An image as the files of an OCI layout: from a folder or an archive.
+// This file reads an image from a folder or an archive, as the files of an OCI layout.
 
 package releasefiles
 

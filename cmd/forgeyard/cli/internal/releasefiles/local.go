@@ -1,4 +1,4 @@
-// Finding an image in the store of Podman or Docker, and reading it from there.
+// This file finds an image in the store of Podman or Docker, and reads it from there.
 
 package releasefiles
 

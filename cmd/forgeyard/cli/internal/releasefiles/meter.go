@@ -1,4 +1,5 @@
-// The progress of uploads: one line that is redrawn on a terminal, and a line every few seconds in the log of a CI job.
+// This file shows the progress of uploads: one line that is redrawn on a terminal, and a line every few seconds in the
+// log of a CI job.
 
 package releasefiles
 
@@ -35,7 +36,7 @@ func (m *Meter) Sent() int64 {
 
 func (m *Meter) onTerminal() bool { return m.App.IO.ErrWidth > 0 && m.App.IO.Getenv("TERM") != "dumb" }
 
-// expect announces so many more bytes, or an unknown number for 0.
+// expect adds more bytes to the expected total. 0 means an unknown number.
 func (m *Meter) expect(more int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,4 +1,4 @@
-// The progress of an upload in the log of a CI job.
+// This file tests the progress of an upload in the log of a CI job.
 
 package releasefiles
 

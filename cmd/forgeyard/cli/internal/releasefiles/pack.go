@@ -1,4 +1,4 @@
-// Choosing the bytes of each layer: those that the fleet has already, or else compressed ones.
+// This file chooses the bytes of each layer: those that the fleet has already, or else compressed ones.
 
 package releasefiles
 

@@ -1,4 +1,4 @@
-// Receiving a local image through a registry on loopback.
+// This file receives a local image through a registry on loopback.
 
 package releasefiles
 
@@ -82,7 +82,7 @@ func (s *Shipment) receive(ctx context.Context, image localImage) ([]File, error
 
 // receiver implements runner.ImageReceiver.
 type receiver struct {
-	life    context.Context // of the uploads
+	life    context.Context // the context of the uploads
 	to      *Uploader
 	image   localImage
 	silence *time.Timer

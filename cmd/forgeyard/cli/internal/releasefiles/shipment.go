@@ -1,4 +1,5 @@
-// What forgeyard ship sends: a service's file with its image or its files, and the version that follows from them.
+// This file builds what forgeyard ship sends: a service's file with its image or its files, and the version that
+// follows from them.
 
 package releasefiles
 

@@ -1,4 +1,4 @@
-// What a shipment holds for each way of naming an image, and which mistakes it refuses.
+// This file tests what a shipment holds for each way of naming an image, and which mistakes it refuses.
 
 package releasefiles
 

@@ -1,4 +1,4 @@
-// Sending files to the fleet, and knowing which ones need not be sent.
+// This file sends files to the fleet, and tracks which ones need not be sent.
 
 package releasefiles
 
@@ -109,7 +109,7 @@ func (u *Uploader) endStreams() {
 		w.CloseWithError(errors.New("the layer is incomplete"))
 	}
 	u.mu.Unlock()
-	_ = u.Meter.Awaiting(awaitedUpload, func() error { u.streaming.Wait(); return nil }) // It returns only that nil.
+	_ = u.Meter.Awaiting(awaitedUpload, func() error { u.streaming.Wait(); return nil }) // Awaiting only passes on the function's nil result.
 }
 
 // Upload sends the files that the fleet lacks, several at a time. After an error, another call sends the rest.

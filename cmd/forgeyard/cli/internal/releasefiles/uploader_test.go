@@ -1,4 +1,4 @@
-// Uploads to a daemon that has few slots, or waits for its store. Time is virtual.
+// This file tests uploads to a daemon that has few slots, or waits for its store. Time is virtual.
 
 package releasefiles
 

@@ -1,4 +1,4 @@
-// Telling the user when a daemon takes long to answer because it waits for the artifact store.
+// This file tells the user when a daemon takes long to answer because it waits for the artifact store.
 
 package releasefiles
 

@@ -1,4 +1,4 @@
-// Reading a .env file, and a single value. No message quotes the input, which is secret.
+// This file reads a .env file, and a single value. No message quotes the input, which is secret.
 
 package secretcmd
 
@@ -36,7 +36,8 @@ type dotenv struct {
 	warnings []string
 }
 
-// parseDotenv expands no variable, because a "$" in a password is far more common than a reference.
+// parseDotenv parses a .env file. It expands no variable, because a "$" in a password is far more common than a
+// reference.
 func parseDotenv(file string, raw []byte) (dotenv, error) {
 	env, text := dotenv{values: map[string]string{}}, string(userinput.Text(raw))
 	for line := 1; text != ""; line++ {

@@ -1,4 +1,4 @@
-// Files and typed values as people write them.
+// This file tests files and typed values as people write them.
 
 package secretcmd
 

@@ -1,4 +1,4 @@
-// forgeyard secret keys.
+// This file implements forgeyard secret keys.
 
 package secretcmd
 

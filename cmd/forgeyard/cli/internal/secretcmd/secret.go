@@ -1,6 +1,6 @@
 // Package secretcmd is forgeyard secret. No command prints a value, or takes one as an argument.
 //
-// This file: the group, list and remove.
+// This file defines the command group, and the subcommands list and remove.
 package secretcmd
 
 import (
@@ -20,7 +20,7 @@ import (
 // app lets this package add methods to the invocation.
 type app struct{ *shell.App }
 
-// Command is the group.
+// Command returns "forgeyard secret".
 func Command(invocation *shell.App) *cobra.Command {
 	a := &app{invocation}
 	c := shell.Group(&cobra.Command{

@@ -1,4 +1,4 @@
-// forgeyard secret set, import and revert.
+// This file implements forgeyard secret set, import and revert.
 
 package secretcmd
 

@@ -1,4 +1,4 @@
-// forgeyard domain list, set, remove and authority.
+// This file implements forgeyard domain list, set, remove and authority.
 
 package servicecmd
 
@@ -42,7 +42,7 @@ func domainsResult(l model.DomainList) shell.Result {
 	}}
 }
 
-// drawDomains puts the reasons below the table, because an authority's are long.
+// drawDomains puts the reasons below the table, because a certificate authority's messages are long.
 func drawDomains(p *shell.Painter, domains []model.Domain, owners bool) {
 	if len(domains) == 0 {
 		return

@@ -1,4 +1,4 @@
-// forgeyard env: the command group, and list, status, logs and delete.
+// This file implements forgeyard env: the command group, and list, status, logs and delete.
 
 package servicecmd
 

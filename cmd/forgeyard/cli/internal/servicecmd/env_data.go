@@ -1,4 +1,5 @@
-// forgeyard env backup, restore, move and home, and what the status says about an environment's data.
+// This file implements forgeyard env backup, restore, move and home, and what the status says about an environment's
+// data.
 
 package servicecmd
 

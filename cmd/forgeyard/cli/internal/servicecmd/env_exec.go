@@ -1,4 +1,5 @@
-// forgeyard env exec: a command on one host, with this terminal's input, output, signals and exit status.
+// This file implements forgeyard env exec: a command on one host, with this terminal's input, output, signals and exit
+// status.
 
 package servicecmd
 
@@ -48,7 +49,7 @@ func (a *app) envExecCommand() *cobra.Command {
 			}
 			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
 			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest && in.Term != "" {
-				in.Term = "" // a daemon of an earlier release does not know the field
+				in.Term = "" // a daemon before 0.5.0 does not know the field
 				command, err = shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
 			}
 			if err != nil {
@@ -81,7 +82,7 @@ type session struct {
 	*app
 	api *client.Client
 	model.Command
-	muchInput *atomic.Bool // transfers carry it
+	muchInput *atomic.Bool // set when the input is large enough to be sent in transfers
 }
 
 func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRequest) error {
@@ -136,7 +137,7 @@ var errReaderGone = errors.New("the reader of the output has gone")
 func (s session) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // an earlier release cannot cancel
+	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // a release before 0.5.0 cannot cancel
 		if err := s.send(ctx, model.CommandInput{Signal: "KILL", Serial: math.MaxInt32}); err != nil {
 			s.Note("the command may still be running; stop it with: forgeyard env tasks %s --cancel %s", s.Environment, s.ID)
 		}

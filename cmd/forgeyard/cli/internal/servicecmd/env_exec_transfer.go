@@ -1,4 +1,5 @@
-// Moving large amounts of the input and output of env exec. Whatever a transfer has not moved goes the ordinary way.
+// This file moves large amounts of the input and output of env exec. Whatever a transfer has not moved goes the
+// ordinary way.
 
 package servicecmd
 
@@ -15,7 +16,7 @@ import (
 const (
 	// worthTransfer is the amount of data from which a transfer is tried.
 	worthTransfer = 16 << 10
-	// transferPause is how long no transfer is tried after one has failed. In a fleet of an earlier release, every transfer
+	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
 	// fails.
 	transferPause = 5 * time.Second
 	// confirmEvery is how long one transfer of output may last. The host hears from its caller only when a transfer
@@ -114,7 +115,7 @@ type inputSender struct {
 	session
 	transfers transfers
 	offset    int64
-	portion   int // of one transfer; it follows the speed of the connection
+	portion   int // the size of one transfer, which adapts to the connection's speed
 }
 
 func (s session) sendInput(ctx context.Context, leave func(error)) {

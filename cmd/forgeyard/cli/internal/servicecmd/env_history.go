@@ -1,4 +1,4 @@
-// forgeyard env plan, history and receipt, and how a rollout is shown.
+// This file implements forgeyard env plan, history and receipt, and how a rollout is shown.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// forgeyard env logs: searching and following the logs of all hosts, merged by time.
+// This file implements forgeyard env logs: searching and following the logs of all hosts, merged by time.
 
 package servicecmd
 
@@ -266,7 +266,7 @@ func (p *logPrinter) follow(
 func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLog) error) {
 	for trouble := r.Trouble(); ctx.Err() == nil; {
 		h, err := r.Next(ctx)
-		if err == nil { // otherwise the fleet is away
+		if err == nil { // otherwise the fleet is unreachable
 			if (h.Text != "" || h.Note != "" || h.Error != "" && h.Error != trouble) && show(h) != nil {
 				return
 			}

@@ -1,4 +1,4 @@
-// How the env commands select and print a service's output.
+// This file tests how the env commands select and print a service's output.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// forgeyard env deploy, rollback, restart, stop and abort, and following a rollout to its end.
+// This file implements forgeyard env deploy, rollback, restart, stop and abort, and follows a rollout to its end.
 
 package servicecmd
 
@@ -23,7 +23,7 @@ var (
 	errNotSwitched = &access.Fault{Code: "FY-SVC-011", Message: "the rollout is live, and some host has not switched"}
 )
 
-// How long --wait gives a host to switch once the rollout is live.
+// These constants say how long --wait gives a host to switch once the rollout is live.
 const (
 	absentPatience  = 10 * time.Second
 	troublePatience = time.Minute

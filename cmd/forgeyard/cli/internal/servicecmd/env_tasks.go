@@ -1,4 +1,5 @@
-// forgeyard env tasks: the tasks of an environment, their starts and their logs, and starting one now.
+// This file implements forgeyard env tasks, which shows an environment's tasks with their runs and logs, and starts a
+// task on request.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// Waiting for the end of a rollout's watch, for forgeyard ship and --wait-for-watch.
+// This file waits for the end of a rollout's watch, for forgeyard ship and --wait-for-watch.
 
 package servicecmd
 
@@ -134,7 +134,7 @@ type watcher struct {
 	*app
 	rollout model.Rollout
 	began   time.Time
-	passed  bool // at the last look
+	passed  bool // whether the watch had passed at the last poll
 }
 
 func (w *watcher) await(ctx context.Context) error {
@@ -298,7 +298,7 @@ func (w *watcher) lastLines(ctx context.Context, rollback model.Rollout) []strin
 	if rollback.Receipt != nil {
 		return rollback.Receipt.Log
 	}
-	host := w.rollout.WatchFailureHost // An older daemon names none, and then answers for all hosts.
+	host := w.rollout.WatchFailureHost // A daemon before 0.9.0 names none, and then answers for all hosts.
 	logs, err := shell.Call3(ctx, w.App, (*client.Client).ServiceLogs, w.rollout.Environment, host, lastLineCount)
 	if err != nil || len(logs.Hosts) == 0 || logs.Hosts[0].Text == "" {
 		return nil

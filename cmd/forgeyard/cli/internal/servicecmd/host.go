@@ -1,4 +1,4 @@
-// forgeyard host list, label and remove.
+// This file implements forgeyard host list, label and remove.
 
 package servicecmd
 

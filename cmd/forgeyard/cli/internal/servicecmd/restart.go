@@ -1,4 +1,4 @@
-// A restart as a step of another group's command.
+// This file lets the commands of other groups restart an environment.
 
 package servicecmd
 

@@ -1,6 +1,6 @@
 // Package servicecmd has the commands of environments and of the hosts that run them.
 //
-// This file: what the command tree takes from here.
+// This file exports the commands for the command tree.
 package servicecmd
 
 import (
@@ -25,7 +25,8 @@ func EnvCommand(a *shell.App, read VariablesReader, readSecret SecretReader) *co
 // ShipCommand returns "forgeyard ship".
 func ShipCommand(a *shell.App) *cobra.Command { return (&app{a}).shipCommand() }
 
-// HostCommand returns "forgeyard host". keep and run are the two processes of a host; a nil one is left out.
+// HostCommand returns "forgeyard host". onHost lists the subcommands that run on the host itself; nil entries are
+// skipped.
 func HostCommand(invocation *shell.App, onHost ...*cobra.Command) *cobra.Command {
 	a := &app{invocation}
 	c := shell.Group(&cobra.Command{Use: "host", Short: "Run and manage the machines that run services"})

@@ -1,4 +1,4 @@
-// forgeyard ship: the command, and the request for its rollout.
+// This file implements forgeyard ship: the command, and the request for its rollout.
 
 package servicecmd
 
@@ -29,13 +29,13 @@ type shipper struct {
 	*app
 	environment      string
 	project, channel string // channel is the one that the environment follows, without its project, or ""
-	givenVersion     string // by --version
+	givenVersion     string // the value of --version
 	version          string
 	commit           *release.Commit // nil if it is not known
 	noDeploy         bool
 	keepImage        bool
 	absent           *int
-	domains          []string                     // of --domain
+	domains          []string                     // the values of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
 	applied          model.Settings               // what the file has made of an existing environment
 	flags            *pflag.FlagSet               // for advice that repeats the command

@@ -1,4 +1,5 @@
-// The commit of forgeyard ship: finding it in a CI job, and refusing one that was rolled back or has been overtaken.
+// This file finds the commit for forgeyard ship in a CI job, and refuses one that was rolled back or has been
+// overtaken.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// Which commit a job has, and which pipelines may ship.
+// This file tests which commit a job has, and which pipelines may ship.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// The permissions that forgeyard ship needs: listing them for a token, and checking them before an upload.
+// This file lists the permissions that forgeyard ship needs, and checks them before an upload.
 
 package servicecmd
 

@@ -1,4 +1,5 @@
-// forgeyard ship for an environment that follows a channel: promoting the release, and finding the rollout that follows.
+// This file implements forgeyard ship for an environment that follows a channel: promoting the release, and finding the
+// rollout that follows.
 
 package servicecmd
 

@@ -1,4 +1,4 @@
-// The release of forgeyard ship: uploading what the fleet lacks, and creating the release.
+// This file uploads the files that the fleet lacks, and creates the release for forgeyard ship.
 
 package servicecmd
 
@@ -27,7 +27,7 @@ func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err 
 		plan, err = shell.Call3(ctx, s.App, (*client.Client).PlanShipment, s.environment, s.channel, commit)
 		return err
 	})
-	if refusedAs(err, access.ErrNotFound) { // an older daemon lacks the route
+	if refusedAs(err, access.ErrNotFound) { // a daemon before 0.7.0 lacks the route
 		return release.ShipmentPlan{}, nil
 	}
 	if err != nil {

@@ -43,7 +43,8 @@ func (s *shipper) readSettingsFile(file string) error {
 	return nil
 }
 
-// wantedSettings changes nothing. existing is nil if the environment does not exist.
+// wantedSettings computes the settings that the command line asks for, without storing them. existing is nil if the
+// environment does not exist.
 func (s *shipper) wantedSettings(ctx context.Context, existing *model.Environment) (target, error) {
 	switch {
 	case s.fromFile != nil:

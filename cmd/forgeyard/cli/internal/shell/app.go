@@ -1,6 +1,6 @@
-// Package shell is what all commands share: global flags, calls of the API, output and exit codes.
+// Package shell holds what all commands share: global flags, calls of the API, output and exit codes.
 //
-// This file: one invocation, its global flags and its client.
+// This file defines one invocation, its global flags and its client.
 package shell
 
 import (
@@ -35,10 +35,10 @@ type App struct {
 	folder  string // see WorkOn
 
 	calling sync.Mutex
-	api     *client.Client // once it is needed
+	api     *client.Client // created on first use
 }
 
-// Globals are the flags that every command has.
+// Globals adds the flags that every command has.
 func (a *App) Globals(root *cobra.Command) {
 	f := root.PersistentFlags()
 	f.StringVarP(&a.Format, "output", "o", FormatTable, "output format: "+strings.Join(formats(), "|"))
@@ -76,9 +76,8 @@ func (a *App) checkGlobals(c *cobra.Command) error {
 	return nil
 }
 
-// Client is the one client of this invocation, which remembers the daemon that
-// answered; for the endpoints and credentials of the flags, the environment or the default.
-// Reading their files ends with ctx.
+// Client returns the invocation's shared client, which remembers the daemon that answered last. Its endpoints and
+// credentials come from the flags, the environment or the defaults. ctx limits the reading of their files.
 func (a *App) Client(ctx context.Context) (*client.Client, error) {
 	a.calling.Lock()
 	defer a.calling.Unlock()
@@ -132,8 +131,8 @@ func Add(parent *cobra.Command, heading string, children ...*cobra.Command) {
 	}
 }
 
-// Group makes a command that only holds others: alone it shows its help, with
-// an unknown word it fails, which cobra by itself would not.
+// Group sets up a command that only holds subcommands. It shows its help when run alone, and fails for an unknown
+// subcommand, which cobra would not do by itself.
 func Group(c *cobra.Command) *cobra.Command {
 	c.Args = cobra.ArbitraryArgs
 	c.RunE = func(c *cobra.Command, args []string) error {

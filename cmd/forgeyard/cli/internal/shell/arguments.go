@@ -1,4 +1,4 @@
-// What is wrong with a command line: arguments that are too many or too few, flags of the wrong type.
+// This file explains usage errors: too many or too few arguments, and flag values of the wrong type.
 
 package shell
 
@@ -30,7 +30,7 @@ func NoArguments(c *cobra.Command, given []string) error {
 	return wrongArguments(c, "", strconv.Itoa(len(given)))
 }
 
-// wrongArguments says what a command takes; no names are no arguments.
+// wrongArguments returns an error that says which arguments a command takes. Empty names means that it takes none.
 func wrongArguments(c *cobra.Command, names, given string) error {
 	if names == "" {
 		return Usagef("leave them out; its flags: "+c.CommandPath()+" --help", "%s takes no arguments, %s given", c.CommandPath(), given)
@@ -38,7 +38,7 @@ func wrongArguments(c *cobra.Command, names, given string) error {
 	return Usagef("usage: "+c.CommandPath()+" "+names, "%s takes %s, %s given", c.CommandPath(), names, given)
 }
 
-// CobraError makes cobra's own plain errors usage errors that say what the command meant takes.
+// CobraError converts cobra's plain errors into usage errors that say which arguments the command takes.
 func CobraError(c *cobra.Command, err error) error {
 	var known *UsageError
 	message := err.Error()
@@ -56,7 +56,7 @@ func CobraError(c *cobra.Command, err error) error {
 	return err
 }
 
-// FlagError says what a flag expects, where the library tells how its parser failed.
+// FlagError replaces a parser's error with one that says what the flag expects.
 func FlagError(c *cobra.Command, err error) error {
 	message := err.Error()
 	if wrong := (*pflag.InvalidValueError)(nil); errors.As(err, &wrong) {
@@ -67,8 +67,8 @@ func FlagError(c *cobra.Command, err error) error {
 	return Usagef("see: "+c.CommandPath()+" --help", "%s", message)
 }
 
-// WantedFormat finds json or yaml on a command line that was not read to its
-// end, because a flag before it is wrong: the error is a document all the same.
+// WantedFormat looks for the output format json or yaml on a command line whose parsing stopped at an invalid flag, so
+// that the error can still be printed in that format.
 func WantedFormat(args []string) string {
 	for i, arg := range args {
 		value, ok := strings.CutPrefix(arg, "--output=")
@@ -87,7 +87,7 @@ func WantedFormat(args []string) string {
 	return ""
 }
 
-// expected describes the values of a flag; "" where the error says it itself.
+// expected describes the valid values of a flag. It returns "" if err already does.
 func expected(f *pflag.Flag, err error) string {
 	tooBig := errors.Is(err, strconv.ErrRange)
 	switch kind := f.Value.Type(); {

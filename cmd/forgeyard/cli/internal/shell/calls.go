@@ -1,4 +1,4 @@
-// Calls of the client's typed methods within --timeout, and the flags that lists share.
+// This file calls the client's typed methods within --timeout, and defines the flags that lists share.
 
 package shell
 
@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// Methods of the client, such as (*client.Client).Run, by the number of their arguments after the context.
+// These types describe methods of the client, such as (*client.Client).Run, by the number of their arguments after the
+// context.
 type (
 	Method[T any]           = func(*client.Client, context.Context) (T, error)
 	Method1[A, T any]       = func(*client.Client, context.Context, A) (T, error)
@@ -55,7 +56,7 @@ func Call3[A, B, C, T any](ctx context.Context, a *App, m method3[A, B, C, T], x
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y, z) })
 }
 
-// Upload calls a method without --timeout: an upload may last as long as its bytes are taken.
+// Upload calls a method without --timeout: an upload may last as long as it makes progress.
 func Upload[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -85,7 +86,8 @@ func (p *PageFlags) Flags(c *cobra.Command) {
 
 func (p PageFlags) Page() client.Page { return Page(p.limit, p.after) }
 
-// Page is for --limit and --after. The daemon must refuse --limit 0, which the client would take for its default.
+// Page returns the page for --limit and --after. The daemon must refuse --limit 0, which the client would take for its
+// default.
 func Page(limit int, after string) client.Page {
 	return client.Page{Limit: cmp.Or(limit, -1), After: after}
 }

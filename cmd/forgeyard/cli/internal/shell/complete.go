@@ -1,4 +1,4 @@
-// What the shell completions share.
+// This file holds what the shell completions share.
 
 package shell
 
@@ -17,7 +17,7 @@ func CompleteFlag(c *cobra.Command, name string, values []string) {
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for a flag that does not exist
 }
 
-// Suggest reads a document for a completion. It is the zero one if no daemon answers at once.
+// Suggest reads a document for a completion. It returns the zero value if no daemon answers at once.
 func Suggest[T any](c *cobra.Command, a *App, m Method[T]) T {
 	ctx := c.Context()
 	if ctx == nil {

@@ -1,4 +1,4 @@
-// Asking before something that is hard to undo. Nothing ever needs a prompt: --yes answers it.
+// This file asks for confirmation before an action that is hard to undo. --yes answers the prompt in advance.
 
 package shell
 
@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// UntilInterrupted reads until ctx ends: a terminal, or a pipe that nobody writes to, may
-// keep the reader for ever. What is left of it ends with the process.
+// UntilInterrupted calls read, but returns early when ctx is done, because a terminal or an idle pipe may block for
+// ever. An abandoned read lasts until the process exits.
 func UntilInterrupted[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	type answer struct {
 		value T
@@ -33,7 +33,7 @@ func UntilInterrupted[T any](ctx context.Context, read func() (T, error)) (T, er
 
 func (a *App) noteFleet() { a.Note("fleet: %s", strings.Join(a.EndpointNames(), ", ")) }
 
-// Confirm asks a person to agree. Without one (no terminal, --no-input) it refuses, with exit code 5.
+// Confirm asks the user for confirmation. Without a terminal, or with --no-input, it refuses with exit code 5.
 func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) error {
 	if yes {
 		return nil
@@ -60,7 +60,8 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	return &Refusal{Message: "not confirmed; nothing was changed"}
 }
 
-// AskForName is the confirmation of a severe act. Without a terminal it refuses, with exit code 5.
+// AskForName asks the user to type a name to confirm a dangerous action. Without a terminal it refuses, with exit code
+// 5.
 func (a *App) AskForName(ctx context.Context, danger, name string) (string, error) {
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return "", &Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}

@@ -1,4 +1,4 @@
-// Credentials of the command line: files and environment variables that hold them, never a flag with the secret itself.
+// This file reads credentials from files and environment variables. No flag takes the secret itself.
 
 package shell
 
@@ -81,7 +81,8 @@ func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	return authorities, nil, err
 }
 
-// Readable is what to do about a file that was not read: one that is there needs no other one made.
+// Readable returns the advice for a file that could not be read. A permission error has its own advice, because
+// the file exists and need not be created again. Any other error gets otherwise.
 func Readable(err error, otherwise string) string {
 	if errors.Is(err, fs.ErrPermission) {
 		return "let this user read the file, or run as the one it belongs to"
@@ -89,7 +90,7 @@ func Readable(err error, otherwise string) string {
 	return otherwise
 }
 
-// ReadToken takes the token of a file, or the one of the environment. No error shows any of it.
+// ReadToken reads the token from a file, or else takes it from the environment. Its errors never quote the token.
 func ReadToken(file, env string) (client.Token, error) {
 	text := env
 	if file != "" {

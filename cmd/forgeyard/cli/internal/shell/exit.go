@@ -1,4 +1,5 @@
-// Exit codes and error messages: what failed, why, what to do now, and a stable code.
+// This file defines exit codes and error messages. A message says what failed, why and what to do, and has a stable
+// code.
 
 package shell
 

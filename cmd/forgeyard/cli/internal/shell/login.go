@@ -1,4 +1,4 @@
-// Saved logins: one private file for each endpoint, so that a token is only sent where it came from.
+// This file saves logins in one private file for each endpoint, so that a token is only sent where it came from.
 
 package shell
 

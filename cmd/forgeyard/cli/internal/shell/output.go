@@ -1,4 +1,4 @@
-// Output: one result, five formats. Standard output holds data only.
+// This file prints a result in one of five formats. Standard output holds only data.
 
 package shell
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 )
 
-// Formats of -o.
+// These are the values of -o.
 const (
 	FormatTable = "table"
 	FormatWide  = "wide"
@@ -23,7 +23,7 @@ func formats() []string {
 	return []string{FormatTable, FormatWide, formatJSON, FormatYAML, FormatName}
 }
 
-// Result is what a command has to say.
+// Result is the output of a command.
 type Result struct {
 	Doc   any            // for json and yaml
 	Names []string       // for name, as kind/name
@@ -59,7 +59,7 @@ type Column struct {
 	Wide bool // only in -o wide
 }
 
-// Painter draws for people.
+// Painter renders human-readable output.
 type Painter struct {
 	strings.Builder
 	Wide   bool
@@ -119,13 +119,13 @@ func (p *Painter) LogLine(indent, line string) {
 	p.WriteString(indent + render.CleanLog(strings.TrimRight(line, "\r\n"), p.Colour) + "\n")
 }
 
-// Prose writes a line as line does, and folds it.
+// Prose is like Line, but wraps the text.
 func (p *Painter) Prose(format string, args ...any) {
 	text := p.text(format, args...)
 	p.WriteString(render.Prose(text, p.Width) + "\n")
 }
 
-// Hanging is prose of which all lines but the first begin in the given column.
+// Hanging is like Prose, but indents all lines after the first to the given column.
 func (p *Painter) Hanging(column int, format string, args ...any) {
 	p.WriteString(Wrap(p.text(format, args...), p.Width, column) + "\n")
 }
@@ -153,7 +153,7 @@ func (p *Painter) Table(cols []Column, rows [][]Cell) (shown []string) {
 	return p.style().Table(&p.Builder, columns, body)
 }
 
-// Short names for what most commands use of package render.
+// These are short names for what most commands use of package render.
 var (
 	WriteJSON = render.JSON
 	WriteYAML = render.YAML

@@ -1,4 +1,4 @@
-// The pace at which a command asks again while it waits.
+// This file decides how often a waiting command polls.
 
 package shell
 
@@ -13,18 +13,18 @@ import (
 const (
 	pollInterval = 300 * time.Millisecond
 	firstPause   = 10 * time.Millisecond
-	// PollPatience is how long a command that follows goes on when no daemon answers: longer than a failover.
+	// PollPatience is how long a command keeps polling while no daemon answers. It is longer than a failover.
 	PollPatience = time.Minute
-	// SilentFor is how long a run may stand still before people are told why.
+	// SilentFor is how long a run may make no progress before the user is told why.
 	SilentFor = 2 * time.Second
 )
 
-// Pace is the rhythm of looking at a run: slower when an answer takes long, and patient through a failover.
+// Pace controls the polling interval. It slows down when responses are slow, and keeps polling through a failover.
 type Pace struct {
-	Next     time.Duration // until the next look
-	Hold     time.Duration // for which a read may ask the daemon to hold its answer back
+	Next     time.Duration // the pause before the next poll
+	Hold     time.Duration // how long a read may ask the daemon to delay its response
 	answered time.Time
-	began    time.Time // only of a quick pace
+	began    time.Time // set only for a quick pace
 }
 
 func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
@@ -44,7 +44,7 @@ func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold
 	}
-	rest := 5 * took // spares a busy daemon
+	rest := 5 * took // reduces the load on a busy daemon
 	if !p.began.IsZero() {
 		rest = min(rest, time.Since(p.began)/2) // but one slow read must not double a short wait
 	}
@@ -58,7 +58,7 @@ func (p *Pace) interval() time.Duration {
 	return min(pollInterval, firstPause+time.Since(p.began)/20)
 }
 
-// Look reads once. A read that failed is not ok, and an error only when waiting will not help.
+// Look polls once. ok is false if the read failed, and err is set only if further waiting will not help.
 func (p *Pace) Look(ctx context.Context, read func() error) (ok bool, err error) {
 	began := time.Now()
 	err = read()
@@ -75,7 +75,7 @@ func (p *Pace) Look(ctx context.Context, read func() error) (ok bool, err error)
 	return false, nil
 }
 
-// WorthWaiting tells an outage, which ends, from an answer, which does not change.
+// WorthWaiting reports whether err is a temporary outage, as opposed to a final answer.
 func WorthWaiting(err error) bool {
 	var failed *client.Error
 	return errors.As(err, &failed) && (failed.Status == 0 || failed.Status >= 500)

@@ -1,4 +1,4 @@
-// The pauses between two looks, in virtual time.
+// This file tests the pauses between polls, in virtual time.
 
 package shell
 

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRememberedFleetYieldsToWhatTheUserNames(t *testing.T) {
+func TestExplicitSettingsOverrideTheRememberedFleet(t *testing.T) {
 	if onInstalledHost() {
 		t.Skip("the daemon on this machine takes precedence")
 	}

@@ -1,4 +1,4 @@
-// The flags that run rerun and build rerun share.
+// This file defines the flags that `run rerun` and `build rerun` share.
 
 package shell
 

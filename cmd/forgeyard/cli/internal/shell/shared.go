@@ -1,4 +1,4 @@
-// Helpers that commands of several areas use: notes, times, and the names of runs and nodes.
+// This file holds helpers that commands of several areas use: notes, times, and the names of runs and nodes.
 
 package shell
 
@@ -23,7 +23,7 @@ func Entries(n int) string {
 	return "entries"
 }
 
-// NodeNames are the names of the fleet's nodes by id; none when they cannot be read now.
+// NodeNames returns the names of the fleet's nodes by id. The result is empty if they cannot be read.
 func (a *App) NodeNames(ctx context.Context) map[string]string {
 	names := map[string]string{}
 	if l, err := Call(ctx, a, (*client.Client).Members); err == nil {
@@ -34,7 +34,7 @@ func (a *App) NodeNames(ctx context.Context) map[string]string {
 	return names
 }
 
-// NodeName is a node's name for people, its id where that is all there is.
+// NodeName returns a node's display name, or its id if no name is known.
 func (a *App) NodeName(ctx context.Context, id string) string {
 	if id == "" || a.Structured() || a.Format == FormatName {
 		return id
@@ -56,7 +56,7 @@ func (a *App) StepUp(*cobra.Command, []string) {
 	}
 }
 
-// APIVersion opens every document.
+// APIVersion is the version with which every document begins.
 const APIVersion = "forgeyard.dev/v1"
 
 // Load reads the configuration as a daemon would, with file in the place of --config.
@@ -109,7 +109,7 @@ func (a *App) RunID(ctx context.Context, given string) (string, error) {
 
 func Stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05Z") }
 
-// StampOr is a moment that may not have come.
+// StampOr formats t, or returns otherwise if t is nil.
 func StampOr(t *time.Time, otherwise string) string {
 	if t == nil {
 		return otherwise
@@ -117,13 +117,13 @@ func StampOr(t *time.Time, otherwise string) string {
 	return Stamp(*t)
 }
 
-// Note writes a line for people. A failure to write it harms nothing.
+// Note writes a line for the user, and ignores write errors.
 func (a *App) Note(format string, args ...any) {
 	text := Clean(a.Advice(fmt.Sprintf(format, args...)))
 	_, _ = fmt.Fprintln(a.IO.Err, render.Prose(text, a.IO.ErrWidth))
 }
 
-// Structured tells whether documents are wanted.
+// Structured reports whether the output format is JSON or YAML.
 func (a *App) Structured() bool { return a.Format == formatJSON || a.Format == FormatYAML }
 
 // NoteNames shows the first few names, if there are any. format has one %s for them.

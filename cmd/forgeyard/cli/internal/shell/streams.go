@@ -1,4 +1,4 @@
-// The terminal, or what stands in for it: streams, sizes and whether colour is welcome.
+// This file describes the terminal or its substitute: its streams, its size, and whether to use colour.
 
 package shell
 
@@ -14,22 +14,22 @@ import (
 	"golang.org/x/term"
 )
 
-// IO is the outside of a command, an argument so that tests can stand in for it.
+// IO holds a command's streams and environment. It is passed as an argument so that tests can replace it.
 type IO struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Environ  []string // as os.Environ gives it
-	InTTY    bool     // a person may answer on In
-	OutTTY   bool     // a person reads Out
+	InTTY    bool     // whether In is a terminal
+	OutTTY   bool     // whether Out is a terminal
 	Width    int      // columns of Out; 0 is unlimited
 	ErrWidth int      // columns of Err; 0 is unlimited
-	// Interrupts delivers each Ctrl-C, after the first of which a command's
-	// context has ended, until the returned function is called. nil delivers none.
+	// Interrupts delivers each Ctrl-C until the returned function is called. The first one also cancels the command's
+	// context. The field may be nil.
 	Interrupts func() (<-chan os.Signal, func())
 }
 
-// System is the process's own terminal. A terminal is recognised by its ioctl:
-// /dev/null is a character device too, and asking there would hang for ever.
+// System returns the process's own IO. A terminal is recognised by its ioctl: /dev/null is a character device too, and
+// prompting there would hang for ever.
 func System() IO {
 	s := IO{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Environ: os.Environ(),
@@ -44,7 +44,7 @@ func System() IO {
 	return s
 }
 
-// columnsOf is the width of a terminal, 0 for what is none.
+// columnsOf returns the width of a terminal, or 0 if f is not one.
 func (s IO) columnsOf(f *os.File) int {
 	if !term.IsTerminal(int(f.Fd())) {
 		return 0
@@ -65,7 +65,7 @@ func (s IO) Getenv(name string) string {
 	return v
 }
 
-// LookupEnv also tells whether the variable is set.
+// LookupEnv is like Getenv, but also reports whether the variable is set.
 func (s IO) LookupEnv(name string) (string, bool) {
 	for _, kv := range slices.Backward(s.Environ) {
 		if n, v, ok := strings.Cut(kv, "="); ok && n == name {

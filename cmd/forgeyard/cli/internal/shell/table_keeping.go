@@ -1,4 +1,4 @@
-// Tables whose long columns move below their row in a narrow terminal.
+// This file draws tables whose long columns move below their row in a narrow terminal.
 
 package shell
 

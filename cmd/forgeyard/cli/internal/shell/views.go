@@ -1,4 +1,4 @@
-// The views that several endpoints have of one cluster.
+// This file compares the views that several endpoints have of one cluster.
 
 package shell
 
@@ -36,7 +36,7 @@ func (a *App) BestStatus(ctx context.Context) (best FleetStatus, err error) {
 		answers := make([]health.ClusterStatus, len(others))
 		var wg sync.WaitGroup
 		for i, other := range others {
-			wg.Go(func() { answers[i], _ = other.ClusterStatus(ctx) }) // one that is silent has no view to show
+			wg.Go(func() { answers[i], _ = other.ClusterStatus(ctx) }) // an endpoint that does not answer is left out
 		}
 		wg.Wait()
 		first := best.ClusterStatus

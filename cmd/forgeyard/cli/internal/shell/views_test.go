@@ -1,4 +1,4 @@
-// Tests of the lines that show what other endpoints see.
+// This file tests the lines that show what other endpoints see.
 
 package shell
 

@@ -1,4 +1,4 @@
-// --watch: redrawn in place on a terminal, one JSON document per change in a pipe.
+// This file implements --watch. A terminal is redrawn in place, and a pipe gets one JSON document for each change.
 
 package shell
 
@@ -23,8 +23,8 @@ const (
 // fetch reads what is watched: the document and how to draw it.
 type fetch func(ctx context.Context) (doc any, draw func(*Painter), err error)
 
-// Watch follows until ctx ends, which is how a watch ends well: silently. A failed read
-// is shown and tried again: an outage is when somebody watches.
+// Watch shows the result of read repeatedly until ctx is done, which is not an error. A failed read is shown and
+// retried, because users often watch during an outage.
 func (a *App) Watch(ctx context.Context, read fetch) error {
 	show := a.watchLines()
 	if a.IO.OutTTY && a.IO.Getenv("TERM") != "dumb" && (a.Format == FormatTable || a.Format == FormatWide) {
@@ -65,8 +65,7 @@ func (a *App) watchScreen(_ any, draw func(*Painter), err error) error {
 	return werr
 }
 
-// watchLines returns a function that prints a document when it differs from the
-// last one in more than how old it is.
+// watchLines returns a function that prints a document when it differs from the last one in anything but its times.
 func (a *App) watchLines() func(any, func(*Painter), error) error {
 	var last []byte
 	return func(doc any, _ func(*Painter), err error) error {
