@@ -1,4 +1,4 @@
-// Loading, pulling, naming and removing images.
+// This file loads, pulls, names and removes images.
 
 package container
 
@@ -34,7 +34,7 @@ type Image struct {
 	Architecture          string
 	Size                  int64
 	Config                v1.ImageConfig
-	RootFS                struct{ Layers []digest.Digest } // of their uncompressed bytes
+	RootFS                struct{ Layers []digest.Digest } // the digests of the uncompressed layers
 }
 
 // Inspect describes an image of the runtime's store.
@@ -60,8 +60,8 @@ func (r *Runtime) inspectAll(ctx context.Context, names []string) (found []Image
 	return found, err
 }
 
-// LockNames lets the processes of this machine take turns in changing the names of images, since of two changes at once
-// one can be lost. An abstract socket's name is the lock. Any process can take that, so the wait is bounded.
+// LockNames serializes changes to image names among the processes of this machine, because one of two concurrent
+// changes can be lost. The lock is the name of an abstract socket. Any process can take it, so the wait is bounded.
 func LockNames(ctx context.Context) (unlock func()) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -88,8 +88,8 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 }
 
 // Load loads the image of an OCI layout for this machine's architecture, under a name like localhost/NAME. Layers that
-// the store has are not read. Docker can tell that only of the images that earlier names.
-// Podman does not always give the name, so the caller must tag an image whose RepoTags lack it.
+// the store has are not read. With Docker, that applies only to the layers of the images in earlier. Podman does not
+// always give the name, so the caller must tag an image whose RepoTags lack it.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
 		// Leaving layers out fails if those images have been removed. The image store of containerd needs all of them.
@@ -98,7 +98,8 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 				return Image{}, err
 			}
 		}
-		if image, err := describeLayout(os.DirFS(layout)); err == nil && !r.engine.containerdStore { // whose ids are those of manifests
+		// containerd's store uses the digests of manifests as ids
+		if image, err := describeLayout(os.DirFS(layout)); err == nil && !r.engine.containerdStore {
 			image.RepoTags = []string{name + ":latest"}
 			return image, nil
 		}

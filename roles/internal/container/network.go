@@ -1,4 +1,4 @@
-// The networks and ports of containers.
+// This file manages the networks and ports of containers.
 
 package container
 
@@ -38,7 +38,7 @@ func (r *Runtime) EnsureNetwork(ctx context.Context, name, label, value string) 
 
 // RemoveNetworks removes the networks that have a label. No container may be using them.
 func (r *Runtime) RemoveNetworks(ctx context.Context, label, value string) error {
-	// Not network prune, which fails while another one runs, as when the two agents of a machine start together.
+	// Avoid `network prune`, which fails while another one runs, as when the two agents of a machine start together.
 	ids, err := r.ask(ctx, "network", "ls", "--quiet", "--filter", "label="+label+"="+value)
 	if err == nil && ids != "" {
 		_, err = r.ask(ctx, append([]string{"network", "rm"}, strings.Fields(ids)...)...)

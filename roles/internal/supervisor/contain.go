@@ -1,4 +1,5 @@
-// The first process of a service's container. It is this program, so the image needs neither a shell nor an init.
+// This file implements the first process of a service's container. It is this program, so the image needs neither a
+// shell nor an init.
 //
 // It reads the variables from a file, which keeps secrets out of the runtime's arguments and records. It passes signals
 // on, which the kernel would drop for a first process without handlers. And it ends the container when its supervisor

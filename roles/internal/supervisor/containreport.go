@@ -1,4 +1,5 @@
-// What the first process of a container tells the keeper, through a file: the facts that only show from inside.
+// This file lets a container's first process report to the keeper, through a file, the facts that are visible only from
+// inside.
 
 package supervisor
 

@@ -1,7 +1,7 @@
-// Package vault keeps values encrypted in PostgreSQL, under keys that only the daemons have. It decides nobody's right
-// to a value: its callers do.
+// Package vault keeps values encrypted in PostgreSQL, under keys that only the daemons have. Authorization is left to
+// its callers.
 //
-// This file: storing, reading and removing values.
+// This file stores, reads and removes values.
 package vault
 
 import (
@@ -19,14 +19,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The refusals.
+// These are the errors of the vault.
 var (
-	// ErrNoKey (FY-SECRET-002): the daemon has no key, or lacks one that is in use.
+	// ErrNoKey (FY-SECRET-002) means that the daemon has no key, or lacks one that is in use.
 	ErrNoKey = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SECRET-002", Message: "this daemon lacks a key for secrets",
 		Hint: "put the key back into a file of the setting secrets.keys; see: forgeyard secret keys",
 	}
-	// ErrDamaged (FY-SECRET-003): a row was changed, or copied from another place.
+	// ErrDamaged (FY-SECRET-003) means that a row was changed, or copied from another place.
 	ErrDamaged = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SECRET-003", Message: "a stored secret does not decrypt", Hint: "set it again: forgeyard secret set",
 	}
@@ -45,13 +45,14 @@ const (
 	Environment Kind = "environment"
 )
 
-// Scope is whose secret a value is.
+// Scope identifies the owner of a secret.
 type Scope struct {
 	Kind Kind
 	Name string
 }
 
-// Vault is safe for concurrent use. It reads its keys at each use, so a new key needs no restart.
+// Vault stores and reads encrypted values. It is safe for concurrent use. It reads its keys at each use, so a new key
+// needs no restart.
 type Vault struct {
 	Store *store.Store
 	Refs  []config.SecretRef // the setting secrets.keys
