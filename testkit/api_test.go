@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The check of the exported API, on a small module whose types move and change.
+// This file tests the check of the exported API on a small module whose types move and change.
 
 package testkit
 

@@ -1,4 +1,4 @@
-// Every fuzz target has a committed corpus, and every corpus a target.
+// This file checks that every fuzz target has a committed corpus, and that every corpus has a target.
 
 package testkit
 
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// leastSeeds is how many inputs a corpus has at least: fewer show a decoder next to nothing.
+// leastSeeds is the minimum size of a corpus. Fewer inputs barely exercise a decoder.
 const leastSeeds = 5
 
 var fuzzTarget = regexp.MustCompile(`(?m)^func (Fuzz\w+)\(`)

@@ -1,4 +1,4 @@
-// Every function that decodes what comes from outside has a fuzz target, or a reason why not.
+// This file checks that every decoder of external input has a fuzz target or a documented exemption.
 
 package testkit
 
@@ -32,7 +32,7 @@ func readDecoders(t *testing.T) map[string]string {
 	return decoders
 }
 
-// generalDecoders are the names under which a text of any kind is decoded.
+// generalDecoders names the functions that decode into any type.
 var generalDecoders = []string{"Unmarshal", "Decode", "ReadJSON", "optionalJSON", "DecodeRequest"}
 
 func TestEveryDecoderHasItsTarget(t *testing.T) {

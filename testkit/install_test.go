@@ -1,4 +1,5 @@
-// The module can be installed: go install and go get need a valid module zip and a go.mod without exclude or replace.
+// This file checks that the module can be installed: go install and go get need a valid module zip and a go.mod without
+// exclude or replace.
 
 package testkit
 

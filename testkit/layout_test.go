@@ -1,4 +1,4 @@
-// The house rules as tests: folders, layers, and who may see which engine.
+// This file enforces the repository's layout: its folders, its layers, and which packages may import each engine.
 
 package testkit
 

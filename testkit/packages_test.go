@@ -1,4 +1,4 @@
-// Rules for the import directions inside roles/runner.
+// This file checks the import directions inside roles/runner.
 
 package testkit
 
@@ -96,7 +96,7 @@ func reaches(uses map[string]map[string]bool, from, to string, seen map[string]b
 	return false
 }
 
-// A package can be read file by file if at most a tenth of the references between its files run in circles.
+// A package can be read file by file if at most a tenth of the references between its files are part of a cycle.
 func TestFilesOfTheAgentReferOneWay(t *testing.T) {
 	root, total := moduleRoot(t), 0
 	for part := range strings.FieldsSeq("agent attempt images inputs jobcache link outputs registry shipping transfer workspace") {

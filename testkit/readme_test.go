@@ -1,4 +1,4 @@
-// The scenario that README.md prints is a file that is compiled and run.
+// This file checks that the example in README.md matches a test that is compiled and run.
 
 package testkit
 

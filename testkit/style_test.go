@@ -1,4 +1,4 @@
-// The rules of a source file as a test: its first comment states its job, and it is short enough to have one.
+// This file checks that every source file begins with a comment that states its job, and is not too long.
 
 package testkit
 
@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// mostLines is the bound of a file; the aim is below 400.
+// mostLines is the hard limit on a file's length. The aim is fewer than 400 lines.
 const mostLines = 500
 
 func TestEveryFileStatesItsJob(t *testing.T) {

@@ -1,4 +1,4 @@
-// The table says which goals were met, and invents no figure.
+// This file tests that the table shows which goals were met, and only figures that were measured.
 
 package main
 

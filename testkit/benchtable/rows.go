@@ -1,4 +1,4 @@
-// The rows of the table, and their goals.
+// This file defines the rows of the table, and their goals.
 
 package main
 

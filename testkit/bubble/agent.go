@@ -1,4 +1,4 @@
-// Agents of the fleet, which execute jobs in process, and strangers who try to join.
+// This file runs in-process agents, and non-members that try to join the cluster.
 
 package bubble
 
@@ -23,7 +23,7 @@ import (
 type Agent struct {
 	fleet    *Fleet
 	Name     string
-	Dir      string // with its journal
+	Dir      string // holds the agent's journal
 	address  string
 	identity *pki.Identity
 	slots    int
@@ -77,7 +77,7 @@ func (a *Agent) Start() {
 	require.NoError(f.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- running.Run(ctx) }() // ends with done
+	go func() { done <- running.Run(ctx) }() // Stop waits for done
 	a.stop = func() {
 		cancel()
 		require.NoError(f.t, <-done)
@@ -96,7 +96,7 @@ func (a *Agent) Stop() {
 	}
 }
 
-// Kill ends the agent without a word to anybody.
+// Kill stops the agent without notifying the daemons.
 func (a *Agent) Kill() {
 	a.fleet.Net.Unplug(a.address)
 	a.Stop()
@@ -105,7 +105,7 @@ func (a *Agent) Kill() {
 // Address is the agent's socket.
 func (a *Agent) Address() string { return a.address }
 
-// Stranger is a process with a certificate of a node that is no member.
+// Stranger is a process that has a node certificate but is not a member.
 type Stranger struct {
 	fleet    *Fleet
 	ID       fsm.NodeID
@@ -114,8 +114,8 @@ type Stranger struct {
 	identity *pki.Identity
 }
 
-// NewStranger makes a process with a new certificate for a node's id, at a
-// number among strangers' addresses that no other one uses at that time.
+// NewStranger returns a Stranger with a new certificate for id. number selects its address, and must be unique among
+// the strangers in use.
 func (f *Fleet) NewStranger(id fsm.NodeID, number int) *Stranger {
 	f.t.Helper()
 	return f.stranger(id, fmt.Sprintf("10.0.2.%d:7443", number), f.identity(pki.KindNode, id.String()))

@@ -1,4 +1,4 @@
-// A fleet reports its own failures once, whichever daemons restart meanwhile.
+// This file tests that a fleet reports each of its failures once, even if daemons restart.
 
 package bubble
 

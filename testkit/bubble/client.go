@@ -1,4 +1,4 @@
-// A plain HTTP client for a daemon's API.
+// This file provides plain HTTP clients for a daemon's API.
 
 package bubble
 

@@ -1,4 +1,4 @@
-// Early election in a fleet: a leader that is killed is followed at once, one that is cut off when the timers end.
+// This file tests early election: a killed leader is replaced at once, and a partitioned one only after the timeout.
 
 package bubble
 
@@ -21,7 +21,7 @@ func TestEarlyElection(t *testing.T) {
 		early bool
 	}{
 		"killed":  {func(_ *Fleet, leader *Node) { leader.Kill() }, true},
-		"stopped": {func(_ *Fleet, leader *Node) { leader.Leave() }, true}, // it hands over
+		"stopped": {func(_ *Fleet, leader *Node) { leader.Leave() }, true}, // it transfers leadership
 		"cut off": {(*Fleet).Isolate, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestEarlyElection(t *testing.T) {
 					}
 					return false
 				})
-				// From the last append, which may be up to a fifth of that old.
+				// The timeout counts from the last append, which may be up to a fifth of the timeout ago.
 				require.Equal(t, c.early, time.Since(at) < raftnode.DefaultTimers().HeartbeatTimeout*4/5, "after %s", time.Since(at))
 			})
 		})

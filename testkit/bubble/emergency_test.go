@@ -1,4 +1,4 @@
-// The cluster commands while a daemon hangs or is cut off, and while work fails.
+// This file tests the cluster commands while a daemon hangs or is partitioned, and while work fails.
 
 package bubble_test
 
@@ -77,7 +77,7 @@ func (o *commandLine) run(line string) string {
 	return output
 }
 
-func TestCommandsPassOverEndpointsThatHang(t *testing.T) {
+func TestCommandsSkipEndpointsThatHang(t *testing.T) {
 	sample.Costly(t)
 	withCommandLine(t, func(t *testing.T, o *commandLine) {
 		o.hangs = func(r *http.Request) bool { return r.URL.Host != o.Nodes[2].Name }
@@ -99,7 +99,7 @@ func TestCommandsPassOverEndpointsThatHang(t *testing.T) {
 	})
 }
 
-func TestCommandsPassOverADaemonThatIsCutOff(t *testing.T) {
+func TestCommandsSkipAPartitionedDaemon(t *testing.T) {
 	withCommandLine(t, func(t *testing.T, o *commandLine) {
 		export := func() (index uint64, output string) {
 			file := filepath.Join(t.TempDir(), "state")

@@ -1,9 +1,8 @@
-// Package bubble runs a fleet of real daemons inside a testing/synctest bubble:
-// real Raft over real QUIC on an in-memory network with faults, real PostgreSQL
-// on a unix socket, virtual time.
+// Package bubble runs a fleet of real daemons inside a testing/synctest bubble: real Raft over real QUIC on an
+// in-memory network with faults, real PostgreSQL on a unix socket, virtual time.
 //
-// What freezes the bubble's clock stays outside: jobs run in process, the API
-// listens in memory, PostgreSQL outages belong to the process fleet.
+// It avoids anything that would block the virtual clock: jobs run in process and the API listens in memory. Use package
+// fleet to test PostgreSQL outages.
 package bubble
 
 import (
@@ -30,20 +29,20 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// born is before the year in which a bubble's clock starts.
+// born is a time before the start of a bubble's clock.
 var born = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Options says how a fleet differs from the plain one.
+// Options configures a fleet.
 type Options struct {
 	Size int       // daemons
-	Seed uint64    // of the network's draws
-	Log  io.Writer // where the daemons log; nil: the test's output
+	Seed uint64    // seeds the network's random faults
+	Log  io.Writer // where the daemons log; defaults to the test's output
 	// Config changes the configuration of every incarnation; may be nil.
 	Config func(cfg *config.Config)
-	// Outside changes what a new incarnation uses of the outside; may be nil.
+	// Outside, if set, modifies the external dependencies of each new incarnation.
 	Outside func(n *Node, out *daemon.Outside)
-	// Ended is told the directory of all daemons and agents when they have ended
-	// with the test, before it is removed; may be nil.
+	// Ended, if set, is called with the fleet's directory after all daemons and agents have stopped, and before the
+	// directory is removed.
 	Ended func(dir string)
 }
 
@@ -68,7 +67,7 @@ func New(t testing.TB, db *pgtest.Database, size int, seed uint64) *Fleet {
 	return NewWith(t, db, Options{Size: size, Seed: seed})
 }
 
-// NewWith is New with more to choose.
+// NewWith is like New, but takes Options.
 func NewWith(t testing.TB, db *pgtest.Database, opts Options) *Fleet {
 	t.Helper()
 	authority, err := pki.NewAuthority("", pki.AuthorityOptions{Validity: pki.Validity{NotBefore: born}})
@@ -98,8 +97,8 @@ func NewWith(t testing.TB, db *pgtest.Database, opts Options) *Fleet {
 	return f
 }
 
-// workDir is in memory where there is such a file system: a fleet syncs its logs
-// thousands of times, which costs real time and no virtual.
+// workDir returns a temporary directory, in memory if possible. A fleet syncs its logs thousands of times, which takes
+// real time.
 func workDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("/dev/shm", "fybubble")
 	if err != nil {
@@ -109,7 +108,7 @@ func workDir(t testing.TB) string {
 	return dir
 }
 
-// newNode makes the node of a place in the fleet, which has its addresses.
+// newNode creates the node at an index in the fleet. The index determines its addresses.
 func (f *Fleet) newNode(place int, name string) *Node {
 	n := &Node{
 		fleet: f, place: place, Name: name, ID: cluster.NewNodeID(),
@@ -121,9 +120,8 @@ func (f *Fleet) newNode(place int, name string) *Node {
 	return n
 }
 
-// Replace puts a new node, with an empty disk and an identity of its own, in the
-// place and at the addresses of one that is down and whose disk is lost. It must
-// join; the lost one stays a member until somebody removes it.
+// Replace replaces a stopped node whose disk is lost. The new node has the same index and addresses, but an empty disk
+// and a new identity. It must still join, and the old node remains a member until it is removed.
 func (f *Fleet) Replace(gone *Node) *Node {
 	f.t.Helper()
 	require.False(f.t, gone.Running(), gone.Name)
@@ -166,13 +164,13 @@ func (f *Fleet) Isolate(n *Node) { f.Net.Isolate(n.cluster.String()) }
 // Cut cuts two daemons off from each other.
 func (f *Fleet) Cut(a, b *Node) { f.Net.Cut(a.cluster.String(), b.cluster.String()) }
 
-// Starve delays everything that the daemon hears and says.
+// Starve delays everything that the daemon sends and receives.
 func (f *Fleet) Starve(n *Node, by time.Duration) { f.Net.Lag(n.cluster.String(), by) }
 
 // Heal restores every link.
 func (f *Fleet) Heal() { f.Net.HealAll() }
 
-// Stop ends hosts, agents and daemons; the fleet's test does it by itself at its end.
+// Stop stops all hosts, agents and daemons. It is called automatically when the test finishes.
 func (f *Fleet) Stop() {
 	f.t.Helper()
 	for _, h := range f.Hosts {
@@ -188,20 +186,20 @@ func (f *Fleet) Stop() {
 	f.requireOrder()
 }
 
-// patience is the virtual time after which waiting fails.
-const patience = 2 * time.Minute
+// awaitTimeout is the virtual time after which waiting fails.
+const awaitTimeout = 2 * time.Minute
 
 // Await polls in virtual time until ok, and fails the test after two virtual minutes.
 func (f *Fleet) Await(what string, ok func() bool) {
 	f.t.Helper()
 	for begun := time.Now(); !ok(); <-time.After(50 * time.Millisecond) {
-		if time.Since(begun) > patience {
-			require.FailNowf(f.t, "it did not happen", "%s: not within %s", what, patience)
+		if time.Since(begun) > awaitTimeout {
+			require.FailNowf(f.t, "it did not happen", "%s: not within %s", what, awaitTimeout)
 		}
 	}
 }
 
-// ActiveAbove returns the node on which a role is active under an epoch above one.
+// ActiveAbove returns the node on which a role is active under an epoch greater than above.
 func (f *Fleet) ActiveAbove(role fsm.Role, above fsm.Epoch, among ...*Node) (owner *Node, epoch fsm.Epoch) {
 	f.t.Helper()
 	f.Await(fmt.Sprintf("%s active above epoch %d", role, above), func() bool {

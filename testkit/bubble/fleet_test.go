@@ -1,4 +1,4 @@
-// A three-node fleet in virtual time: it elects, runs jobs, loses its leader to a partition, and goes on.
+// This file tests that three nodes elect a leader, run jobs, and keep working when the leader is partitioned.
 
 package bubble
 
@@ -51,9 +51,8 @@ func run(name string, jobs int) runner.RunSpec {
 	return spec
 }
 
-// TestLeaderIsolated: the leader is cut off from its peers but not from
-// PostgreSQL. It stops its role within the confirmation bound by its own clock,
-// the majority owns the role under a higher epoch, and no attempt starts twice.
+// TestLeaderIsolated cuts the leader off from its peers but not from PostgreSQL. It stops its role within the
+// confirmation bound by its own clock, the majority owns the role under a higher epoch, and no attempt starts twice.
 func TestLeaderIsolated(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

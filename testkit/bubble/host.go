@@ -1,4 +1,4 @@
-// Hosts of the fleet, whose services are simulated.
+// This file runs hosts with simulated services.
 
 package bubble
 
@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// StartHost runs a keeper and a link that knows all daemons. The n-th host tries the n-th daemon first, counting
-// round. It does not wait for a daemon to know the host.
+// StartHost runs a keeper and a link that knows all daemons. The n-th host tries the n-th daemon first, modulo their
+// number. It does not wait for a daemon to know the host.
 func (f *Fleet) StartHost(name string) *hosttest.Host {
 	f.t.Helper()
 	n := len(f.Hosts)

@@ -1,4 +1,5 @@
-// A killed daemon: from that instant it reaches neither PostgreSQL nor a client, though it takes a while to end here.
+// This file tests that a killed daemon loses PostgreSQL and its clients at once, although its goroutines take a while
+// to exit.
 
 package bubble
 
@@ -25,7 +26,7 @@ func TestKilledDaemonCommitsNothing(t *testing.T) {
 		c, err := pgx.Connect(t.Context(), db.Super)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(context.Background())) }()
-		// The sleep is the server's: it takes real time, and no virtual one.
+		// The server sleeps in real time, so no virtual time passes.
 		sessions := func() (count int) {
 			require.NoError(t, c.QueryRow(t.Context(), `SELECT count(*) FROM pg_sleep(0.01), pg_stat_activity
 				WHERE datname = current_database() AND application_name LIKE 'forgeyard ' || $1 || ' %'`, owner.Name).Scan(&count))

@@ -1,4 +1,4 @@
-// What a test asks instead of assuming who leads.
+// This file finds the leader and commits commands through it.
 
 package bubble
 

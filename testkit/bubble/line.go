@@ -1,4 +1,4 @@
-// Line: the connections of one incarnation, to PostgreSQL and from its clients, which all break when it is killed.
+// This file tracks an incarnation's connections to PostgreSQL and from clients, so that Kill can break them all.
 
 package bubble
 
@@ -16,7 +16,7 @@ type line struct {
 	open  map[*lineConn]bool
 }
 
-// lineConn is one of them.
+// lineConn is a tracked connection.
 type lineConn struct {
 	net.Conn
 	of *line
@@ -42,7 +42,7 @@ func (l *line) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return l.take(c)
 }
 
-// take makes a connection one of the process, or closes it when the process has ended.
+// take tracks a connection, or closes it if the process has been killed.
 func (l *line) take(c net.Conn) (net.Conn, error) {
 	taken := &lineConn{Conn: c, of: l}
 	l.mu.Lock()

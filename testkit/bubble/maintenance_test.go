@@ -1,4 +1,4 @@
-// Maintenance states, and a leader that becomes unfit.
+// This file tests maintenance states and a leader that becomes unfit.
 
 package bubble
 
@@ -108,7 +108,8 @@ func TestRevokedLeaderIsCutOff(t *testing.T) {
 	})
 }
 
-// TestUnfitLeaderHandsOver: only the leader itself finds its certificate invalid, so no connection breaks and no election would help.
+// In this test, only the leader itself finds its certificate invalid, so no connection breaks and no election would
+// help.
 func TestUnfitLeaderHandsOver(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {

@@ -1,4 +1,4 @@
-// Changes of membership and leadership by an operator, with faults in between.
+// This file tests an operator's changes of membership and leadership under faults.
 
 package bubble
 
@@ -46,7 +46,7 @@ func TestGrowAndShrinkUnderFaults(t *testing.T) {
 						require.NoError(t, leader.Start(daemon.Start{}))
 					}
 					first.Wait()
-					f.insist(name, req, nil)
+					f.retryCommand(name, req, nil)
 				}
 				finish := f.load(t, f.Nodes[0])
 				for voters := 2; voters <= 5; voters++ {
@@ -101,7 +101,7 @@ func TestRemovedNodeIsRefusedAndRaisesNoTerm(t *testing.T) {
 	})
 }
 
-// TestTwoLostVotersCanBeRemoved: the next leader has never heard from either, so each would block the other.
+// The next leader has never reached either lost voter, so each could block the removal of the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
@@ -185,7 +185,7 @@ func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
 		drained.Stop()
-		f.insist("drain", admin.Request{Node: drained.Name, Force: true}, nil)
+		f.retryCommand("drain", admin.Request{Node: drained.Name, Force: true}, nil)
 		f.Isolate(drained)
 		require.NoError(t, drained.Start(daemon.Start{}))
 		for range 10 {
@@ -194,7 +194,7 @@ func TestRestartedNodeIsNotReadyBeforeItKnowsOfItsDrain(t *testing.T) {
 		}
 		require.True(t, drained.Coordination().View().Initialised(), "it must have a view from its own disk")
 		f.Heal()
-		f.insist("undrain", admin.Request{Node: drained.Name}, nil)
+		f.retryCommand("undrain", admin.Request{Node: drained.Name}, nil)
 		f.Await("it is ready", drained.ready)
 	})
 }
@@ -224,7 +224,7 @@ func TestObserverServesTheAPIWithoutALog(t *testing.T) {
 	})
 }
 
-// TestTrustAdmitsAnUnknownLeader: a learner sleeps while the only voter that it knows is replaced.
+// A learner is offline while the only voter that it knows is replaced.
 func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
@@ -232,7 +232,7 @@ func TestTrustAdmitsAnUnknownLeader(t *testing.T) {
 		f.awaitMember(sleeper)
 		sleeper.Stop()
 		successor := f.start(false)
-		f.insist("promote", membership.PromoteRequest{Node: successor.Name}, nil)
+		f.retryCommand("promote", membership.PromoteRequest{Node: successor.Name}, nil)
 		require.NoError(t, successor.command("remove", removal(founder, false), nil))
 		founder.Stop()
 

@@ -1,4 +1,4 @@
-// Nodes that have forgotten something: a member its data, a joiner its token.
+// This file tests a member that has lost its data, and a joining node that has lost its token.
 
 package bubble
 
@@ -46,9 +46,9 @@ func TestVoterWithAnEmptyDiskExitsInsteadOfRejoining(t *testing.T) {
 	})
 }
 
-// TestJoinerForgetsItsToken: a new node is killed between its admission and its
-// first entry, and started again without the token. It is let in all the same.
-func TestJoinerForgetsItsToken(t *testing.T) {
+// A new node is killed between its admission and its first entry, and started again without the token. It must still
+// join.
+func TestAdmittedNodeJoinsAfterARestartWithoutItsToken(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 1, 22)

@@ -1,4 +1,4 @@
-// Node: one daemon of the fleet, how it starts, ends and is asked.
+// This file starts, stops and queries one daemon of the fleet.
 
 package bubble
 
@@ -41,10 +41,10 @@ type Node struct {
 	id      *pki.Identity
 	api     atomic.Pointer[pipeListener] // of the current incarnation
 	engine  atomic.Pointer[cluster.Backend]
-	line    *line // of the current incarnation, or of the last one
+	line    *line // connections of the current or last incarnation
 	daemon  *daemon.Daemon
 	exited  chan string
-	ending  chan error        // how the last incarnation ended; nil when that was asked for
+	ending  chan error        // receives the last incarnation's result, which is nil after a requested stop
 	killed  bool              // it was ended by Kill
 	traces  []*trace.Recorder // of all incarnations
 }
@@ -60,7 +60,7 @@ func (n *Node) Start(start daemon.Start) error {
 	cfg.Cluster.Listen, cfg.Cluster.Advertise = n.cluster.String(), n.cluster.String()
 	cfg.Agents.Listen, cfg.Agents.Advertise = n.agents.String(), n.agents.String()
 	for _, other := range n.fleet.Nodes {
-		if other != n && !start.Bootstrap { // nobody else is there when the first one founds the cluster
+		if other != n && !start.Bootstrap { // no other node exists when the first one bootstraps
 			cfg.Cluster.Seeds = append(cfg.Cluster.Seeds, other.cluster.String())
 		}
 	}
@@ -102,7 +102,7 @@ func (n *Node) Start(start daemon.Start) error {
 	return nil
 }
 
-// exit notes that the process would have ended.
+// exit records that a real process would have exited.
 func (n *Node) exit(reason string) {
 	select {
 	case n.exited <- reason:
@@ -110,7 +110,7 @@ func (n *Node) exit(reason string) {
 	}
 }
 
-// Ended tells why the process would have ended by itself; empty while it runs.
+// Ended returns the reason why a real process would have exited, or "" while it runs.
 func (n *Node) Ended() string {
 	if n.daemon == nil {
 		return ""
@@ -128,14 +128,14 @@ func (n *Node) Ended() string {
 // Running reports whether the daemon was started and not stopped.
 func (n *Node) Running() bool { return n.daemon != nil }
 
-// Stop ends the daemon in order.
+// Stop shuts the daemon down gracefully.
 func (n *Node) Stop() {
 	n.fleet.t.Helper()
 	n.Leave()
 	require.NoError(n.fleet.t, n.wait(), n.Name)
 }
 
-// Leave begins to end the daemon in order. Start and Stop wait until it has ended.
+// Leave begins a graceful shutdown. Start and Stop wait for it to finish.
 func (n *Node) Leave() {
 	d := n.daemon
 	if d == nil {
@@ -143,17 +143,16 @@ func (n *Node) Leave() {
 	}
 	ended := make(chan error, 1)
 	n.daemon, n.ending = nil, ended
-	go func() { // ends with ended
+	go func() { // exits after sending to ended
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		ended <- d.Stop(ctx)
 	}()
 }
 
-// Kill ends the daemon without its leave-taking: from now on nobody hears from
-// it, neither daemons and agents nor PostgreSQL and clients, so it hands nothing
-// over and commits nothing more. What it meets while it ends nobody is told. What
-// it has written to its disk stays written, synced or not.
+// Kill simulates a crash. The daemon is disconnected at once from other daemons, agents, PostgreSQL and clients, so it
+// hands nothing over and commits nothing more. Errors during its shutdown are ignored. Its disk keeps all writes,
+// synced or not.
 func (n *Node) Kill() {
 	if n.daemon == nil {
 		return
@@ -166,10 +165,10 @@ func (n *Node) Kill() {
 	n.Leave()
 }
 
-// Gone reports whether nothing is left of the last incarnation.
+// Gone reports whether the last incarnation has stopped completely.
 func (n *Node) Gone() bool { return n.daemon == nil && (n.ending == nil || len(n.ending) > 0) }
 
-// wait returns once nothing is left of the last incarnation.
+// wait blocks until the last incarnation has stopped completely.
 func (n *Node) wait() error {
 	if n.ending == nil {
 		return nil
@@ -185,16 +184,16 @@ func (n *Node) wait() error {
 
 func (n *Node) sockets() [2]string { return [2]string{n.cluster.String(), n.agents.String()} }
 
-// Address is the daemon's among daemons.
+// Address returns the address at which other daemons reach this one.
 func (n *Node) Address() string { return n.cluster.String() }
 
-// AgentAddress is the daemon's for agents.
+// AgentAddress returns the address at which agents reach this daemon.
 func (n *Node) AgentAddress() string { return n.agents.String() }
 
-// Place is the node's number in the fleet; a replacement takes over that of the lost one.
+// Place returns the node's index in the fleet. A replacement inherits the index.
 func (n *Node) Place() int { return n.place }
 
-// Roles is where the roles' trees on this daemon stand; nothing while it is down.
+// Roles returns the status of the daemon's role instances, or nil while it is down.
 func (n *Node) Roles() []cluster.RoleStatus {
 	if n.daemon == nil {
 		return nil
@@ -220,9 +219,8 @@ func (n *Node) call(method, path string, req, resp any) error {
 	return err
 }
 
-// Ask sends one request and decodes the answer. status is 0 when there was none;
-// an answer that is no success is an error too. It may be called from any
-// goroutine once the node was started.
+// Ask sends one request and decodes the answer. status is 0 when there was none; an unsuccessful status is also
+// returned as an error. It may be called from any goroutine once the node was started.
 func (n *Node) Ask(ctx context.Context, method, path string, header http.Header, req, resp any) (status int, err error) {
 	body, err := json.Marshal(req)
 	if err != nil {

@@ -1,4 +1,4 @@
-// What the tests of fleet operations share: a fleet reached through its administration sockets, commands, and load.
+// This file has helpers that run operator commands through the administration sockets and generate load.
 
 package bubble
 
@@ -53,8 +53,8 @@ func (f *Fleet) running() []*Node {
 	return slices.DeleteFunc(slices.Clone(f.Nodes), func(n *Node) bool { return !n.Running() })
 }
 
-// insist repeats a command on one daemon after the other, as an operator would after an interruption.
-func (f *Fleet) insist(name string, req, resp any) {
+// retryCommand repeats a command on one daemon after the other, as an operator would after an interruption.
+func (f *Fleet) retryCommand(name string, req, resp any) {
 	f.t.Helper()
 	var err error
 	defer func() { require.NoError(f.t, err) }()
@@ -71,7 +71,7 @@ func (f *Fleet) start(observer bool) *Node {
 	f.t.Helper()
 	n := f.newNode(len(f.Nodes), "node-"+string(rune('a'+len(f.Nodes))))
 	var added membership.Added
-	f.insist("add", membership.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added)
+	f.retryCommand("add", membership.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added)
 	f.Nodes = append(f.Nodes, n)
 	require.NoError(f.t, n.Start(daemon.Start{Token: membership.Token(added.Token)}))
 	return n

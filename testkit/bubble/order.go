@@ -1,4 +1,4 @@
-// What must hold for the traces of every fleet, whatever was done to it.
+// This file checks the invariants of every fleet's traces.
 
 package bubble
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/order"
 )
 
-// requireOrder checks every incarnation's own trace, and that no epoch was ever
-// granted to two processes, so no two trees of an epoch can have been active.
+// requireOrder checks every incarnation's own trace, and that no epoch was ever granted to two processes, so no two
+// role instances of an epoch can have been active.
 func (f *Fleet) requireOrder() {
 	f.t.Helper()
 	type grant struct {
@@ -34,7 +34,7 @@ func (f *Fleet) requireOrder() {
 	}
 }
 
-// count says how often something happened to a role's epoch, fleet-wide.
+// count counts the events of the given kinds for a role's epoch on all nodes.
 func (f *Fleet) count(role fsm.Role, epoch fsm.Epoch, kinds ...trace.Kind) (count int) {
 	for _, n := range f.Nodes {
 		for _, r := range n.traces {

@@ -1,4 +1,4 @@
-// An in-memory listener: a real Accept would freeze the bubble's clock.
+// This file implements an in-memory listener, because a real Accept would block the virtual clock.
 
 package bubble
 

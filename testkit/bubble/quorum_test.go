@@ -1,4 +1,4 @@
-// No quorum at all, and a member that comes back.
+// This file tests the loss of the quorum and the restart of a member.
 
 package bubble
 
@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestNoQuorum: all daemons are cut off from each other. Nothing is granted,
-// running jobs complete, every daemon says why; healed, the work goes on by itself.
+// TestNoQuorum partitions all daemons from each other. Nothing is granted, running jobs complete, and every daemon
+// reports the reason. Work resumes when the partition heals.
 func TestNoQuorum(t *testing.T) {
 	sample.Costly(t)
 	db := pgtest.New(t)
@@ -61,8 +61,7 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// TestFollowerRestarts: a member that comes back is a new incarnation and owns
-// nothing that it was not given again; nothing moves because of it.
+// A restarted follower is a new incarnation. It inherits no role and causes no role to move.
 func TestFollowerRestarts(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)

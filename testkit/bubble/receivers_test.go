@@ -1,4 +1,5 @@
-// What the other receiver and the monitor of the heartbeat learn when receivers die, and when the fleet is recovered.
+// This file tests what the remaining receiver and the heartbeat monitor receive when receivers fail and when the fleet
+// is recovered.
 
 package bubble
 
@@ -23,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// chats plays every receiver and the monitor, by their host names.
+// chats fakes all receivers and the monitor, and tells them apart by host name.
 type chats struct {
 	deleted, heard sync.Map
 	beats          atomic.Int64
@@ -95,7 +96,7 @@ func TestDeadReceiversAreReportedAndStopTheHeartbeat(t *testing.T) {
 
 		c.deleted.Store("ops.test", true)
 		c.deleted.Store("shop.test", true)
-		recoverDatabase() // for a message
+		recoverDatabase() // triggers a message
 		f.pass(130 * time.Second)
 		require.False(t, beats(), "no receiver works")
 

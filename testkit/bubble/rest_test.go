@@ -1,4 +1,4 @@
-// A leader at rest holds back the appends that only repeat its commit index; a new entry does not wait behind them.
+// This file tests that a new entry does not wait behind the empty appends that an idle leader delays.
 
 package bubble
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestCommitAfterARest(t *testing.T) {
+func TestCommitIsNotDelayedOnAnIdleLeader(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// A fleet whose disks and ways to PostgreSQL can be made slow, for the tests of sick daemons.
+// This file provides a fleet with adjustable disk and PostgreSQL latencies, for tests of degraded daemons.
 
 package bubble
 

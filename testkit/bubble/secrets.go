@@ -1,4 +1,4 @@
-// The daemons' keys for secrets.
+// This file locates the daemons' keys for secrets.
 
 package bubble
 

@@ -1,4 +1,4 @@
-// The fleet stays available with slow disks, hung disks, pauses and one sick daemon.
+// This file tests that the fleet stays available with slow disks, hung disks, pauses and one sick daemon.
 
 package bubble
 
@@ -74,7 +74,7 @@ func TestVoterWithAHungDiskDoesNotCount(t *testing.T) {
 	})
 }
 
-func TestIdleLeaderWithAHungDiskGivesWay(t *testing.T) {
+func TestIdleLeaderWithAHungDiskIsReplaced(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		old, epoch := f.Leader(), f.epoch()
@@ -113,7 +113,7 @@ func TestShortPausesOfTheLeaderMoveNothing(t *testing.T) {
 	})
 }
 
-func TestFleetBecomesPatientWhileItsLeadersPause(t *testing.T) {
+func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
 	sample.Costly(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		pause := func(times int) {

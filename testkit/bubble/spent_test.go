@@ -1,4 +1,4 @@
-// Spent epochs: whatever makes an owner lose its epoch, the role works again alone, under a higher one, by one command.
+// This file tests that, however an owner loses its epoch, a single command reactivates the role under a higher one.
 
 package bubble
 
@@ -21,8 +21,8 @@ import (
 
 const role = fsm.SchedulerLeader
 
-// TestSpentEpochs goes through the causes on one fleet, with jobs running all the time.
-func TestSpentEpochs(t *testing.T) {
+// TestRoleRecoversAfterLosingItsEpoch goes through the causes on one fleet, with jobs running all the time.
+func TestRoleRecoversAfterLosingItsEpoch(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -143,7 +143,7 @@ func (f *Fleet) lowerFence() {
 
 var errLostReply = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-002", Message: "the reply is lost", OutcomeUnknown: true}
 
-// lose makes a piece of work under the node's guard end with an outcome.
+// lose makes an operation under the node's guard fail with outcome.
 func (n *Node) lose(t *testing.T, outcome error) {
 	t.Helper()
 	err := n.daemon.Actors().Do(context.Background(), role, func(_ context.Context, g cluster.RoleGuard) error {

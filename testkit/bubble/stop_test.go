@@ -1,4 +1,4 @@
-// Stopping a daemon while it serves requests.
+// This file tests stopping a daemon while it serves requests.
 
 package bubble
 

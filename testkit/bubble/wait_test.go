@@ -1,4 +1,4 @@
-// What the scenarios wait for and read from traces.
+// This file has helpers that wait for jobs and read traces.
 
 package bubble
 
@@ -47,7 +47,7 @@ func (s *starts) total() int {
 	return len(s.count)
 }
 
-// requireOnce: no attempt was started twice.
+// requireOnce asserts that no attempt was started twice.
 func (s *starts) requireOnce(t *testing.T) {
 	t.Helper()
 	s.mu.Lock()
@@ -66,7 +66,7 @@ func first(t *testing.T, events []trace.Event, kind trace.Kind) trace.Event {
 	return events[i]
 }
 
-// revocation is the order of the three steps of revoking.
+// revocation returns the three steps of a revocation in the order in which they were traced.
 func revocation(events []trace.Event) []trace.Kind {
 	steps := []trace.Kind{trace.Inactive, trace.Cancel, trace.Invalidate}
 	var out []trace.Kind

@@ -1,5 +1,5 @@
-// Package channels checks what must hold of release channels after any fault: one chain of promotions in
-// PostgreSQL, and a directory publisher that agrees with it.
+// Package channels checks the invariants of release channels after any fault: one chain of promotions in PostgreSQL,
+// and a directory publisher that agrees with it.
 package channels
 
 import (

@@ -1,4 +1,4 @@
-// Release traffic for a fleet in a bubble: one client for each channel, which promotes version after version.
+// This file generates release traffic for a fleet in a bubble. One client per channel promotes successive versions.
 
 package channels
 
@@ -25,7 +25,7 @@ import (
 
 // Pace of the traffic, in virtual time.
 const (
-	callTime = 150 * time.Millisecond // of a publisher's call, before and after its effect: faults land inside promotions
+	callTime = 150 * time.Millisecond // delay before and after a publisher call takes effect, so that faults hit promotions in progress
 	retry    = 500 * time.Millisecond
 )
 
@@ -70,7 +70,7 @@ func (s slow) SwapPointer(ctx context.Context, p model.Pointer, old model.Revisi
 	return s.Publisher.SwapPointer(ctx, p, old)
 }
 
-// Start runs the clients until Stop. A client pauses for every between two promotions, and gives up when ctx ends.
+// Start runs the clients until Stop. every is the pause between two promotions. The clients give up when ctx is done.
 func (t *Traffic) Start(ctx context.Context, ask Ask, every time.Duration) {
 	until, stop := context.WithCancel(ctx)
 	t.stop, t.running = stop, 2

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// The verdict of a chaos run: tables, agents' journals, clients, logs and outputs must tell one story.
+// This file checks that the tables, agents' journals, clients, logs and outputs of a chaos run agree.
 
 package chaos
 
@@ -27,10 +27,10 @@ import (
 const (
 	sampledLogs      = 200
 	sampledArtifacts = 100
-	lastLogs         = 2 * time.Minute // for the rest of a log, once its job has ended
+	lastLogs         = 2 * time.Minute // how long a log may remain incomplete after its job has finished
 )
 
-// accounts holds what a run left against what must be true of it.
+// accounts checks the results of a run.
 type accounts struct {
 	t    *testing.T
 	w    *scenario.World
@@ -47,8 +47,8 @@ func newAccounts(t *testing.T, w *scenario.World, c *client, n *nemesis) *accoun
 	return &accounts{t: t, w: w, c: c, n: n, conn: conn}
 }
 
-// checkAll fills all slots of the agents once and then checks everything, that work
-// too; others is how many jobs beside the pipelines' were submitted before.
+// checkAll fills all agent slots once and then runs all checks, which include that work. others is the number of jobs
+// submitted outside the pipelines.
 func (a *accounts) checkAll(pipelines, others int) {
 	a.t.Helper()
 	others += a.w.FillSlots(a.t)
@@ -66,7 +66,7 @@ func (a *accounts) checkAll(pipelines, others int) {
 	a.checkArtifacts(pipelines)
 }
 
-// facts are questions that have the answer 0, each with an example.
+// facts are queries that count violations and return an example. Each count must be 0.
 var facts = []struct{ what, sql string }{
 	{"starts that no lease of that agent accounts for", `
 		SELECT count(*), coalesce(min(g.agent || ' ' || g.lease), '') FROM agent_log g
@@ -90,8 +90,8 @@ var facts = []struct{ what, sql string }{
 		    OR l.log_bytes <> (SELECT coalesce(max(c.start + c.length), 0) FROM forge.log_chunks c WHERE c.lease_id = l.id))`},
 }
 
-// endedWrong counts and names jobs that did not end as Pipeline means them to.
-// In the runs of $1, which somebody cancelled, every end is right.
+// endedWrong counts and names the jobs whose result is not the one that Pipeline intends. The cancelled runs in $1 may
+// have any result.
 const endedWrong = `
 SELECT count(*), coalesce(min(format('%s of %s is %s after %s attempts (%s)', name, run_id, state, attempt, reason)), '')
   FROM forge.jobs
@@ -160,7 +160,7 @@ func (a *accounts) sample(pipelines, count int) (picked []int) {
 	return picked
 }
 
-// get reads from the i-th daemon, counted round.
+// get reads from the i-th daemon, modulo their number.
 func (a *accounts) get(i int, path string) io.ReadCloser {
 	a.t.Helper()
 	nodes := a.w.Nodes()
@@ -175,8 +175,8 @@ func (a *accounts) get(i int, path string) io.ReadCloser {
 	return resp.Body
 }
 
-// checkFaults requires that each kind of fault happened, once in two minutes or more,
-// and that the work felt them. It counts them for the record.
+// checkFaults requires that each kind of fault happened, at least once per two minutes, and that the faults affected
+// the work. It counts them for the record.
 func (a *accounts) checkFaults(minutes float64, counts *record.Suite) {
 	a.t.Helper()
 	all := slices.Concat(daemonKinds(), agentKinds(), outlasting())

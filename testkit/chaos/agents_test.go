@@ -1,6 +1,6 @@
 //go:build chaos
 
-// Agents that lose their daemon, their link or their time, many at once and each checked, until as many were hit as are owed.
+// This file disconnects and pauses many agents at once, and kills their daemons, until the goal for each fault is met.
 
 package chaos
 
@@ -26,13 +26,12 @@ const (
 
 const (
 	cutSpan = 20 * time.Second
-	working = 10 // agents with a job at a time, where a lease lasts
+	working = 10 // busy agents in the fleet with long leases
 	losing  = 8  // agents that lose their lease at a time; as many others take over
 )
 
-// TestChaosAgents hits agents, with real supervisors, in two fleets at a time: one
-// with leases that last, one with leases of 12 s. It ends when 20 agents of each
-// kind were hit, as are owed, or after FORGEYARD_CHAOS_AGENTS_MINUTES (8).
+// TestChaosAgents hits agents, with real supervisors, in two fleets at a time: one with long leases, one with leases of
+// 12 s. It ends when each kind of fault has hit its goal of 20 agents, or after FORGEYARD_CHAOS_AGENTS_MINUTES (8).
 func TestChaosAgents(t *testing.T) {
 	const suite = "agents"
 	counts := record.Begin(t, suite)

@@ -1,11 +1,11 @@
-// Cards: what a seed draws from, so that a short run has all of it and a long one the wanted shares.
+// This file draws from a shuffled deck, so that a short run covers every kind and a long run has the intended
+// proportions.
 
 package chaos
 
 import "math/rand/v2"
 
-// Deck deals cards in an order that its source of chance alone decides: first one
-// of each kind, then whole shuffled decks.
+// Deck deals cards in an order determined by its random source: first one of each kind, then whole shuffled decks.
 type Deck[C any] struct {
 	rand  *rand.Rand
 	all   []C

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// Faults drawn by seed, one after the other, until the time is over.
+// This file runs randomly drawn scenarios until the time is up.
 
 package chaos
 
@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// A fleet is broken roundsOfAFleet times and then settled: its whole history is
-// checked. leasesOfARound is the least traffic for each round.
+// A fleet gets roundsOfAFleet faults, and then its whole history is checked. leasesOfARound is the minimum traffic per
+// round.
 const (
 	roundsOfAFleet = 14
 	leasesOfARound = 20
@@ -70,7 +70,7 @@ func TestChaosProcesses(t *testing.T) {
 			}
 			stop()
 			if rounds == 0 {
-				return // its start took the time that was left
+				return // starting the fleet used up the remaining time
 			}
 			v := w.Settle(t, rounds*leasesOfARound)
 			t.Logf("%d rounds: %d jobs, %d leases, %d starts, highest epoch %d", rounds, v.Terminal, v.LeasesMade, v.Starts, v.HighestEpoch)

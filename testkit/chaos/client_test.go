@@ -1,6 +1,7 @@
 //go:build chaos
 
-// The clients of a chaos run: they submit under idempotency keys, try again elsewhere, cancel, and note what they were told.
+// This file implements the clients of a chaos run. They submit with idempotency keys, retry on other daemons, cancel
+// runs, and record the outcomes.
 
 package chaos
 
@@ -28,9 +29,9 @@ import (
 const (
 	clientCall  = 5 * time.Second // one request
 	clientPause = 200 * time.Millisecond
-	fullQueue   = 400 // jobs that wait; more are not submitted meanwhile
-	cancelEvery = 25  // one run of so many is cancelled
-	sourceEvery = 4   // one run of so many has a source
+	fullQueue   = 400 // submissions pause while this many jobs are queued
+	cancelEvery = 25  // every n-th run is cancelled
+	sourceEvery = 4   // every n-th run has a source
 )
 
 // client submits the pipelines of one chaos run.
@@ -38,10 +39,10 @@ type client struct {
 	t      *testing.T
 	f      *fleet.Fleet
 	source string
-	rand   io.Reader // keys
+	rand   io.Reader // source of idempotency keys
 
 	mu        sync.Mutex
-	outcomes  map[uuid.UUID]history.Outcome // what each key's client was told in the end
+	outcomes  map[uuid.UUID]history.Outcome // final outcome, by key
 	runs      map[int]string                // pipeline → its run
 	cancelled []string                      // runs
 	repeats   int                           // submissions that had to be sent again
@@ -71,7 +72,7 @@ func (c *client) submitAll(ctx context.Context, pipelines int, over time.Duratio
 	return pipelines
 }
 
-// queueIsFull asks the database; while that is away nobody is held back by it.
+// queueIsFull queries the database, and returns false if it is unavailable.
 func (c *client) queueIsFull(ctx context.Context) bool {
 	ctx, done := context.WithTimeout(ctx, clientCall)
 	defer done()
@@ -116,7 +117,7 @@ func (c *client) submit(ctx context.Context, i int) bool {
 	return false
 }
 
-// cancel asks for the end of a run until a daemon has heard it.
+// cancel retries the cancellation of a run until a daemon accepts it.
 func (c *client) cancel(ctx context.Context, run string) bool {
 	c.mu.Lock()
 	c.cancelled = append(c.cancelled, run)
@@ -137,7 +138,7 @@ func (c *client) note(key uuid.UUID, outcome history.Outcome) {
 	c.outcomes[key] = outcome
 }
 
-// call posts to the i-th daemon, counted round, whatever its state.
+// call posts to the i-th daemon, modulo their number, whatever its state.
 func (c *client) call(ctx context.Context, i int, path, key string, body, answer any) (int, error) {
 	ctx, done := context.WithTimeout(ctx, clientCall)
 	defer done()

@@ -1,4 +1,4 @@
-// The faults, and how often each is drawn; what is owed of each over runs is in testkit/record.
+// This file lists the faults and their weights. Their goals across runs are in testkit/record.
 
 package chaos
 
@@ -14,7 +14,7 @@ import (
 type Fault struct {
 	Name  string
 	Often int  // cards in a deck
-	Calm  bool // makes its own traffic and needs that there is no other
+	Calm  bool // the scenario creates its own traffic and tolerates no other
 	Run   func(testing.TB, *scenario.World)
 }
 
@@ -67,7 +67,7 @@ func processFaults() []Fault {
 	return all
 }
 
-// privilegedFaults need networks and disks of the daemons' own.
+// privilegedFaults lists the faults that need network namespaces or mounts.
 func privilegedFaults() []Fault {
 	all := []Fault{{Name: "the leader's disk full", Often: 1, Run: scenario.FillDisk}}
 	for _, how := range []fleet.Cutting{fleet.Refuse, fleet.Forbid, fleet.Unplug} {

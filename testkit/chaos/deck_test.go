@@ -1,4 +1,4 @@
-// The deal is what a seed replays, and it leaves no kind out.
+// This file tests that a seed determines the order of faults, and that every kind is dealt.
 
 package chaos
 
@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// Each kind is owed over runs, and no other: also those that this machine may not make.
-func TestEveryFaultIsOwed(t *testing.T) {
+// The goals name exactly the kinds of fault, including those that this machine cannot inject.
+func TestEveryFaultHasAGoal(t *testing.T) {
 	var made, owed []string
 	for _, f := range append(processFaults(), privilegedFaults()...) {
 		made = append(made, f.Name)
@@ -25,7 +25,7 @@ func TestEveryFaultIsOwed(t *testing.T) {
 	require.ElementsMatch(t, made, owed)
 }
 
-func TestSeedDecidesTheDeal(t *testing.T) {
+func TestSeedDeterminesTheDeckOrder(t *testing.T) {
 	all := append(processFaults(), privilegedFaults()...)
 	names := func(seed uint64, n int) (dealt []string) {
 		d := NewDeck(rand.New(rand.NewPCG(seed, 0)), all, func(f Fault) int { return f.Often })

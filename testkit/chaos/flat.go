@@ -1,4 +1,4 @@
-// Whether a figure that was sampled for a long time stayed flat.
+// This file decides whether a metric stayed flat over a long run.
 
 package chaos
 
@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// Sample is a figure at a time since the start.
+// Sample is a metric's value at a time since the start.
 type Sample struct {
 	At    time.Duration
 	Value float64
 }
 
-// Flat says how much a figure may grow over the time that is looked at and still
-// count as flat: by Share of its median or by Least, whichever is more.
+// Flat says how much a metric may grow over the measured period and still count as flat: by Share of its median or by
+// Least, whichever is more.
 type Flat struct {
 	Share, Least float64
 }
 
-// Trend is how a series went after its warm-up.
+// Trend summarizes a series after its warm-up.
 type Trend struct {
-	First, Median, Last float64 // of the samples that count
-	Growth              float64 // over their span, along the line of the median slope
+	First, Median, Last float64 // of the samples after the warm-up
+	Growth              float64 // the median slope multiplied by the measured period
 	Allowed             float64
 }
 

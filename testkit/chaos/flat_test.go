@@ -1,4 +1,5 @@
-// A leak is seen through noise and spikes; noise, spikes and what only the warm-up took are not taken for one.
+// This file tests that a leak is detected despite noise and spikes, and that noise, spikes and warm-up are not reported
+// as leaks.
 
 package chaos
 

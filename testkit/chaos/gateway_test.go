@@ -1,6 +1,6 @@
 //go:build chaos
 
-// An S3 server of somebody else's make, on a directory: versitygw, killed and started again at one address.
+// This file runs versitygw, a third-party S3 server, which can be killed and restarted at the same address.
 
 package chaos
 
@@ -59,12 +59,12 @@ func newGateway(t *testing.T) *gateway {
 	return g
 }
 
-// url is what a daemon's configuration names.
+// url returns the store's URL for a daemon's configuration.
 func (g *gateway) url() string {
 	return "s3://" + gatewayBucket + "/chaos?insecure=true&region=us-east-1&endpoint=" + g.addr
 }
 
-// env holds the account for daemons.
+// env returns the credentials as environment variables for the daemons.
 func (g *gateway) env() []string {
 	return []string{"AWS_ACCESS_KEY_ID=" + gatewayAccess, "AWS_SECRET_ACCESS_KEY=" + gatewaySecret}
 }

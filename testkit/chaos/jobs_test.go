@@ -1,6 +1,6 @@
 //go:build chaos
 
-// Thousands of jobs while daemons, agents and PostgreSQL are killed all the time: nothing lost, nothing run twice.
+// This file tests that none of thousands of jobs is lost or run twice while daemons, agents and PostgreSQL are killed.
 
 package chaos
 
@@ -26,14 +26,13 @@ const (
 	jobSlots  = 2
 )
 
-// drained bounds the work that is left when the faults are over.
+// drained is the timeout for the work that remains after the faults.
 const drained = 25 * time.Minute
 
-// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable
-// PostgreSQL while faults go on for FORGEYARD_CHAOS_JOBS_MINUTES (10): daemons,
-// agents and PostgreSQL, each broken every few seconds. Then it holds the tables,
-// the agents' own journals, what clients were told, logs and outputs against
-// each other. It fails too when a kind of fault did not happen often enough.
+// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable PostgreSQL while faults go on for
+// FORGEYARD_CHAOS_JOBS_MINUTES (10): daemons, agents and PostgreSQL, each broken every few seconds. Then it checks the
+// tables, the agents' own journals, what clients were told, logs and outputs against each other. It fails too when a
+// kind of fault did not happen often enough.
 func TestChaosJobs(t *testing.T) {
 	counts := record.Begin(t, "jobs")
 	jobs := int(number(t, "FORGEYARD_CHAOS_JOBS", 10_000))

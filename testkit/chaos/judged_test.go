@@ -1,4 +1,4 @@
-// Every suite that breaks a fleet of processes holds it against everything that must be true of it.
+// This file checks, from the source code, that every chaos test ends with the full check of its fleet.
 
 package chaos
 
@@ -17,14 +17,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// harmless are the methods of a fleet and of what is in it that may be called once it
-// is judged: they tell where something is, and no work comes of it.
+// harmless lists the methods that may be called after the final check, because they cause no work.
 var harmless = []string{"Nodes", "Endpoint"}
 
-// TestEverySuiteIsJudged: a test that starts a fleet comes to World.Settle, or, as
-// its agents and jobs are not those that Settle knows, to World.Judge itself, and
-// nothing is done to the fleet after that: nobody would judge it.
-func TestEverySuiteIsJudged(t *testing.T) {
+// A test that starts a fleet must call World.Settle, or World.Judge if Settle does not know its agents and jobs. It
+// must not use the fleet afterwards, because that work would go unchecked.
+func TestEverySuiteRunsTheFinalCheck(t *testing.T) {
 	names, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	var files []string
@@ -45,8 +43,8 @@ func TestEverySuiteIsJudged(t *testing.T) {
 	require.GreaterOrEqual(t, suites, 5, "suites were not found")
 }
 
-// What follows the judgement is found whoever does it, and what does not follow it is not.
-func TestWorkAfterTheJudgementIsFound(t *testing.T) {
+// Work after the final check is found in any function, and work before it is not reported.
+func TestWorkAfterTheFinalCheckIsDetected(t *testing.T) {
 	const before = `package p
 func judged(t *testing.T, w *scenario.World) { w.Judge(t, nil, nil) }
 func work(w *scenario.World) { w.Submit(nil, 0, spec) }
@@ -81,11 +79,11 @@ func TestX(t *testing.T) { w := scenario.Start(t, o); b := &book{w.Fleet}; n := 
 	}
 }
 
-// code is the source of a package. A name stands for what it names somewhere.
+// code is the source of a package. Identifiers are matched by name, without regard to scope.
 type code struct {
 	funcs map[string][]*ast.FuncDecl // methods too
-	world map[string]bool            // what is a *scenario.World or a *fleet.Fleet
-	parts map[string]bool            // what the function that is read took from one, as a node
+	world map[string]bool            // names of type *scenario.World or *fleet.Fleet
+	parts map[string]bool            // values that the current function got from a fleet, such as a node
 }
 
 func readCode(t *testing.T, files ...string) *code {
@@ -169,7 +167,7 @@ func (c *code) isWorld(e ast.Expr) bool {
 	return false
 }
 
-// methods are those that an expression calls or names, one after the other, of a fleet or a part of it.
+// methods returns the chain of selectors in e, and whether it starts at a fleet or a part of one.
 func (c *code) methods(e ast.Expr) (names []string, of bool) {
 	if c.isWorld(e) {
 		return nil, true
@@ -188,7 +186,7 @@ func (c *code) methods(e ast.Expr) (names []string, of bool) {
 	return nil, false
 }
 
-// called is the name of what a call calls, where it may be a function of this package; empty otherwise.
+// called returns the name of the callee if it may be a function of this package, and "" otherwise.
 func called(e ast.Expr) string {
 	if call, ok := e.(*ast.CallExpr); ok {
 		switch f := call.Fun.(type) {
@@ -203,7 +201,7 @@ func called(e ast.Expr) string {
 	return ""
 }
 
-// judges tells whether an expression itself is the judgement of a fleet.
+// judges reports whether e itself is the final check of a fleet.
 func (c *code) judges(e ast.Expr) bool {
 	names, of := []string(nil), false
 	if call, ok := e.(*ast.CallExpr); ok {
@@ -249,7 +247,7 @@ func (c *code) reaches(from string, kind func(ast.Expr) bool) bool {
 func (c *code) late() (late []string) {
 	for name, decls := range c.funcs {
 		for _, f := range decls {
-			var around []ast.Node // the nodes that one is in
+			var around []ast.Node // the enclosing nodes
 			c.read(f, func(n ast.Node) bool {
 				if n == nil {
 					around = around[:len(around)-1]
@@ -268,7 +266,8 @@ func (c *code) late() (late []string) {
 	return late
 }
 
-// after returns what follows a judgement, to the end of the function that has its fleet; empty when nothing does.
+// after returns the work that follows a final check, up to the end of the function that owns the fleet, or "" if there
+// is none.
 func (c *code) after(judgement *ast.CallExpr, around []ast.Node) (did string) {
 	whose := root(judgement.Fun)
 	if i := slices.IndexFunc(judgement.Args, c.isWorld); i >= 0 {
@@ -304,7 +303,7 @@ func root(e ast.Expr) string {
 	return ""
 }
 
-// declares tells whether a function literal gives a name its meaning.
+// declares reports whether a function literal declares name.
 func declares(lit *ast.FuncLit, name string) (found bool) {
 	for _, p := range lit.Type.Params.List {
 		found = found || slices.ContainsFunc(p.Names, func(id *ast.Ident) bool { return id.Name == name })

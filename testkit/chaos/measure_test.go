@@ -1,6 +1,6 @@
 //go:build chaos
 
-// What the processes of a fleet hold, read from /proc, /metrics and PostgreSQL.
+// This file measures the resource use of a fleet's processes from /proc, /metrics and PostgreSQL.
 
 package chaos
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// figure is one thing that a process holds.
+// figure is one measured resource.
 type figure struct {
 	name string
 	flat Flat
@@ -97,7 +97,7 @@ func (m *measures) take(t *testing.T) {
 	}
 }
 
-// sessions names, for each session that PostgreSQL has of a daemon, its pool.
+// sessions returns the pool name of each of a daemon's PostgreSQL sessions.
 func (m *measures) sessions(t *testing.T, node string) (pools []string) {
 	t.Helper()
 	require.NoError(t, m.w.Query(t.Context(), `SELECT array_agg(split_part(application_name, ' ', 3))

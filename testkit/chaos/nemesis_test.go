@@ -1,6 +1,6 @@
 //go:build chaos
 
-// The one who makes the faults of a storm, undoes each, and counts those that really happened.
+// This file injects and undoes the faults that a Storm draws, and counts those that took effect.
 
 package chaos
 
@@ -40,19 +40,19 @@ func agentKinds() []Kind {
 	return []Kind{{killAgent, 2, 100 * time.Millisecond, 3 * time.Second}, {pauseAgent, 1, 2 * time.Second, 8 * time.Second}}
 }
 
-// outlasting is longer than a lease.
+// outlasting returns a fault that lasts longer than a lease.
 func outlasting() []Kind { return []Kind{{outlast, 1, 70 * time.Second, 75 * time.Second}} }
 
-// errTooLate: the storm ended before a fault could hit anything. It does not count.
+// errTooLate means that the storm ended before a fault could hit anything. It does not count.
 var errTooLate = errors.New("the storm is over")
 
-// healing bounds the undoing of one fault.
+// healing is the timeout for undoing one fault.
 const healing = 60 * time.Second
 
 // span is a time without a quorum.
 type span struct{ from, to time.Time }
 
-// nemesis breaks one fleet.
+// nemesis injects faults into one fleet.
 type nemesis struct {
 	t *testing.T
 	f *fleet.Fleet
@@ -66,7 +66,7 @@ func newNemesis(t *testing.T, f *fleet.Fleet) *nemesis {
 	return &nemesis{t: t, f: f, done: map[string]int{}}
 }
 
-// rage makes blows until ctx ends. Every blow is undone before it returns.
+// rage injects faults until ctx is done, and undoes all of them before it returns.
 func (n *nemesis) rage(ctx context.Context, s *Storm, hit func(context.Context, Blow) error) {
 	for ctx.Err() == nil && !n.t.Failed() {
 		b := s.Next()
@@ -87,9 +87,8 @@ func (n *nemesis) count(kind string) {
 	n.done[kind]++
 }
 
-// hitDaemons makes one fault against daemons or their database. The harness waits
-// to its end: a fault that is cut short by the end of the storm would be undone
-// before anybody noticed it.
+// hitDaemons injects one fault into the daemons or their database. The fault lasts its full time even if the storm
+// ends, because a shortened fault might have no effect.
 func (n *nemesis) hitDaemons(ctx context.Context, b Blow) error {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), b.Lasts+healing)
 	defer done()
@@ -150,17 +149,17 @@ func (n *nemesis) loseQuorum(ctx context.Context, b Blow, victims ...*fleet.Node
 	return nil
 }
 
-// hitAgents makes one fault against an agent that is not kept for hitFirst.
+// hitAgents injects one fault into an agent other than the one reserved for hitFirst.
 func (n *nemesis) hitAgents(ctx context.Context, b Blow) error {
 	others := n.f.Agents()[1:]
 	return n.hitAgent(ctx, b, others[b.Victim%len(others)])
 }
 
-// hitFirst makes one fault against the first agent, once it works: otherwise no lease could end meanwhile.
+// hitFirst injects one fault into the first agent once it has a job, so that a lease can expire.
 func (n *nemesis) hitFirst(ctx context.Context, b Blow) error {
 	first := n.f.Agents()[0]
 	for working := 0; working == 0 && ctx.Err() == nil; wait(ctx, 50*time.Millisecond) {
-		// PostgreSQL may be away: then it is asked again.
+		// If PostgreSQL is down, the loop retries.
 		_ = n.f.Query(ctx, `SELECT count(*) FROM forge.leases WHERE state = 'active' AND accepted_at IS NOT NULL AND agent_id = $1`, []any{first.Name}, &working)
 	}
 	if ctx.Err() != nil {

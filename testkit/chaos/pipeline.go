@@ -1,4 +1,4 @@
-// The work of a chaos run: pipelines of short jobs whose end is known beforehand.
+// This file defines the workload of a chaos run: pipelines of short jobs with known results.
 
 package chaos
 
@@ -23,7 +23,7 @@ const (
 	LinesJob    = "lines-1"
 )
 
-// surviving bounds the attempts of every job: faults may take nine of them.
+// surviving is the attempt limit of every job. Faults may use up nine attempts.
 const surviving = runner.MaxAttemptLimit
 
 // Pipeline is the i-th run: a build whose output is carried through two jobs, jobs

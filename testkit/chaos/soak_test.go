@@ -1,6 +1,6 @@
 //go:build chaos
 
-// A fleet that works for a long time with few faults: what its processes hold must not grow.
+// This file tests that resource use does not grow during a long run with few faults.
 
 package chaos
 
@@ -23,11 +23,11 @@ const (
 	sampleEvery  = 5 * time.Second
 	soakRun      = 10 // jobs
 	soakRunEvery = 2 * time.Second
-	leastRate    = 2.0 // jobs a second that must end, less would prove nothing
+	leastRate    = 2.0 // minimum finished jobs per second; fewer would prove nothing
 )
 
-// soakFaults leave every process alive, or nothing could be said of it: a connection,
-// a session or a link is lost, and must leave nothing behind.
+// soakFaults returns faults that break a connection, session or link, which must leak nothing. They kill no process,
+// because that would hide its leaks.
 func soakFaults(w *scenario.World) []struct {
 	name string
 	hit  func(*testing.T, int)
@@ -52,7 +52,7 @@ func soakFaults(w *scenario.World) []struct {
 			require.Greater(t, node(i).Proxy().Resets(), before, "nothing was cut")
 			node(i).Proxy().Heal()
 		}},
-		{"a daemon paused", func(t *testing.T, i int) { // which the kernel says of its process
+		{"a daemon paused", func(t *testing.T, i int) { // the kernel confirms the pause
 			require.NoError(t, node(i).Pause(t.Context()))
 			wait(t.Context(), 3*time.Second)
 			require.NoError(t, node(i).Resume(t.Context()))
@@ -60,7 +60,7 @@ func soakFaults(w *scenario.World) []struct {
 		{"an agent cut off", func(t *testing.T, i int) {
 			before := w.Relay().Dropped()
 			w.CutAgent(agent(i).Name)
-			wait(t.Context(), 12*time.Second) // longer than its link lasts
+			wait(t.Context(), 12*time.Second) // long enough for its connection to time out
 			require.Greater(t, w.Relay().Dropped(), before, "nothing was cut")
 			w.HealAgent(agent(i).Name)
 		}},
@@ -68,7 +68,7 @@ func soakFaults(w *scenario.World) []struct {
 	}
 }
 
-// dropped counts what cuts swallowed so far.
+// dropped counts the packets dropped on cut links.
 func dropped(t *testing.T, w *scenario.World) uint64 {
 	t.Helper()
 	n, err := w.Dropped()
@@ -90,7 +90,7 @@ func TestSoak(t *testing.T) {
 	defer done()
 	var work sync.WaitGroup
 	defer work.Wait()
-	busy, halt := context.WithCancel(t.Context()) // to the end of the last fault, which needs leases
+	busy, halt := context.WithCancel(t.Context()) // lasts until the end of the last fault, which needs leases
 	defer halt()
 	submitted := 0
 	work.Go(func() { submitted = submitSlowly(busy, w.Fleet) })
@@ -121,12 +121,12 @@ func TestSoak(t *testing.T) {
 		require.NotZero(t, made[f.name], "%s never happened", f.name)
 	}
 	m.flat(t)
-	if minutes >= 60 { // shorter ones do not add up to a long one
+	if minutes >= 60 { // short runs do not count towards the goal
 		counts.Add("an hour flat", 1)
 	}
 }
 
-// submitSlowly submits short runs, some with an output, until ctx ends. It returns how many jobs that were.
+// submitSlowly submits short runs, some with an output, until ctx ends. It returns the number of jobs.
 func submitSlowly(ctx context.Context, f *fleet.Fleet) (jobs int) {
 	for i := 0; ctx.Err() == nil; i++ {
 		spec := fleet.ShellRun(fmt.Sprintf("soak-%05d", i), soakRun, "echo some output; echo kept >kept; sleep 0.1")

@@ -1,6 +1,7 @@
 //go:build chaos
 
-// The artifact store killed under load: what needs bytes waits and says so, everything else goes on.
+// This file kills the artifact store under load. Jobs that need it must wait and report that, and other jobs must
+// continue.
 
 package chaos
 
@@ -46,7 +47,7 @@ func TestChaosStore(t *testing.T) {
 	ctx, done := context.WithTimeout(t.Context(), storeSpan+time.Duration(kills)*storeBound)
 	var work sync.WaitGroup
 	defer work.Wait()
-	defer done() // first
+	defer done() // must run before work.Wait
 	work.Go(func() {
 		if got := c.submitAll(ctx, storePipelines, storeSpan); got != storePipelines {
 			t.Errorf("only %d pipelines were submitted", got)
@@ -84,10 +85,9 @@ func waitForAgents(t *testing.T, w *scenario.World) {
 	}
 }
 
-// withoutStore kills the store and shows that a job without bytes runs to its end, unless
-// jobs that wait for bytes hold every slot by then, while one with an output waits, names
-// the reason, and ends well once the store is back. It returns how many jobs it submitted,
-// and whether the one without bytes ended without the store.
+// withoutStore kills the store and submits jobs. A job that does not need the store must finish, unless waiting jobs
+// occupy every slot. A job with an output must wait, report the reason, and succeed once the store is back. It returns
+// the number of submitted jobs, and whether the first job finished during the outage.
 func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (jobs int, without bool) {
 	t.Helper()
 	ctx, done := context.WithTimeout(t.Context(), storeBound)
@@ -96,7 +96,7 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 	var victim *fleet.Node
 	if i%2 == 1 {
 		victim = w.Nodes()[b.Victim%len(w.Nodes())]
-		if i == 1 { // once the scheduler's, so that two epochs have leased
+		if i == 1 { // kill the scheduler's daemon once, so that two epochs grant leases
 			var err error
 			victim, _, err = w.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 			require.NoError(t, err)
@@ -147,7 +147,7 @@ func endsOrNoSlotIsFree(ctx context.Context, t *testing.T, w *scenario.World, ru
 	}
 }
 
-// waitNote returns what the one job of a run says that it waits for.
+// waitNote returns the reason for waiting that a run's only job reports.
 func waitNote(ctx context.Context, t *testing.T, w *scenario.World, run string) string {
 	t.Helper()
 	for {

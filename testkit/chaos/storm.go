@@ -1,4 +1,4 @@
-// What is done to a fleet that works, drawn by a seed: which fault, to whom, for how long, and how long it is then left alone.
+// This file draws faults from a seed: their kind, target and duration, and the pause after each.
 
 package chaos
 
@@ -17,16 +17,16 @@ type Kind struct {
 // Blow is one fault that was drawn.
 type Blow struct {
 	Kind   string
-	Victim int           // to be taken modulo how many could be hit
+	Victim int           // index of the target, modulo the number of candidates
 	Lasts  time.Duration // until it is undone
-	Rest   time.Duration // after that, until the next
+	Rest   time.Duration // pause before the next fault
 }
 
-// Storm draws blows in an order that its seed alone decides.
+// Storm draws faults in an order that its seed determines.
 type Storm struct {
 	rand        *rand.Rand
 	deck        *Deck[Kind]
-	least, most time.Duration // of a rest
+	least, most time.Duration // range of the pause between faults
 }
 
 // NewStorm returns the storm of a seed. stream tells storms of one seed apart.
@@ -35,7 +35,7 @@ func NewStorm(seed, stream uint64, leastRest, mostRest time.Duration, kinds []Ki
 	return &Storm{rand: r, deck: NewDeck(r, kinds, func(k Kind) int { return k.Often }), least: leastRest, most: mostRest}
 }
 
-// Next draws a blow.
+// Next draws the next fault.
 func (s *Storm) Next() Blow {
 	k := s.deck.Deal()
 	return Blow{Kind: k.Name, Victim: int(s.rand.Uint32() >> 1), Lasts: s.between(k.AtLeast, k.Under), Rest: s.between(s.least, s.most)}

@@ -1,4 +1,4 @@
-// The draw is what a seed replays, and it leaves no kind out.
+// This file tests that a seed determines a Storm's faults, and that every kind is drawn.
 
 package chaos
 

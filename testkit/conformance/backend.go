@@ -1,5 +1,5 @@
-// Package conformance holds the one suite that every coordination engine must
-// pass: what cluster.Backend promises, and nothing of how an engine works.
+// Package conformance is the test suite that every coordination engine must pass. It tests only the contract of
+// cluster.Backend.
 package conformance
 
 import (
@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// patience bounds every wait for a fact, in a fleet as well as standalone.
-const patience = 15 * time.Second
+// waitTimeout is the timeout of every wait, for both clustered and standalone engines.
+const waitTimeout = 15 * time.Second
 
 // Backend runs the suite. open returns a running engine of a new cluster whose
 // only voter is this node, Active; the suite closes it, and open may register
@@ -178,7 +178,7 @@ func (f *fixture) changes() {
 	drain(hint)
 	e := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	f.receive(hint)
-	for range 10 { // nobody reads: hints coalesce and block no proposal
+	for range 10 { // unread notifications coalesce and block no proposal
 		e = f.propose(f.renew(fsm.SchedulerLeader, e)).Epoch
 	}
 	f.receive(hint)
@@ -279,7 +279,7 @@ func (f *fixture) reports() {
 	}, "the leader reports of itself")
 	require.Equal(f.T, self.Incarnation, own.Incarnation)
 	require.Equal(f.T, []fsm.Role{fsm.SchedulerLeader}, own.RunnableRoles)
-	require.Less(f.T, time.Since(own.Received), patience)
+	require.Less(f.T, time.Since(own.Received), waitTimeout)
 	for _, p := range f.Peers() {
 		require.NotEqual(f.T, self.Node, p.Node, "peers are the others")
 	}
@@ -296,7 +296,7 @@ func (f *fixture) contexts() {
 	require.Error(f.T, err)
 	require.Less(f.T, time.Since(start), cluster.DefaultRequestTimeout)
 
-	// Whatever a call with almost no time answers, the request id finds out what happened.
+	// Whatever a call with a very short deadline returns, a retry with the same request ID reveals the outcome.
 	p := proposal(f.assign(l, fsm.ReleaseCoordinator, 0))
 	short, cancel := context.WithTimeout(f.Context(), time.Microsecond)
 	defer cancel()
@@ -314,7 +314,7 @@ func (f *fixture) stepDown() {
 	e := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	ctx, cancel := context.WithTimeout(f.Context(), cluster.DefaultRequestTimeout)
 	defer cancel()
-	_ = f.StepDown(ctx, "the suite asks") // there is nobody to hand over to: refusing is as good as doing nothing
+	_ = f.StepDown(ctx, "the suite asks") // there is no other voter, so it may fail or do nothing
 	f.awaitTerm()
 	require.Equal(f.T, e, f.View().Role(fsm.SchedulerLeader).Epoch)
 }
@@ -325,7 +325,7 @@ func (f *fixture) closing() {
 	hint, stop := f.Changes()
 	defer stop()
 	var wg sync.WaitGroup
-	for range 4 { // proposals under way end, with or without an effect
+	for range 4 { // proposals in flight must return, whether or not they took effect
 		wg.Go(func() { _, _ = f.Propose(f.Context(), proposal(f.renew(fsm.SchedulerLeader, e))) })
 	}
 	require.NoError(f.T, f.Close())

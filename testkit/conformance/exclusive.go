@@ -1,4 +1,5 @@
-// Exclusive scopes: held once, abandoned with the authority they began under, taken over.
+// This file tests that an exclusive scope has one holder, is abandoned when its authority is lost, and can be taken
+// over.
 
 package conformance
 

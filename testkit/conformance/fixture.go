@@ -1,4 +1,4 @@
-// One running engine under test: what it is asked to propose, and waits for what it then says.
+// This file has helpers that propose commands to the engine under test and wait for its state.
 
 package conformance
 
@@ -40,7 +40,7 @@ func (f *fixture) awaitTerm() uint64 {
 
 func (f *fixture) eventually(cond func() bool, what string) {
 	f.Helper()
-	require.Eventually(f.T, cond, patience, 5*time.Millisecond, what)
+	require.Eventually(f.T, cond, waitTimeout, 5*time.Millisecond, what)
 }
 
 func (f *fixture) begin(term uint64, expected fsm.Epoch) fsm.Command {
@@ -96,7 +96,7 @@ func (f *fixture) receive(hint <-chan struct{}) {
 	f.Helper()
 	select {
 	case <-hint:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.Fail(f.T, "no hint came")
 	}
 }

@@ -1,8 +1,7 @@
 // Package corpus gives fuzz targets named seeds that are committed as well: testdata/fuzz/<target>/<name>.
 //
-// The seed itself is what this build's encoders write, its file what an earlier
-// build wrote: a decoder meets both. UPDATE_GOLDEN=1 writes the files that are
-// missing and never replaces one.
+// A seed comes from this build's encoders and its file from an earlier build's, so the decoder is tested with both.
+// UPDATE_GOLDEN=1 writes the files that are missing and never replaces one.
 package corpus
 
 import (
@@ -23,7 +22,8 @@ func Add(f *testing.F, name string, args ...any) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		return
 	}
-	path := filepath.Join("testdata", "fuzz", f.Name(), strings.NewReplacer("'s ", "-", " ", "-", "NUL", "nul-byte").Replace(name)) // as a module zip allows
+	// only characters that a module zip allows
+	path := filepath.Join("testdata", "fuzz", f.Name(), strings.NewReplacer("'s ", "-", " ", "-", "NUL", "nul-byte").Replace(name))
 	if _, err := os.Lstat(path); err == nil {
 		return
 	}

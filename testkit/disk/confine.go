@@ -1,4 +1,4 @@
-// The side of the supervised process: it hands its file operations over before it does anything else.
+// This file runs in the supervised process, and hands its file operations to the supervisor at startup.
 
 package disk
 
@@ -30,10 +30,10 @@ var watched = []uint32{
 // Supervised reports whether this process was started by Start.
 func Supervised() bool { return os.Getenv(envSupervised) != "" }
 
-// Confine stops this process' file operations at the kernel from now on, and
-// returns once its supervisor has taken over. Programs that it executes stay confined.
+// Confine makes the kernel intercept this process's file operations from now on, and returns once its supervisor has
+// taken over. Programs that it executes stay confined.
 func Confine() error {
-	program := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // the number of the call
+	program := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the system call number
 	for i, nr := range watched {
 		program = append(program, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, Jt: uint8(len(watched) - i), K: nr})
 	}
@@ -46,7 +46,7 @@ func Confine() error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("no new privileges: %w", err)
 	}
-	// A call that is being carried out must not be begun again because of a signal: Go sends itself many.
+	// A signal must not restart a call that the supervisor is executing. The Go runtime sends itself many signals.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_TSYNC | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&filter)))
 	if errno != 0 {
@@ -66,8 +66,8 @@ func Confine() error {
 	return errors.Join(unix.Close(int(listener)), unix.Close(socketFD))
 }
 
-// Become confines this process and has it become another program, which knows nothing of
-// it. args[0] is the program's file. It returns only when that fails.
+// Become confines this process and executes the program args[0], which needs no support for that. It returns only on
+// failure.
 func Become(args []string) error {
 	if err := Confine(); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Damage to files at rest: one bit, or the end.
+// This file corrupts file contents by flipping a bit or by truncation.
 
 package disk
 
@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Flip changes one bit anywhere and says which.
+// Flip flips a random bit and describes the change.
 func Flip(b []byte, rng *rand.Rand) (damaged []byte, what string) {
 	at, bit := rng.IntN(len(b)), rng.IntN(8)
 	damaged = slices.Clone(b)
@@ -16,7 +16,7 @@ func Flip(b []byte, rng *rand.Rand) (damaged []byte, what string) {
 	return damaged, fmt.Sprintf("bit %d of byte %d of %d flipped", bit, at, len(b))
 }
 
-// Shorten cuts the end off: the n-th of so many lengths, which go from nothing to all but one byte.
+// Shorten truncates b to the n-th of the given number of lengths, which range from 0 to len(b)-1.
 func Shorten(b []byte, n, lengths int) (damaged []byte, what string) {
 	length := 0
 	if lengths > 1 {

@@ -1,4 +1,4 @@
-// What is recorded of a process' file operations.
+// This file defines the record of a process's file operations.
 
 package disk
 
@@ -30,11 +30,11 @@ func (o Op) String() string {
 type Event struct {
 	Op   Op
 	Path string
-	To   string // Rename: the new path
-	At   int64  // Write: the offset; Truncate: the size
-	Data []byte // Write
+	To   string // the new path, for Rename
+	At   int64  // the offset for Write, or the size for Truncate
+	Data []byte // set only for Write
 
-	Errno unix.Errno // the operation was refused with it
+	Errno unix.Errno // the error, if the operation was refused
 }
 
 func (e Event) String() string {

@@ -1,4 +1,4 @@
-// Faults that a supervisor injects, and how often each really happened.
+// This file defines the faults that a supervisor injects, and counts their hits.
 
 package disk
 
@@ -14,12 +14,12 @@ type Fault struct {
 	Op    Op
 	Path  string        // part of the path
 	Skip  int           // matching operations that pass first
-	Times int           // matching operations that are hit; 0: all that follow
-	Errno unix.Errno    // what the operation answers; 0: it is carried out
-	Delay time.Duration // how long it takes; Hang: until the process ends
+	Times int           // number of matching operations to hit; 0 means all
+	Errno unix.Errno    // the error to return; 0 lets the operation run
+	Delay time.Duration // added latency, or Hang
 }
 
-// Hang as a delay: the operation never ends.
+// Hang is a Delay that blocks the operation until the process exits.
 const Hang time.Duration = -1
 
 type activeFault struct {

@@ -1,4 +1,4 @@
-// Decodes a stopped system call into an operation that can be carried out in its place.
+// This file decodes an intercepted system call into an operation that the supervisor can execute.
 
 package disk
 
@@ -18,7 +18,7 @@ type operation struct {
 	event   Event
 	run     func() (int64, unix.Errno)
 	proceed bool // the kernel carries it out after run
-	fd      int  // a duplicate of the file; -1 without
+	fd      int  // a duplicate of the file descriptor, or -1
 }
 
 func (o *operation) close() {
@@ -37,7 +37,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	}
 	target, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.cmd.Process.Pid, int32(n.args[0])))
 	if err != nil {
-		return nil, nil // a closed descriptor: the kernel says so
+		return nil, nil // the kernel will report the closed descriptor
 	}
 	path, ok := p.below(target)
 	if !ok {
@@ -51,7 +51,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	done := func(err error) (int64, unix.Errno) { return 0, errnoOf(err) }
 	switch uint32(n.nr) {
 	case unix.SYS_FSYNC, unix.SYS_FDATASYNC:
-		// What a power cut takes is decided here, so the machine's disk need not be waited for.
+		// Power cuts are simulated from the record, so there is no need to sync the real disk.
 		op.event.Op, op.run = Sync, func() (int64, unix.Errno) { return 0, 0 }
 		return op, nil
 	case unix.SYS_FTRUNCATE:
@@ -126,9 +126,9 @@ func (p *Process) decodePath(n notification) (*operation, error) {
 	return op, nil
 }
 
-// path reads a path argument; ok: it lies below the supervised directory.
+// path reads a path argument. ok reports whether it is below the supervised directory.
 func (p *Process) path(dirfd, at uint64) (path, rel string, ok bool, err error) {
-	// A string may end just before memory that is not there: read up to the end of its page only.
+	// The next page may be unmapped, so read only to the end of this one.
 	b, err := p.memory(at, 4096-at%4096)
 	if err == nil && bytes.IndexByte(b, 0) < 0 {
 		var more []byte

@@ -1,4 +1,5 @@
-// Rebuilds what a disk may hold after the power fails: what was synced, and nothing, a part or the pieces of what was not.
+// This file reconstructs a disk after a power cut. Synced data survives, and unsynced data is dropped, truncated or
+// torn.
 
 package disk
 
@@ -12,14 +13,14 @@ import (
 	"strings"
 )
 
-// Loss is what becomes of operations that no sync followed.
+// Loss selects what happens to unsynced operations.
 type Loss uint8
 
 // The kinds of loss.
 const (
-	Drop  Loss = iota // none of them is on the disk
-	Cut               // of each file's and each directory's, the first few are
-	Tear              // of each write any sectors are, in any combination; of each directory's operations, the first few
+	Drop  Loss = iota // none survives
+	Cut               // the first few survive, for each file and directory
+	Tear              // random sectors of each write survive, and the first few operations on each directory
 	Kinds             // how many kinds there are
 )
 
@@ -28,9 +29,9 @@ func (l Loss) String() string { return [...]string{"drop", "cut", "tear"}[l] }
 // sector is the unit that a disk writes whole.
 const sector = 512
 
-// PowerCut writes below to what the disk holds when the power fails after the
-// events. It returns how many operations were lost, in whole or in part. Names
-// are durable once their directory was synced, as POSIX says; a file's own sync is not enough.
+// PowerCut simulates a power cut after the events and writes the surviving files into the directory to. It returns how
+// many operations were lost, in whole or in part. Names are durable once their directory was synced, as POSIX says; a
+// file's own sync is not enough.
 func PowerCut(to string, events []Event, loss Loss, rng *rand.Rand) (lost int, err error) {
 	root := newDirectory()
 	for _, e := range events {
@@ -46,12 +47,13 @@ func PowerCut(to string, events []Event, loss Loss, rng *rand.Rand) (lost int, e
 // node is a file or a directory.
 type node struct {
 	entries, durable map[string]*node // directories only
-	pending          []change         // of names, since the last sync
+	pending          []change         // directory changes since the last sync
 	content          []byte
-	writes           []Event // of content, since the last sync
+	writes           []Event // content changes since the last sync
 }
 
-// change is one to a directory; nil: the name goes. A rename within one directory is one change of two names.
+// change is an update of a directory, in which nil removes a name. A rename within one directory is one change of two
+// names.
 type change map[string]*node
 
 func newDirectory() *node { return &node{entries: map[string]*node{}, durable: map[string]*node{}} }
@@ -130,8 +132,8 @@ func (n *node) apply(e Event) error {
 	return nil
 }
 
-// refused: a sync that failed has lost what it was to write, and a later one that
-// succeeds does not bring it back; that is what kernels do.
+// refused applies a failed operation. As in real kernels, a failed sync loses its data, and a later successful sync
+// does not restore it.
 func (n *node) refused(e Event) error {
 	if e.Op != Sync {
 		return nil
@@ -185,7 +187,7 @@ func (c *powerCut) write(path string, n *node) error {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(entries)) { // sorted: the draws must not depend on the map
+	for _, name := range slices.Sorted(maps.Keys(entries)) { // sorted, so that the random draws do not depend on map order
 		if err := c.write(filepath.Join(path, name), entries[name]); err != nil {
 			return err
 		}

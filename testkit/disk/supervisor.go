@@ -1,4 +1,4 @@
-// Starts a supervised process, carries out its file operations one after the other and records them.
+// This file starts a supervised process, carries out its file operations one after the other and records them.
 
 package disk
 
@@ -28,13 +28,13 @@ type Process struct {
 
 	loop, held sync.WaitGroup
 	ended      chan struct{}
-	failed     error // of the loop; read after loop
+	failed     error // the loop's error; read it only after the loop has exited
 }
 
 // Start starts cmd, which must call Confine or Become first, and supervises what it does below
 // dir. The caller must call Wait.
 func Start(cmd *exec.Cmd, dir string, faults ...Fault) (*Process, error) {
-	resolved, err := filepath.EvalSymlinks(dir) // the kernel names files without links
+	resolved, err := filepath.EvalSymlinks(dir) // the kernel reports paths with symbolic links resolved
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func Start(cmd *exec.Cmd, dir string, faults ...Fault) (*Process, error) {
 	return p, nil
 }
 
-// Inject adds a fault to those given to Start, behind them.
+// Inject appends a fault to those given to Start.
 func (p *Process) Inject(f Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,11 +71,11 @@ func (p *Process) Inject(f Fault) {
 // takeOver receives the listener and lets the process go on.
 func (p *Process) takeOver(socket int) error {
 	oob := make([]byte, unix.CmsgSpace(4))
-	// Bounded: a process that never confines itself is a mistake in the test.
+	// Time out if the process never calls Confine, which is a bug in the test.
 	end := time.Now().Add(2 * time.Minute)
 	var n int
 	err := uninterrupted(func() (err error) {
-		left := unix.NsecToTimeval(max(time.Until(end), time.Millisecond).Nanoseconds()) // 0 would be no bound
+		left := unix.NsecToTimeval(max(time.Until(end), time.Millisecond).Nanoseconds()) // 0 would disable the timeout
 		if err := unix.SetsockoptTimeval(socket, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &left); err != nil {
 			return fmt.Errorf("bound the wait: %w", err)
 		}
@@ -100,8 +100,8 @@ func (p *Process) takeOver(socket int) error {
 	return uninterrupted(func() error { return unix.Sendmsg(socket, []byte{0}, nil, nil, 0) })
 }
 
-// uninterrupted makes a system call again for as long as a signal ends it. Go sends itself
-// signals, and the kernel begins again by itself only what waits without a bound.
+// uninterrupted retries a system call on EINTR. The Go runtime sends itself signals, and the kernel restarts only calls
+// that have no timeout.
 func uninterrupted(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EINTR) {
@@ -183,7 +183,7 @@ func (p *Process) serve() {
 		}
 		if ready[0].Revents&unix.POLLIN == 0 {
 			if ready[0].Revents != 0 {
-				<-p.ended // nobody is left to notify
+				<-p.ended // no supervised process is left
 				return
 			}
 			continue
@@ -204,7 +204,7 @@ func (p *Process) serve() {
 func (p *Process) handle(n notification) {
 	op, err := p.decode(n)
 	if err != nil {
-		// Not knowing what it does would make the record wrong: it must not do it.
+		// Refuse a call that cannot be decoded, because the record would otherwise be wrong.
 		p.answer(answer{id: n.id, errno: -int32(unix.EUCLEAN)})
 		return
 	}
@@ -224,7 +224,7 @@ func (p *Process) handle(n notification) {
 		}
 		select {
 		case <-p.ended:
-			op.close() // or what the process had locked stays locked
+			op.close() // otherwise the process's file locks would stay held
 		case <-after:
 			p.carryOut(n, op, fault)
 		}
@@ -244,7 +244,7 @@ func (p *Process) fault(e Event) Fault {
 }
 
 func (p *Process) carryOut(n notification, op *operation, fault Fault) {
-	p.mu.Lock() // one after the other: the order of the record is the order on the disk
+	p.mu.Lock() // serializes operations, so that the recorded order is the order on disk
 	defer p.mu.Unlock()
 	errno := fault.Errno
 	a := answer{id: n.id}

@@ -1,4 +1,4 @@
-// The supervised process is this test's own binary: it writes, renames and syncs as it is told.
+// This file tests the supervisor, with the test binary itself as the supervised process.
 
 package disk
 
@@ -125,14 +125,14 @@ func TestRecord(t *testing.T) {
 	require.Len(t, seen["tear"], 9, "no file, or any of the three sectors that the write touches")
 }
 
-// TestSignals runs it while every thread of the supervisor gets a signal again and again, as Go's own
-// scheduler sends them: no step may take one for a failure.
+// TestSignals keeps signalling every thread of the supervisor, as the Go scheduler does. No interrupted call may be
+// treated as a failure.
 func TestSignals(t *testing.T) {
 	done := make(chan struct{})
 	var storm sync.WaitGroup
 	var sent int
 	storm.Go(func() {
-		again := time.NewTicker(50 * time.Microsecond) // the machine is not this test's alone
+		again := time.NewTicker(50 * time.Microsecond) // leave some CPU for other tests
 		defer again.Stop()
 		for {
 			select {
@@ -187,7 +187,7 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-// TestInject: any program can be supervised, and its disk begins to fail when the test says so.
+// Any program can be supervised, and its disk begins to fail when the test says so.
 func TestInject(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "/bin/sh", "-c", `echo 1 > "$0/file"; read go; echo 2 >> "$0/file"`, dir)

@@ -1,4 +1,4 @@
-// From a push of this repository to a published release.
+// This file pushes the repository and waits for its release to be published.
 
 package main
 

@@ -1,25 +1,24 @@
-// The agent of the model: it carries out orders that come late, in any order and more than once, and it may restart at any step.
+// This file models the agent. Its orders may be late, reordered or duplicated, and it may restart at any step.
 
 package fencemodel
 
 import "fmt"
 
-// Each committed mutation is a lease with an order to an agent, and a newer owner's
-// mutation repeats the orders of all older leases under its own epoch. An order that
-// was sent once may arrive at any time and any number of times. There is one agent,
-// which takes one order after the other; what it has not written down is gone when it
-// restarts. The daemon's grant between acceptance and start is left out: here it never refuses.
+// Each committed mutation is a lease with an order to an agent, and a newer owner's mutation repeats the orders of all
+// older leases under its own epoch. An order that was sent once may arrive at any time and any number of times. There
+// is one agent, which takes one order after the other; it loses everything that is not on disk when it restarts. The
+// daemon's grant between acceptance and start is left out: here it never refuses.
 
 // AgentOp is one step of an agent with an order. It may restart between any two.
 type AgentOp uint8
 
 // The steps.
 const (
-	// CheckMark refuses an order of an epoch below the mark; RaiseMark writes the
-	// order's epoch down as the mark.
+	// CheckMark refuses an order whose epoch is below the watermark. RaiseMark stores the order's epoch as the
+	// watermark.
 	CheckMark AgentOp = iota
 	RaiseMark
-	// CheckStarts refuses a lease that is noted, which is an answer as well; NoteStart notes it.
+	// CheckStarts refuses a lease that is already recorded, which also answers the order. NoteStart records the lease.
 	CheckStarts
 	NoteStart
 	// Accept answers the order.
@@ -40,7 +39,7 @@ func RightAgent() []AgentOp {
 	return []AgentOp{CheckMark, RaiseMark, CheckStarts, Accept, NoteStart, Run}
 }
 
-// WrongAgents are those with one fault each, beside owners that have none.
+// WrongAgents returns protocols with correct owners and an agent that has one bug.
 func WrongAgents() []Protocol {
 	with := func(name string, steps ...AgentOp) Protocol {
 		p := Right()
@@ -61,7 +60,7 @@ const maxLeases = 2
 // orders are the leases ordered under each epoch, as bits.
 type orders [maxOwners]uint8
 
-// send puts the orders of a committed mutation under way.
+// send emits the orders of a committed mutation.
 func (o *orders) send(owner int, mutation uint8) {
 	for older := range owner {
 		o[owner] |= o[older]
@@ -69,20 +68,21 @@ func (o *orders) send(owner int, mutation uint8) {
 	o[owner] |= 1 << (owner*maxLeases + int(mutation) - 1)
 }
 
-// agent is what it has on its disk, the order at hand, and what must be true of it.
+// agent holds the agent's persistent state, its current order, and the history that the invariants need.
 type agent struct {
 	mark  uint8 // on disk
 	noted uint8 // leases, on disk
 
 	busy         bool
-	epoch, lease uint8 // of the order at hand
+	epoch, lease uint8 // of the current order
 	pc           uint8
 
 	seen uint8 // the highest epoch of any order it has answered for
 	ran  uint8 // leases whose processes ever began
 }
 
-// agentMoves: an order arrives, the agent takes its next step, or it restarts and forgets what it had at hand.
+// agentMoves lists the agent's moves: it receives an order, takes its next step, or restarts and loses its current
+// order.
 func (m machine) agentMoves(w *world, add func(*move)) {
 	mv := move{kind: agentSteps, next: *w}
 	if w.agent.busy {
@@ -114,10 +114,10 @@ func (m machine) agentMoves(w *world, add func(*move)) {
 	}
 }
 
-// put ends the work on an order.
+// put clears the current order.
 func (a *agent) put() { a.busy, a.epoch, a.lease, a.pc = false, 0, 0, 0 }
 
-// agentStep takes the next step and the silent ones behind it.
+// agentStep takes the next step and the silent ones that follow it.
 func (m machine) agentStep(mv *move) {
 	a := &mv.next.agent
 	bit := uint8(1) << a.lease

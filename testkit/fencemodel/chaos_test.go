@@ -1,6 +1,6 @@
 //go:build chaos
 
-// The whole state space: what make test has no time for.
+// This file explores the full state space, which takes too long for make test.
 
 package fencemodel
 

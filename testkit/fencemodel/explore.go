@@ -1,4 +1,4 @@
-// The explorer: every world that any order of moves can reach, breadth first, so that a counterexample is a shortest one.
+// This file explores all reachable states breadth first, so that a counterexample is as short as possible.
 
 package fencemodel
 
@@ -10,22 +10,22 @@ import (
 
 // Bounds keep the model finite.
 type Bounds struct {
-	Owners    int // 1 to 3; owner n has epoch n, and all believe in theirs from the start
-	Mutations int // of each owner, one after the other
-	Crashes   int // of owners; their sessions work on
-	Losses    int // of connections whose session works on
-	Restarts  int // of the database
+	Owners    int // 1 to 3; owner n has epoch n, and all act as the owner from the start
+	Mutations int // sequential mutations per owner
+	Crashes   int // owner crashes, after which their sessions keep running
+	Losses    int // lost connections, whose sessions keep running
+	Restarts  int // database restarts
 
-	Agent         bool // there is one, and Mutations is at most 2
+	Agent         bool // whether to model an agent; Mutations must then be at most 2
 	AgentRestarts int
 }
 
 // Result is what an exploration found.
 type Result struct {
 	States     int
-	Depth      int            // of the longest shortest way
+	Depth      int            // greatest distance from the initial state, in moves
 	Seen       map[string]int // moves of each notable kind: a model in which nothing happens proves nothing
-	Violation  string         // empty when every reachable state is well
+	Violation  string         // empty when every reachable state is safe
 	Trace      []string       // the moves that lead to the violation
 	Interfered bool           // epochs rose while an older owner had a transaction open
 }
@@ -59,7 +59,7 @@ func Explore(p Protocol, b Bounds) Result {
 	for at := 0; at < len(x.worlds) && r.Violation == ""; at++ {
 		any, w := false, x.worlds[at]
 		m.moves(&w, func(mv *move) {
-			any = any || mv.kind < arrives // an order may arrive for ever
+			any = any || mv.kind < arrives // orders can always arrive, so that is not progress
 			counts[mv.seen]++
 			if mv.bad != "" && r.Violation == "" {
 				r.Violation, r.Trace = mv.bad, append(x.trace(m, int32(at)), mv.String())
@@ -114,7 +114,7 @@ func (x *exploration) visit(w world, from int32) {
 	x.worlds, x.from, x.depth = append(x.worlds, w), append(x.from, from), append(x.depth, x.depth[from]+1)
 }
 
-// trace names the moves of the shortest way to a world.
+// trace names the moves of the shortest path to a world.
 func (x *exploration) trace(m machine, id int32) (names []string) {
 	for ; x.from[id] >= 0; id = x.from[id] {
 		found := false

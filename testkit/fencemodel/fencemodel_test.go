@@ -1,4 +1,4 @@
-// The right protocol is proven, every wrong one is refuted by the same explorer.
+// This file checks that the explorer proves the correct protocol and refutes every incorrect one.
 
 package fencemodel
 
@@ -12,7 +12,7 @@ func TestRightProtocolIsSafe(t *testing.T) {
 	for name, c := range map[string]struct {
 		protocol Protocol
 		bounds   Bounds
-		least    int // fewer states mean that the model has lost what made it worth exploring
+		least    int // minimum number of states, which guards against a trivial model
 	}{
 		"two owners, every fault":     {Right(), Bounds{Owners: 2, Mutations: 2, Crashes: 1, Losses: 1, Restarts: 1}, 15_000},
 		"three owners":                {Right(), Bounds{Owners: 3, Mutations: 2}, 5_000},
@@ -24,7 +24,7 @@ func TestRightProtocolIsSafe(t *testing.T) {
 	}
 }
 
-// prove explores everything and requires that it was worth it. It returns how many states there are.
+// prove explores all states, asserts that the exploration was not trivial, and returns their number.
 func prove(t *testing.T, p Protocol, b Bounds, least int) int {
 	t.Helper()
 	r := Explore(p, b)
@@ -60,7 +60,7 @@ func refute(t *testing.T, p Protocol, b Bounds) string {
 	return r.Violation
 }
 
-// TestWrongAgentsAreRefuted beside the right owners, and for what the agent does.
+// Each incorrect agent is combined with correct owners, and must violate a property of the agent.
 func TestWrongAgentsAreRefuted(t *testing.T) {
 	for _, p := range WrongAgents() {
 		t.Run(p.Name, func(t *testing.T) {

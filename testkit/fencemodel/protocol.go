@@ -1,12 +1,10 @@
-// Package fencemodel is a model of the fence protocol that is small enough to
-// be explored exhaustively: owners of one role who all believe in their epoch,
-// the sessions of PostgreSQL that work for them, one fence row, and an agent that
-// carries out what they order.
+// Package fencemodel is a model of the fence protocol that is small enough to be explored exhaustively: owners of one
+// role that all consider their epoch current, the sessions of PostgreSQL that work for them, one fence row, and an
+// agent that carries out what they order.
 //
-// It knows nothing of guards and views: what it proves, it proves for owners
-// that were paused for any time between any two steps. The order of steps here is
-// that of coordination.fence and coordination.raise_fence; roles/store tests the
-// same orders on a real server.
+// It does not model guards or views, so its results hold even for owners that were paused for any time between any two
+// steps. The order of steps here is that of coordination.fence and coordination.raise_fence; roles/store tests the same
+// orders on a real server.
 package fencemodel
 
 // Op is one step of a transaction. Two sessions interleave between any two of them.
@@ -20,8 +18,8 @@ const (
 	Latest
 	// Check reads the fence row of the snapshot; the transaction ends FENCED unless it is at this owner's epoch.
 	Check
-	// CheckUp is raise_fence's question: a row above ends the transaction FENCED, a
-	// row at this epoch ends it well without a change.
+	// CheckUp is the check in raise_fence. A higher epoch in the row fails the transaction with FENCED, and an equal
+	// one finishes it without a change.
 	CheckUp
 	// LockShared and LockExclusive wait for the role's advisory lock. Whoever waits
 	// for the exclusive one may end the sessions that hold the shared one.
@@ -40,7 +38,7 @@ const (
 	Commit
 	// Release frees the transaction's locks.
 	Release
-	// Tell is when the owner takes the mutation for done: it dispatches, acknowledges and wakes others.
+	// Tell is when the owner treats the mutation as committed: it dispatches, acknowledges and wakes others.
 	Tell
 )
 
@@ -87,7 +85,7 @@ func ForShare() Protocol {
 	}
 }
 
-// Wrong are the protocols that look right, each with one fault.
+// Wrong returns plausible protocols that each have one bug.
 func Wrong() []Protocol {
 	with := func(name string, raise, mutate []Op) Protocol {
 		p := Right()

@@ -1,4 +1,4 @@
-// One state of the model and everything that can happen in it.
+// This file defines the model's state and its transitions.
 
 package fencemodel
 
@@ -6,7 +6,7 @@ import "fmt"
 
 const (
 	maxOwners = 3
-	perOwner  = 2 // the session in use, and one that is still at work though its owner lost it
+	perOwner  = 2 // the current session, and one that still runs after its owner lost the connection
 )
 
 // task is what a session works on.
@@ -18,7 +18,7 @@ const (
 	mutating
 )
 
-// session is a backend of PostgreSQL. It works on whether or not its owner still listens.
+// session is a backend of PostgreSQL. It keeps running even if its owner has disconnected.
 type session struct {
 	task   task
 	pc     uint8 // the next step
@@ -27,7 +27,7 @@ type session struct {
 	heard  bool  // its owner waits for its answer
 	fence  bool  // has written the fence row
 	wrote  bool  // has written leader-owned rows
-	told   bool  // its owner took the mutation for done
+	told   bool  // its owner treats the mutation as committed
 	placed bool  // its writes are committed
 }
 
@@ -37,13 +37,13 @@ type owner struct {
 	gone bool  // it crashed, was FENCED, does not know an outcome, or has finished
 }
 
-// world is comparable: equal worlds have the same futures.
+// world is one state of the model. It is comparable, and equal worlds have the same successors.
 type world struct {
 	owners   [maxOwners]owner
 	sessions [maxOwners][perOwner]session
 	fence    uint8 // the committed row
 	high     uint8 // the highest epoch whose raise was ever committed
-	crashes  uint8 // that may still happen
+	crashes  uint8 // how many may still happen
 	losses   uint8
 	restarts uint8
 
@@ -52,10 +52,10 @@ type world struct {
 	agentRestarts uint8
 }
 
-// move is one thing that happens.
+// move is one state transition.
 type move struct {
 	kind  moveKind
-	owner uint8 // of whom
+	owner uint8 // the owner that moves
 	of    uint8 // the owner whose session a raise ends
 	done  uint8 // what that owner had done before
 	task  task
@@ -63,7 +63,7 @@ type move struct {
 
 	epoch, lease uint8 // of an order
 	agentOp      AgentOp
-	refused      bool // by the agent
+	refused      bool // the agent refused the order
 
 	seen event
 	bad  string // the property that it breaks
@@ -82,7 +82,7 @@ const (
 	ends
 	rollsBack
 	databaseRestarts
-	arrives // an order
+	arrives // an order reaches the agent
 	agentSteps
 	agentRestarts
 )
@@ -117,7 +117,7 @@ func (m move) String() string {
 	return "the database restarts"
 }
 
-// event classifies moves, so that an exploration can tell that it was not an idle one.
+// event classifies moves, so that an exploration can show that it was not trivial.
 type event uint8
 
 const (
@@ -129,7 +129,7 @@ const (
 	crashed
 	lost
 	restarted
-	started // a job, by the agent
+	started // the agent started a job
 	older   // an order refused for its epoch
 	again   // one refused because its lease was started
 	agentRestarted
@@ -179,7 +179,7 @@ func (m machine) moves(w *world, add func(*move)) {
 	}
 }
 
-// ownerMoves: it sends its next transaction, crashes, or loses the link to its session.
+// ownerMoves lists an owner's moves: it sends its next transaction, crashes, or loses the link to its session.
 func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 	o, s := w.owners[i], w.sessions[i][0]
 	if o.gone {
@@ -213,8 +213,8 @@ func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 	}
 }
 
-// sessionMoves: a session takes its next step, is ended by a raise that waits for
-// it, or notices that nobody listens any more.
+// sessionMoves lists a session's moves: it takes its next step, is terminated by a raise that waits for it, or notices
+// that its owner has disconnected.
 func (m machine) sessionMoves(w *world, i, j int, add func(*move)) {
 	s := w.sessions[i][j]
 	if wait := lockOf(m.program(s.task)[s.pc]); wait != Snap && !m.free(w, i, j, wait, add) {
@@ -231,8 +231,8 @@ func (m machine) sessionMoves(w *world, i, j int, add func(*move)) {
 	add(&mv)
 }
 
-// free reports whether nobody holds a lock that conflicts. A raise that waits may
-// end the sessions that hold the shared lock; what is committed they cannot lose.
+// free reports whether nobody holds a lock that conflicts. A raise that waits may end the sessions that hold the shared
+// lock, which does not undo their commits.
 func (m machine) free(w *world, i, j int, wait Op, add func(*move)) bool {
 	free := true
 	for a := range m.bounds.Owners {
@@ -251,7 +251,7 @@ func (m machine) free(w *world, i, j int, wait Op, add func(*move)) bool {
 	return free
 }
 
-// step runs the next step of a session and the silent ones behind it.
+// step runs the next step of a session and the silent ones that follow it.
 func (m machine) step(mv *move, i, j int) {
 	w := &mv.next
 	s := &w.sessions[i][j]
@@ -319,7 +319,7 @@ func (mv *move) commit(s *session, epoch uint8) {
 	s.placed = s.fence || s.wrote
 }
 
-// answer ends a session; its owner goes on if it still listens.
+// answer finishes a session's transaction. Its owner continues if it is still connected.
 func (m machine) answer(w *world, i, j int, ok bool) {
 	heard := w.sessions[i][j].heard
 	w.sessions[i][j] = session{}

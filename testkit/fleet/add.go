@@ -1,4 +1,4 @@
-// Adding a daemon to a fleet that runs.
+// This file adds a daemon to a running fleet.
 
 package fleet
 
@@ -23,7 +23,7 @@ const maxNodes = 26
 func (f *Fleet) AddNode(ctx context.Context, observer bool) (*Node, error) {
 	f.adding.Lock()
 	defer f.adding.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, readyBound/2)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout/2)
 	defer cancel()
 	if len(f.Nodes()) == maxNodes {
 		return nil, fmt.Errorf("a fleet on one machine has at most %d daemons", maxNodes)
@@ -59,7 +59,7 @@ func (f *Fleet) AddNode(ctx context.Context, observer bool) (*Node, error) {
 	return n, err
 }
 
-// seeds are the daemons that run; while the fleet starts, the first one.
+// seeds lists the running daemons, or only the first daemon while the fleet starts.
 func (f *Fleet) seeds() (seeds []string) {
 	nodes := f.Nodes()
 	for _, n := range nodes {

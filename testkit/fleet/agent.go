@@ -1,4 +1,4 @@
-// One agent of a fleet.
+// This file runs the agents of a fleet.
 
 package fleet
 
@@ -21,8 +21,8 @@ import (
 // agentNice is the nice value of agents and their jobs.
 const agentNice = 10
 
-// agentParty is what the relay calls whoever comes to a daemon's documented port
-// for agents. The fleet's own agents have ports of their own there, and their names.
+// agentParty is the relay's name for any sender on a daemon's documented agent port. The fleet's own agents have
+// dedicated relay ports and are known by their names.
 const agentParty = "agents"
 
 // Agent is one runner process. A killed agent can be started again. It carries its name as a label.
@@ -92,7 +92,7 @@ func (a *Agent) PID() int { return a.process().PID() }
 // Kill ends the agent with SIGKILL.
 func (a *Agent) Kill() error { return a.process().Kill() }
 
-// Pause stops the agent with SIGSTOP and returns once the kernel says so.
+// Pause stops the agent with SIGSTOP and returns once the kernel reports it stopped.
 func (a *Agent) Pause(ctx context.Context) error {
 	if err := a.process().Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -141,6 +141,6 @@ func (f *Fleet) eachRoute(agent string, do func(a, b string)) {
 	}
 }
 
-// Journal is the agent's own record of everything it started and finished, as
-// journal.Read has it: stop or pause the agent, or know that nothing runs.
+// Journal reads the agent's record of the jobs that it started and finished; see journal.Read. The agent must be
+// stopped, paused or idle.
 func (a *Agent) Journal() ([]runner.Entry, error) { return journal.Read(filepath.Join(a.dir, "data")) }

@@ -1,4 +1,4 @@
-// The fleet's own calls to a daemon's API.
+// This file calls the daemons' API.
 
 package fleet
 
@@ -18,12 +18,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// callBound bounds one call to a daemon.
-const callBound = 10 * time.Second
+// callTimeout is the timeout of one API call.
+const callTimeout = 10 * time.Second
 
-// A Refusal is an answer that is no success.
+// A Refusal is an error response from a daemon.
 type Refusal struct {
-	Status  int // of HTTP
+	Status  int // HTTP status code
 	message string
 }
 
@@ -46,7 +46,7 @@ func (n *Node) call(ctx context.Context, method, path string, req, resp any) err
 
 // send is call with a header.
 func (n *Node) send(ctx context.Context, method, path string, header http.Header, req, resp any) error {
-	ctx, cancel := context.WithTimeout(ctx, callBound)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var body io.Reader
 	if req != nil {
@@ -83,21 +83,21 @@ func (n *Node) send(ctx context.Context, method, path string, header http.Header
 	return json.Unmarshal(text, resp)
 }
 
-// Call sends one request to this daemon; req nil sends no body, resp nil drops the
-// answer. A refusal is a *Refusal with the daemon's own words.
+// Call sends one request to this daemon. A nil req sends no body, and a nil resp discards the response. An error
+// response is returned as a *Refusal with the daemon's message.
 func (n *Node) Call(ctx context.Context, method, path string, req, resp any) error {
 	return n.call(ctx, method, path, req, resp)
 }
 
-// Status asks one daemon how the cluster is.
+// Status returns this daemon's view of the cluster.
 func (n *Node) Status(ctx context.Context) (health.ClusterStatus, error) {
 	var s health.ClusterStatus
 	err := n.call(ctx, http.MethodGet, "/v1/cluster/status", nil, &s)
 	return s, err
 }
 
-// WaitStatus polls a daemon's status until ok says so. When ctx ends first, or
-// the daemon does, the error holds the last answer.
+// WaitStatus polls a daemon's status until ok returns true. If ctx is done or the daemon exits first, the error
+// includes the last response.
 func (n *Node) WaitStatus(ctx context.Context, what string, ok func(health.ClusterStatus) bool) (health.ClusterStatus, error) {
 	for {
 		s, err := n.Status(ctx)
@@ -139,8 +139,7 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	}
 }
 
-// RoleOwner returns the daemon on which a role is active now, and its epoch.
-// above asks for an epoch higher than that.
+// RoleOwner returns the daemon on which a role is active now, and its epoch. It waits for an epoch greater than above.
 func (f *Fleet) RoleOwner(ctx context.Context, role fsm.Role, above fsm.Epoch) (*Node, fsm.Epoch, error) {
 	for {
 		for _, n := range f.Nodes() {
@@ -188,7 +187,7 @@ func ShellRun(name string, count int, script string) runner.RunSpec {
 	return spec
 }
 
-// Submit sends a run to the i-th running daemon, counted round: any daemon takes it.
+// Submit sends a run to the i-th running daemon, modulo their number. Any daemon accepts runs.
 func (f *Fleet) Submit(ctx context.Context, i int, spec runner.RunSpec) (runner.Run, error) {
 	return f.submit(ctx, i, nil, spec)
 }

@@ -1,4 +1,4 @@
-// Crashing an actor inside a running daemon, and watching a daemon end by itself.
+// This file crashes actors in a running daemon and waits for a daemon to exit.
 
 package fleet
 
@@ -24,7 +24,7 @@ const CheapJobs = "FORGEYARD_UNSUPERVISED=1"
 // Crash makes the actor at path of this daemon panic at its next message. The
 // daemon must run with CrashEnv.
 func (n *Node) Crash(ctx context.Context, path string) error {
-	ctx, cancel := context.WithTimeout(ctx, callBound)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	socket := filepath.Join(n.DataDir(), "admin.sock")
 	tr := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -53,7 +53,7 @@ func (n *Node) Actors(ctx context.Context) (actors.Forest, error) {
 	return f, err
 }
 
-// WaitExit returns the daemon's exit status once it ended by itself; -1 when a signal ended it.
+// WaitExit waits for the daemon to exit and returns its exit status, or -1 if a signal killed it.
 func (n *Node) WaitExit(ctx context.Context) (int, error) {
 	p := n.process()
 	select {

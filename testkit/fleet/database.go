@@ -1,4 +1,4 @@
-// The fleet's PostgreSQL: started with the fleet, and stopped and started again as a fault.
+// This file starts the fleet's PostgreSQL server, and stops, pauses or kills it as a fault.
 
 package fleet
 
@@ -15,7 +15,7 @@ import (
 // database is the name of the fleet's database.
 const database = "forgeyard"
 
-// The name that clients of PostgreSQL give a socket of this port.
+// PostgreSQL clients derive the name of a socket from the port number.
 const (
 	socketPort = 5432
 	socketName = ".s.PGSQL.5432"
@@ -49,8 +49,7 @@ func (f *Fleet) StopPostgres(ctx context.Context) error {
 	return nil
 }
 
-// PausePostgres stops the server and all its sessions with SIGSTOP; nothing is
-// closed, nobody is answered.
+// PausePostgres stops the server and all its sessions with SIGSTOP. Connections stay open but get no replies.
 func (f *Fleet) PausePostgres() error {
 	srv := f.Postgres()
 	// A session may have been started while the first signals were sent.
@@ -101,10 +100,10 @@ func (f *Fleet) startPostgres(ctx context.Context) error {
 	return nil
 }
 
-// DSN names the fleet's database for a user, past every proxy.
+// DSN returns a user's connection string for the fleet's database, bypassing all proxies.
 func (f *Fleet) DSN(user string) string { return f.Postgres().DSN(user, database) }
 
-// DSN names the fleet's database for a user by the daemon's own way to it, which can be cut.
+// DSN returns a user's connection string for the fleet's database through this daemon's proxy, which can be cut.
 func (n *Node) DSN(user string) string {
 	if n.space != nil {
 		return fmt.Sprintf("postgres://%s@/%s?host=%s&port=%d&sslmode=disable", user, database, n.dir, socketPort)

@@ -1,4 +1,4 @@
-// A disk that is full: a daemon's data directory on a small file system in memory.
+// This file puts a daemon's data directory on a small in-memory file system that a test can fill.
 
 package fleet
 
@@ -26,7 +26,7 @@ func mountDisk(dir string, size int64) (*disk, error) {
 	return &disk{dir}, nil
 }
 
-// unmount gives the memory back, whoever still looks at it.
+// unmount releases the file system even if it is still in use.
 func (d *disk) unmount() error {
 	if err := unix.Unmount(d.dir, unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount %s: %w", d.dir, err)
@@ -34,11 +34,11 @@ func (d *disk) unmount() error {
 	return nil
 }
 
-// filler is the file that takes all space.
+// filler returns the path of the file that fills the disk.
 func (d *disk) filler() string { return filepath.Join(d.dir, "filler") }
 
-// FillDisk takes all space of the daemon's data directory and returns how many
-// bytes that were. The fleet must have been started with Options.DataSpace.
+// FillDisk fills the daemon's data directory and returns the number of bytes written. The fleet must have been started
+// with Options.DataSpace.
 func (n *Node) FillDisk() (int64, error) {
 	if n.disk == nil {
 		return 0, fmt.Errorf("%s has no disk of its own", n.Name)
@@ -63,7 +63,7 @@ func (n *Node) FillDisk() (int64, error) {
 	}
 }
 
-// FreeDisk gives the space back.
+// FreeDisk undoes FillDisk.
 func (n *Node) FreeDisk() error {
 	if n.disk == nil {
 		return fmt.Errorf("%s has no disk of its own", n.Name)

@@ -1,4 +1,4 @@
-// Killing the leader and watching the work go on.
+// This file kills the leader and waits for work to resume.
 
 package fleet
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Failover is what one kill of the leader cost.
+// Failover holds the measurements from killing the leader once.
 type Failover struct {
 	Node                    string
 	PID                     int
@@ -21,8 +21,8 @@ type Failover struct {
 	Took                    time.Duration // from the kill to the first lease of the new epoch, by PostgreSQL's clock
 }
 
-// KillLeader ends the scheduler's owner, which leads, with kill -9 and returns
-// once another daemon leases under a higher epoch. There must be work to lease.
+// KillLeader sends SIGKILL to the leader, which owns the scheduler role, and returns once another daemon has granted a
+// lease under a higher epoch. Jobs must be queued.
 func (f *Fleet) KillLeader(ctx context.Context) (Failover, error) {
 	owner, before, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 	if err != nil {
@@ -40,8 +40,8 @@ func (f *Fleet) KillLeader(ctx context.Context) (Failover, error) {
 	return out, err
 }
 
-// FirstLeaseAbove waits for a lease of an epoch above before and says how long
-// after a moment it was made. Daemons, fleet and PostgreSQL share this machine's clock.
+// FirstLeaseAbove waits for a lease of an epoch above before and returns the time from since until it was granted.
+// Daemons, fleet and PostgreSQL share this machine's clock.
 func (f *Fleet) FirstLeaseAbove(ctx context.Context, before fsm.Epoch, since time.Time) (time.Duration, fsm.Epoch, error) {
 	for {
 		var at *time.Time
@@ -81,7 +81,7 @@ func (f *Fleet) waitCount(ctx context.Context, what, sql string, want int) error
 	return nil
 }
 
-// watchCount asks for a count until it is enough, and returns the last one; -1 when none could be read.
+// watchCount polls a count until enough accepts it. It returns the last count, or -1 if none could be read.
 func (f *Fleet) watchCount(ctx context.Context, sql string, enough func(int) bool) (last int, err error) {
 	for last = -1; ; {
 		var now int

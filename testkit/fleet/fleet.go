@@ -21,7 +21,7 @@ import (
 
 // Options say what fleet to start. Dir and Binary are required.
 type Options struct {
-	Dir    string   // everything lives below it; made 0700
+	Dir    string   // holds all of the fleet's files; created with mode 0700
 	Binary string   // the forgeyard executable
 	Nodes  int      // daemons; default 3
 	Agents int      // default 2
@@ -36,11 +36,11 @@ type Options struct {
 
 	Downloads bool // give the daemons a directory publisher named downloads
 	Modules   bool // allow admission.* and hook.* modules, and give the hook push a secret
-	Rolling   bool // be the daemons' rolling provider
+	Rolling   bool // the fleet acts as the daemons' rolling provider
 	Git       bool // give the daemons a forge named local, of kind Git, in the folder GitDir
 	Secrets   bool // give the daemons a key for secrets, and add a trusted agent
 
-	// HTTPPort and HTTPSPort are where hosts serve domains; both 0: at 80 and 443.
+	// HTTPPort and HTTPSPort are where hosts serve domains. If both are zero, hosts use 80 and 443.
 	HTTPPort, HTTPSPort uint16
 	ACME                string   // the setting acme, as config text
 	KeeperFlags         []string // further flags of every keeper
@@ -52,17 +52,17 @@ type Options struct {
 	// administration socket; see Node.Socket.
 	OIDC string
 
-	// Namespaces gives each daemon a network of its own, where this process is privileged.
+	// Namespaces gives each daemon its own network namespace if this process is privileged.
 	Namespaces bool
 	// Unrelayed lets daemons, agents and hosts reach each other directly, so no link can be cut. It is for measuring
 	// throughput: the relay costs more than the daemons do. It excludes Namespaces.
 	Unrelayed bool
 	// DaemonsAt is the address at which the agents and hosts of an unrelayed fleet reach the daemons, if it is not their own.
 	DaemonsAt netip.Addr
-	// DataSpace gives each daemon's data directory so many bytes, on a file system in
-	// memory; this process must be privileged. 0: no bound.
+	// DataSpace limits each daemon's data directory to this many bytes, on an in-memory file system. It needs a
+	// privileged process. Zero means no limit.
 	DataSpace int64
-	// LoseReplies lets the ways to PostgreSQL lose replies, for some CPU.
+	// LoseReplies enables Proxy.LoseReply on the PostgreSQL proxies, which costs some CPU.
 	LoseReplies bool
 	Progress    func(Step)
 }
@@ -81,18 +81,18 @@ type Fleet struct {
 	started time.Time
 
 	relay      *Relay
-	router     *router // nil: the relay is between the daemons too
+	router     *router // nil if traffic between daemons goes through the relay
 	refuser    *refuser
 	supervisor *supervisor // nil without Options.Rolling
 	authority  *pki.Authority
-	taken      map[netip.AddrPort]bool // by a daemon of this fleet, whether it runs or not
+	taken      map[netip.AddrPort]bool // addresses assigned to daemons, running or not
 
 	adding sync.Mutex // one AddNode at a time
 
 	mu      sync.Mutex
 	cutting Cutting
 	pg      *postgres.Server
-	pgDir   string // of pg; "": the first server's
+	pgDir   string // directory of pg; empty for the original server
 	nodes   []*Node
 	agents  []*Agent
 	hosts   []*Host
@@ -129,8 +129,7 @@ func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
 	return f, nil
 }
 
-// makeFleetDir makes the directory. PostgreSQL may run as another user below
-// it, who must be able to pass through and no more.
+// makeFleetDir creates dir. PostgreSQL may run below it as another user, who gets permission only to traverse it.
 func makeFleetDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return fmt.Errorf("fleet directory: %w", err)
@@ -161,7 +160,7 @@ func (f *Fleet) progress(subject, state, detail string) {
 	f.opts.Progress(Step{Subject: subject, State: state, Took: time.Since(f.started), Detail: detail})
 }
 
-// issue writes a certificate of the fleet's authority, and the authority's own, into dir.
+// issue writes a new certificate and the fleet's CA certificate into dir.
 func (f *Fleet) issue(kind pki.Kind, id, dir, name string) error {
 	authority, err := pki.LoadAuthority(f.path("pki")) // it may have been rotated
 	if err != nil {

@@ -1,4 +1,4 @@
-// The forges of a fleet's daemons.
+// This file configures the forges of a fleet's daemons.
 
 package fleet
 

@@ -1,4 +1,4 @@
-// One host of a fleet: a keeper and a link.
+// This file runs the hosts of a fleet. Each has a keeper process and a link process.
 
 package fleet
 
@@ -21,7 +21,7 @@ import (
 // Host is a machine for services. It has a loopback address of its own, so all hosts can listen on one port.
 type Host struct {
 	Name    string
-	Address netip.Addr // of its public ports
+	Address netip.Addr // address of the host's public ports
 	Link    *HostProcess
 	Keeper  *HostProcess // killing it kills the services; its proxy goes on while it is paused
 
@@ -168,7 +168,7 @@ func (p *HostProcess) State() string {
 // Kill ends the process with SIGKILL.
 func (p *HostProcess) Kill() error { return p.process().Kill() }
 
-// Pause stops the process with SIGSTOP and returns once the kernel says so.
+// Pause stops the process with SIGSTOP and returns once the kernel reports it stopped.
 func (p *HostProcess) Pause(ctx context.Context) error {
 	if err := p.process().Signal(syscall.SIGSTOP); err != nil {
 		return err

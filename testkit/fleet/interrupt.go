@@ -1,4 +1,4 @@
-// Killing a coordinator in the middle of its work, and checking release channels afterwards.
+// This file kills a coordinator in the middle of its work, and checks the release channels afterwards.
 
 package fleet
 

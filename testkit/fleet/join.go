@@ -1,4 +1,4 @@
-// How the daemons of a fleet become a cluster: the first bootstraps, the others join with a token and are promoted.
+// This file forms the cluster: the first daemon bootstraps, and the others join with a token and are promoted.
 
 package fleet
 
@@ -19,11 +19,11 @@ import (
 // notReady is the code of a promotion that has to wait.
 const notReady = "FY-MEMBER-002"
 
-// readyBound is how long each step of the start may take.
-const readyBound = 60 * time.Second
+// readyTimeout is how long each step of the start may take.
+const readyTimeout = 60 * time.Second
 
 func (f *Fleet) startFirstNode(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyBound)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	first := f.nodes[0]
 	if err := first.start("--bootstrap"); err != nil {
@@ -40,7 +40,7 @@ func (f *Fleet) startFirstNode(ctx context.Context) error {
 
 // startOtherNodes starts all joiners at once; only the promotions are one by one.
 func (f *Fleet) startOtherNodes(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyBound)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for _, n := range f.nodes[1:] {
 		if err := f.startJoiner(ctx, n); err != nil {
@@ -58,7 +58,7 @@ func (f *Fleet) startOtherNodes(ctx context.Context) error {
 
 func (f *Fleet) startJoiner(ctx context.Context, n *Node) error {
 	var added membership.Added
-	if err := f.nodes[0].insist(ctx, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name}, &added); err != nil {
+	if err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name}, &added); err != nil {
 		return fmt.Errorf("token for %s: %w", n.Name, err)
 	}
 	token := filepath.Join(n.dir, "join-token")
@@ -83,17 +83,16 @@ func (f *Fleet) promote(ctx context.Context, n *Node) error {
 		return n.ended()
 	}
 	for { // promoting a voter changes nothing, so an unknown outcome can be repeated too
-		err := f.nodes[0].insist(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
+		err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
 		if err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), `"retryable":true,"outcome_unknown":true`) {
 			return err
 		}
 	}
 }
 
-// insist posts again while the daemon says that nothing happened and that it may
-// yet: on a starved machine the leader may lose its majority for a moment, and the
-// next one has heard of nobody's health.
-func (n *Node) insist(ctx context.Context, path string, req, resp any) error {
+// postWithRetry retries a POST while the daemon reports a temporary failure that changed nothing. On an overloaded machine the
+// leader may briefly lose its majority, and the next leader starts without health reports.
+func (n *Node) postWithRetry(ctx context.Context, path string, req, resp any) error {
 	for {
 		err := n.call(ctx, http.MethodPost, path, req, resp)
 		if err == nil || !strings.Contains(err.Error(), `"retryable":true,"outcome_unknown":false`) && !strings.Contains(err.Error(), notReady) {
@@ -109,7 +108,7 @@ func (n *Node) insist(ctx context.Context, path string, req, resp any) error {
 
 // waitRoles returns once every role that some daemon can run is active.
 func (f *Fleet) waitRoles(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyBound)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	s, err := f.nodes[0].WaitStatus(ctx, "the roles", func(s health.ClusterStatus) bool {
 		return s.Roles.Runnable > 0 && s.Roles.Active == s.Roles.Runnable

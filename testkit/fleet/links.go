@@ -1,4 +1,5 @@
-// The links between daemons and to their agents, cut and healed: by the router where the daemons have networks of their own, else by the relay.
+// This file cuts and restores network links. It uses the router if the daemons have network namespaces, and the relay
+// otherwise.
 
 package fleet
 
@@ -8,11 +9,11 @@ import (
 	"slices"
 )
 
-// Namespaced reports whether the daemons have networks of their own.
+// Namespaced reports whether the daemons have their own network namespaces.
 func (f *Fleet) Namespaced() bool { return f.router != nil }
 
-// CutBy chooses how the links between daemons are cut from now on and reports
-// whether this fleet can: one without networks of its own only drops.
+// CutBy selects how later cuts between daemons work, and reports whether the fleet supports that. A fleet without
+// network namespaces supports only Drop.
 func (f *Fleet) CutBy(how Cutting) bool {
 	if f.router == nil && how != Drop {
 		return false
@@ -38,7 +39,7 @@ func (f *Fleet) MendAll() error {
 	return f.router.heal(f.router.cutPairs()...)
 }
 
-// Dropped counts the datagrams that cuts swallowed or refused so far: proof that a fault happened.
+// Dropped counts the datagrams dropped or refused on cut links, so that a test can prove that its fault happened.
 func (f *Fleet) Dropped() (uint64, error) {
 	if f.router == nil {
 		return f.relay.Dropped(), nil
@@ -47,7 +48,7 @@ func (f *Fleet) Dropped() (uint64, error) {
 	return n + f.relay.Dropped(), err
 }
 
-// Partition cuts a daemon off from all other daemons; with agents, from the agents and hosts too.
+// Partition cuts a daemon off from all other daemons, and also from agents and hosts if withAgents is set.
 func (f *Fleet) Partition(name string, withAgents bool) error {
 	return f.eachLink(name, withAgents, true)
 }
@@ -101,7 +102,7 @@ func (f *Fleet) setLinks(cut bool, pairs ...[2]string) error {
 		if i < 0 || j < 0 {
 			return fmt.Errorf("no link between %s and %s", p[0], p[1])
 		}
-		// A pair is one whoever names it first; which link is unplugged follows from who did.
+		// Both orders name the same pair, but the order decides whose link is unplugged.
 		indexed = append(indexed, [2]int{i, j})
 	}
 	f.mu.Lock()
@@ -120,7 +121,7 @@ func (f *Fleet) indexOf(name string) int {
 	return slices.IndexFunc(f.Nodes(), func(n *Node) bool { return n.Name == name })
 }
 
-// IsCut reports whether a daemon is cut off: no link to another daemon is whole.
+// IsCut reports whether all of a daemon's links to other daemons are cut.
 func (f *Fleet) IsCut(name string) bool {
 	var pairs [][2]int
 	if f.router != nil {
@@ -136,7 +137,7 @@ func (f *Fleet) IsCut(name string) bool {
 	return true
 }
 
-// openRouter gives the daemons networks of their own where this is asked for and allowed.
+// openRouter sets up network namespaces if they are requested and the process is privileged.
 func (f *Fleet) openRouter() (err error) {
 	if !f.opts.Namespaces || !Privileged() {
 		return nil

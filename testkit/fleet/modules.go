@@ -1,4 +1,4 @@
-// The secret with which senders sign the fleet's push hook.
+// This file creates the secret for signing requests to the fleet's push hook.
 
 package fleet
 

@@ -1,4 +1,4 @@
-// Network namespaces of this process: made by it, kept open by it, gone with it.
+// This file creates network namespaces that disappear when this process exits.
 
 package fleet
 
@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespace is a network of its own. It has no name; whoever holds the file is in it or can enter it.
+// namespace is an unnamed network namespace. The open file keeps it alive and is used to enter it.
 type namespace struct{ file *os.File }
 
-// newNamespace makes an empty network whose loopback is up. It needs root.
+// newNamespace makes an empty network namespace whose loopback is up. It needs root.
 func newNamespace() (*namespace, error) {
 	var ns namespace
 	err := onThread(func() (err error) {
@@ -36,8 +36,8 @@ func newNamespace() (*namespace, error) {
 	return &ns, nil
 }
 
-// onThread runs do on a thread of its own, which ends with it: the runtime gives
-// such a thread, which is in another network, to nobody else.
+// onThread runs do on a dedicated thread that exits afterwards, so that the runtime never reuses a thread that has
+// changed its namespace.
 func onThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -47,7 +47,7 @@ func onThread(do func() error) error {
 	return <-done
 }
 
-// enter moves the calling thread, which must be locked, into the network.
+// enter moves the calling thread, which must be locked, into the namespace.
 func (n *namespace) enter() error {
 	if err := unix.Setns(int(n.file.Fd()), unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("enter a network namespace: %w", err)
@@ -55,7 +55,7 @@ func (n *namespace) enter() error {
 	return nil
 }
 
-// do runs something inside; sockets that it opens stay there.
+// do runs a function in the namespace. Sockets that it opens stay there.
 func (n *namespace) do(what func() error) error {
 	return onThread(func() error {
 		if err := n.enter(); err != nil {
@@ -65,7 +65,7 @@ func (n *namespace) do(what func() error) error {
 	})
 }
 
-// dial connects from inside.
+// dial connects from inside the namespace.
 func (n *namespace) dial(network, addr string) (c net.Conn, err error) {
 	err = n.do(func() (err error) {
 		c, err = net.Dial(network, addr)
@@ -74,7 +74,7 @@ func (n *namespace) dial(network, addr string) (c net.Conn, err error) {
 	return c, err
 }
 
-// ip runs lines of ip(8) inside.
+// ip runs ip(8) commands in the namespace.
 func (n *namespace) ip(lines ...string) error {
 	return n.do(func() error {
 		cmd := exec.Command("ip", "-batch", "-")
@@ -86,7 +86,7 @@ func (n *namespace) ip(lines ...string) error {
 	})
 }
 
-// path names the network for ip(8), which runs as a child of this process.
+// path names the namespace for ip(8), which runs as a child of this process.
 func (n *namespace) path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), n.file.Fd()) }
 
 func (n *namespace) close() error { return n.file.Close() }

@@ -1,4 +1,4 @@
-// One daemon of a fleet: its addresses, its files, its process, and what may be done to it.
+// This file configures, starts and stops one daemon of a fleet.
 
 package fleet
 
@@ -34,10 +34,10 @@ type Node struct {
 	ownCluster  netip.AddrPort // the daemon's own socket behind the relay
 	ownAgents   netip.AddrPort
 	http        netip.AddrPort
-	space       *namespace // its network; nil: this process's
+	space       *namespace // nil if the daemon shares this process's network
 	proxy       *Proxy     // to PostgreSQL
 	apiProxy    *Proxy     // to its API, from outside its network
-	disk        *disk      // of its data directory; nil: this machine's
+	disk        *disk      // holds the data directory; nil without Options.DataSpace
 
 	mu     sync.Mutex
 	proc   *Process
@@ -67,7 +67,7 @@ func (f *Fleet) newNode(i int) (*Node, error) {
 	return n, f.writeConfig(n)
 }
 
-// open opens the daemon's ways to and from the others.
+// open sets up the daemon's relay ports and proxies.
 func (n *Node) open(f *Fleet) (err error) {
 	if f.opts.DataSpace > 0 {
 		if n.disk, err = mountDisk(n.DataDir(), f.opts.DataSpace); err != nil {
@@ -101,7 +101,7 @@ func (n *Node) open(f *Fleet) (err error) {
 	if err := f.relay.Serve(n.agentAddr, n.Name, n.ownAgents, agentParty); err != nil {
 		return err
 	}
-	// A socket in the file system is reached from every network.
+	// A Unix socket is reachable from every network namespace.
 	if n.proxy, err = listenProxy("unix", filepath.Join(n.dir, socketName), "unix", f.socket(), net.Dial, f.opts.LoseReplies); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (f *Fleet) frontFor(n *Node, party string) (netip.AddrPort, error) {
 	return f.relay.ServeAlone(n.Name, n.ownAgents, party)
 }
 
-// pickAddresses keeps off what is taken, and adds to it.
+// pickAddresses picks addresses that are not in taken, and adds them to it.
 func (n *Node) pickAddresses(p Ports, i int, taken map[netip.AddrPort]bool) (err error) {
 	at := func(base int) int {
 		if base == 0 {
@@ -133,7 +133,7 @@ func (n *Node) pickAddresses(p Ports, i int, taken map[netip.AddrPort]bool) (err
 		{&n.clusterAddr, "udp", at(p.Cluster)}, {&n.agentAddr, "udp", at(p.Agents)},
 		{&n.ownCluster, "udp", 0}, {&n.ownAgents, "udp", 0}, {&n.http, "tcp", at(p.HTTP)},
 	} {
-		// Until a daemon runs, its port is free for the next one.
+		// A port looks free until its daemon runs, so it could be picked twice.
 		for port := want.port; !want.dst.IsValid() || taken[*want.dst]; {
 			if *want.dst, err = addressNear(want.network, port, p.Step); err != nil {
 				return fmt.Errorf("%s: %w", n.Name, err)
@@ -244,16 +244,16 @@ func (n *Node) Endpoint() string { return "http://" + n.http.String() }
 // Socket is the endpoint of the daemon's administration socket, for --endpoint.
 func (n *Node) Socket() string { return "unix://" + filepath.Join(n.DataDir(), "admin.sock") }
 
-// AgentAddress is where agents and hosts reach the daemon, past the relay.
+// AgentAddress is where agents and hosts reach the daemon, bypassing the relay.
 func (n *Node) AgentAddress() string { return n.ownAgents.String() }
 
-// Proxy is the daemon's way to PostgreSQL.
+// Proxy returns the proxy through which the daemon reaches PostgreSQL.
 func (n *Node) Proxy() *Proxy { return n.proxy }
 
 // start runs the daemon; flags are added to its command line.
 func (n *Node) start(flags ...string) error { return n.startBy(nil, flags...) }
 
-// StartBy starts a dead daemon again, by another one than usual.
+// StartBy restarts a dead daemon with a custom Starter.
 func (n *Node) StartBy(by Starter) error { return n.startBy(by) }
 
 func (n *Node) startBy(by Starter, flags ...string) error {
@@ -316,7 +316,7 @@ func (n *Node) Terminate() error {
 	return p.Signal(syscall.SIGTERM)
 }
 
-// Pause stops the daemon with SIGSTOP and returns once the kernel says so.
+// Pause stops the daemon with SIGSTOP and returns once the kernel reports it stopped.
 func (n *Node) Pause(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -344,7 +344,7 @@ func (n *Node) Resume(context.Context) error {
 	return n.proc.Signal(syscall.SIGCONT)
 }
 
-// close gives back what the daemon had; it must have ended.
+// close releases the daemon's resources. The process must have exited.
 func (n *Node) close() (err error) {
 	for _, p := range []*Proxy{n.proxy, n.apiProxy} {
 		if p != nil {

@@ -1,4 +1,4 @@
-// The addresses of a fleet: fixed ones for people, free ones for tests.
+// This file picks a fleet's addresses: fixed ports for interactive use, and free ports for tests.
 
 package fleet
 
@@ -23,8 +23,8 @@ func DevPorts() Ports { return Ports{Cluster: 7443, Agents: 7444, HTTP: 7480, St
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// Free ports are drawn below those that the kernel hands out by itself (from 32768 on, by default): a daemon holds its
-// port neither before it starts nor while it is killed, and any socket on this machine could be given it meanwhile.
+// Free ports are picked below the kernel's ephemeral range, which starts at 32768 by default. Otherwise the kernel
+// could give a daemon's port to another socket while the daemon is not running.
 const firstFree, lastFree = 10000, 32767
 
 // FreeAddress returns a loopback address of the network "udp" or "tcp" for a process that is yet to listen there.

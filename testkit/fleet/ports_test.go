@@ -1,4 +1,4 @@
-// Daemons that do not run yet hold no port: a fleet keeps its own apart.
+// This file tests that daemons get distinct ports before any of them listens.
 
 package fleet
 
@@ -11,7 +11,7 @@ import (
 )
 
 func TestEachDaemonHasItsOwnPorts(t *testing.T) {
-	held, err := net.Listen("tcp", "127.0.0.1:0") // by somebody else, where the first daemon would listen
+	held, err := net.Listen("tcp", "127.0.0.1:0") // occupies the first daemon's port
 	require.NoError(t, err)
 	defer held.Close()
 	first := held.Addr().(*net.TCPAddr).Port

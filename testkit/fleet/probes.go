@@ -1,4 +1,4 @@
-// Faults of what daemons ask each other's ports besides QUIC, and of its answers; they need networks of the daemons' own.
+// This file injects faults into the daemons' port probes and the ICMP replies to them. It needs network namespaces.
 
 package fleet
 
@@ -13,21 +13,21 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Routing tables of the router, and where its rules stand: before those of cuts.
+// These are the router's routing tables and rule priorities. The rules take precedence over those of cuts.
 const (
 	refuseTable = 78
 	icmpPref    = 40
 	probePref   = 50
 )
 
-// refuser is a network that has the address of a daemon and nobody who listens
-// there: its kernel refuses what is led to it, in that daemon's name.
+// refuser is a network namespace that has a daemon's address but no listener. Its kernel refuses the packets that are
+// routed to it, and the refusals appear to come from that daemon.
 type refuser struct {
 	space *namespace
 	on    map[netip.AddrPort]bool
 }
 
-// DropICMP makes every ICMP packet between the daemons vanish, or takes that back.
+// DropICMP starts or stops dropping all ICMP packets between the daemons.
 func (f *Fleet) DropICMP(drop bool) error {
 	if f.router == nil {
 		return errNoNetworks
@@ -35,8 +35,8 @@ func (f *Fleet) DropICMP(drop bool) error {
 	return f.router.hub.ip(fmt.Sprintf("rule %s ipproto icmp lookup %d pref %d", verb(drop), voidTable, icmpPref))
 }
 
-// RefuseProbes has every datagram to a daemon's port refused that does not come
-// from another daemon's port, or takes that back. QUIC between daemons passes.
+// RefuseProbes starts or stops refusing datagrams to a daemon's port, except those from another daemon's port. QUIC
+// between daemons is not affected.
 func (f *Fleet) RefuseProbes(n *Node, refuse bool) error {
 	if f.router == nil {
 		return errNoNetworks
@@ -59,7 +59,7 @@ func (f *Fleet) RefuseProbes(n *Node, refuse bool) error {
 		if from == n {
 			continue
 		}
-		port := from.ownCluster.Port() // where its QUIC comes from
+		port := from.ownCluster.Port() // the source port of its QUIC traffic
 		for _, ports := range []string{fmt.Sprintf("1-%d", port-1), fmt.Sprintf("%d-65534", port+1)} {
 			lines = append(lines, fmt.Sprintf("rule %s from %s to %s ipproto udp sport %s lookup %d pref %d",
 				verb(refuse), from.ownCluster.Addr(), n.ownCluster.Addr(), ports, refuseTable, probePref))
@@ -72,7 +72,7 @@ func (f *Fleet) RefuseProbes(n *Node, refuse bool) error {
 	return errors.Join(f.refuser.space.ip(fmt.Sprintf(owns, n.ownCluster.Addr())), f.router.hub.ip(lines...))
 }
 
-// Refusals counts the datagrams that RefuseProbes had refused so far: proof that the fault happened.
+// Refusals counts the datagrams refused by RefuseProbes, so that a test can prove that its fault happened.
 func (f *Fleet) Refusals() (n uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,7 +86,7 @@ func (f *Fleet) Refusals() (n uint64, err error) {
 	return n, err
 }
 
-// ICMPDropped counts the packets that went nowhere so far, ICMP among them.
+// ICMPDropped counts all packets that the router has dropped, including ICMP.
 func (f *Fleet) ICMPDropped() (n uint64, err error) {
 	if f.router == nil {
 		return 0, errNoNetworks

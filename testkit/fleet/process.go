@@ -1,4 +1,4 @@
-// One child process of a fleet: started in a group of its own, killed with its parent, signalled by pid only.
+// This file runs child processes. Each has its own process group, dies with its parent, and is signalled only by pid.
 
 package fleet
 
@@ -27,16 +27,16 @@ func StartProcess(name, binary string, args, env []string, dir, logFile string) 
 	return startProcess(name, binary, args, env, dir, logFile, nil, nil)
 }
 
-// Starter starts a prepared command in place of its Start; wait is then called in place of its
-// Wait, which it must call. It may change the command first, and must not change who its parent is.
+// Starter replaces exec.Cmd.Start. The returned wait function replaces Cmd.Wait and must call it. A Starter may modify
+// the command, but must not change its parent process.
 type Starter func(*exec.Cmd) (wait func() error, err error)
 
-func plainly(cmd *exec.Cmd) (func() error, error) { return cmd.Wait, cmd.Start() }
+func defaultStarter(cmd *exec.Cmd) (func() error, error) { return cmd.Wait, cmd.Start() }
 
-// startProcess starts it in a network of its own and by another one, where they are given.
+// startProcess is StartProcess with an optional network namespace and an optional Starter.
 func startProcess(name, binary string, args, env []string, dir, logFile string, space *namespace, by Starter) (*Process, error) {
 	if by == nil {
-		by = plainly
+		by = defaultStarter
 	}
 	out, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -90,7 +90,7 @@ func (p *Process) Running() bool {
 	}
 }
 
-// ExitCode waits for the end and returns the exit status; -1 when a signal ended it.
+// ExitCode waits for the child to exit and returns its status, or -1 if a signal killed it.
 func (p *Process) ExitCode() int {
 	<-p.done
 	return p.cmd.ProcessState.ExitCode()

@@ -1,4 +1,5 @@
-// The TCP proxy of a fleet: each daemon reaches PostgreSQL through one of its own, so that one daemon alone can lose the database.
+// This file implements the proxy between a daemon and PostgreSQL. Each daemon has its own, so that it can be cut off
+// separately.
 
 package fleet
 
@@ -17,10 +18,10 @@ import (
 type Proxy struct {
 	network, target string
 	listener        net.Listener
-	reads           bool // follows the protocol of PostgreSQL
+	reads           bool // whether the proxy parses the PostgreSQL protocol
 	dial            func(network, addr string) (net.Conn, error)
 
-	delay atomic.Int64 // of each answer, in nanoseconds
+	delay atomic.Int64 // delay of each reply, in nanoseconds
 
 	mu     sync.Mutex
 	cut    bool
@@ -93,7 +94,7 @@ func (p *Proxy) serve(client net.Conn) {
 	<-done
 }
 
-// adopt takes a connection into care; while cut (or closed) it is reset instead.
+// adopt tracks a connection, or resets it if the proxy is cut or closed.
 func (p *Proxy) adopt(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -123,7 +124,7 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Delay holds each answer of the target back for that long; 0 ends the delay.
+// Delay delays each reply from the target by d. Zero removes the delay.
 func (p *Proxy) Delay(d time.Duration) { p.delay.Store(int64(d)) }
 
 type delayedReader struct {
@@ -144,14 +145,14 @@ func (p *Proxy) Heal() {
 	p.cut = false
 }
 
-// Resets counts the connections that cuts ended: proof that a fault happened.
+// Resets counts the connections that cuts have reset, so that a test can prove that its fault happened.
 func (p *Proxy) Resets() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.cuts
 }
 
-// Close ends everything and returns after the goroutines ended.
+// Close closes the listener and all connections, and waits for the proxy's goroutines.
 func (p *Proxy) Close() error {
 	p.mu.Lock()
 	p.closed = true
@@ -167,7 +168,7 @@ func (p *Proxy) Close() error {
 	return err
 }
 
-// reset closes with RST, so that the peer sees a lost connection and not a polite end.
+// reset closes with RST, so that the peer sees a lost connection instead of a clean shutdown.
 func reset(c net.Conn) {
 	if t, ok := c.(*net.TCPConn); ok {
 		_ = t.SetLinger(0)

@@ -1,6 +1,6 @@
-// Starting a daemon that was reset.
+// This file starts a daemon that was reset.
 
 package fleet
 
-// StartJoining starts a dead daemon with a join token. ID keeps naming the node that it was before.
+// StartJoining starts a dead daemon with a join token. The ID field keeps its old value.
 func (n *Node) StartJoining(tokenFile string) error { return n.start("--join-token-file", tokenFile) }

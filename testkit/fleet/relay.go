@@ -1,4 +1,4 @@
-// The UDP relay of a fleet: every daemon is reached through a port of the relay, so that a link can really be cut without root.
+// This file implements the UDP relay in front of every daemon, which lets a test cut links without root.
 
 package fleet
 
@@ -13,9 +13,8 @@ import (
 // maxDatagram is larger than any QUIC datagram on loopback.
 const maxDatagram = 64 << 10
 
-// Relay forwards UDP datagrams between the parties of a fleet and drops those of cut links.
-// A party is known by the address of its own socket; a party that was never
-// announced (an agent) is called by the name given to Serve's unknown.
+// Relay forwards UDP datagrams between the parties of a fleet and drops those of cut links. A party is known by the
+// address of its own socket; a party that was never announced (an agent) gets the name in Serve's unknown parameter.
 type Relay struct {
 	mu      sync.Mutex
 	names   map[netip.AddrPort]string // own socket address → party
@@ -42,7 +41,7 @@ func (r *Relay) Announce(addr netip.AddrPort, party string) {
 	r.names[addr] = party
 }
 
-// Enter tells the relay that a party's socket is in another network, and how it is reached there.
+// Enter registers the dial function for a socket that is in another network namespace.
 func (r *Relay) Enter(back netip.AddrPort, dial func(network, addr string) (net.Conn, error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -201,7 +200,7 @@ func (r *Relay) set(cut bool, links ...link) {
 	}
 }
 
-// Dropped counts the datagrams that cuts swallowed so far: proof that a fault happened.
+// Dropped counts the datagrams dropped on cut links, so that a test can prove that its fault happened.
 func (r *Relay) Dropped() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,4 @@
-// A daemon's death and another one's life on the same port within milliseconds.
+// This file restarts a daemon on the same port within milliseconds.
 
 package fleet
 
@@ -14,12 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Restart ends the daemon with SIGKILL and has a process take its place that
-// was started before and waits for its configuration: the start of a program
-// alone takes longer than a port may be free. It returns for how long, at most,
-// the port was not held. A daemon that ends instead, or is not there in time, is an error.
+// Restart kills the daemon with SIGKILL and replaces it at once. Starting a program would leave the port unbound for
+// too long, so the new process starts in advance and waits for its configuration. Restart returns an upper bound on the
+// time for which the port was unbound. It fails if the new daemon exits or does not bind the port in time.
 func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, restartBound)
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	config, err := os.ReadFile(n.configFile())
 	if err != nil {
@@ -41,18 +40,18 @@ func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	n.proc, n.paused = next, false
 	n.mu.Unlock()
 	for {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/udp", next.PID())) // of its network
-		if err == nil && holds(string(text), n.ownCluster.Port()) {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/udp", next.PID())) // the sockets of its namespace
+		if err == nil && hasBoundPort(string(text), n.ownCluster.Port()) {
 			return time.Since(began), nil
 		}
-		if err := next.briefly(ctx); err != nil {
+		if err := next.waitBriefly(ctx); err != nil {
 			return 0, fmt.Errorf("%s does not hold its port again: %w; see %s", n.Name, err, n.LogFile())
 		}
 	}
 }
 
-// holds tells whether a table of sockets has one that is bound to the port: its second column.
-func holds(table string, port uint16) bool {
+// hasBoundPort reports whether a /proc socket table has a socket bound to port. The local address is in the second column.
+func hasBoundPort(table string, port uint16) bool {
 	for line := range strings.Lines(table) {
 		if f := strings.Fields(line); len(f) > 1 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", port)) {
 			return true
@@ -82,17 +81,17 @@ func (n *Node) reserve(ctx context.Context) (*Process, *os.File, error) {
 		if !errors.Is(err, unix.ENXIO) { // ENXIO: nobody reads yet
 			return nil, nil, errors.Join(err, p.Kill())
 		}
-		if err := p.briefly(ctx); err != nil {
+		if err := p.waitBriefly(ctx); err != nil {
 			return nil, nil, errors.Join(fmt.Errorf("%s has no process in reserve: %w; see %s", n.Name, err, n.LogFile()), p.Kill())
 		}
 	}
 }
 
-// restartBound is far more than a start takes.
-const restartBound = 30 * time.Second
+// restartTimeout is a generous timeout for a restart.
+const restartTimeout = 30 * time.Second
 
-// briefly waits a millisecond, or returns why there is nothing more to wait for.
-func (p *Process) briefly(ctx context.Context) error {
+// waitBriefly waits for a millisecond. It fails if ctx is done or the process exits.
+func (p *Process) waitBriefly(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()

@@ -1,4 +1,4 @@
-// A router between daemons that have a network each: packets between two of them are really dropped or refused on their way.
+// This file implements a router between the daemons' network namespaces, which drops or refuses real packets.
 
 package fleet
 
@@ -15,7 +15,7 @@ import (
 // Cutting is how a link between two daemons is cut.
 type Cutting string
 
-// The ways to cut. A relay knows only the first.
+// These are the ways to cut a link. The relay supports only Drop.
 const (
 	Drop   Cutting = "dropped"             // packets vanish
 	Refuse Cutting = "network unreachable" // answered by ICMP; a UDP socket takes no notice
@@ -23,22 +23,21 @@ const (
 	Unplug Cutting = "unplugged"           // the daemon's link is down
 )
 
-// voidTable is the routing table of packets that shall vanish: it leads to a link
-// whose other end forwards nothing, and which counts.
+// voidTable is the routing table for packets to drop. It routes them to a dead-end link, whose statistics count them.
 const voidTable = 77
 
-// router is a network that nothing but the daemons' networks is connected to.
+// router is a network namespace that is connected only to the daemons' namespaces.
 type router struct {
 	hub, void *namespace
 
 	mu    sync.Mutex
-	ports []*namespace // of the daemons, by index
+	ports []*namespace // the daemons' namespaces, by index
 	cuts  map[[2]int]Cutting
 	downs uint64 // links that were taken down
 }
 
-// Privileged reports whether this process may give daemons networks and disks of
-// their own: root may, but in many containers.
+// Privileged reports whether this process may create network namespaces and mounts. Root may, except in many
+// containers.
 func Privileged() bool {
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		return false
@@ -59,7 +58,7 @@ func newRouter() (*router, error) {
 	}
 	r := &router{hub: hub, void: void, cuts: map[[2]int]Cutting{}}
 	err = hub.do(func() error {
-		// Every packet that is refused shall be answered.
+		// Every refused packet must get an ICMP reply.
 		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv4/icmp_ratelimit", []byte("0"), 0))
 	})
 	if err == nil {
@@ -75,7 +74,7 @@ func newRouter() (*router, error) {
 	return r, nil
 }
 
-// port makes the network of the next daemon and returns its address there.
+// port creates the next daemon's namespace and returns it with the daemon's address.
 func (r *router) port() (*namespace, netip.Addr, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,7 +95,7 @@ func (r *router) port() (*namespace, netip.Addr, error) {
 	return ns, far, nil
 }
 
-// address is the i-th daemon's.
+// address returns the address of the i-th daemon.
 func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, byte(i), 2}) }
 
 // cut cuts the links of pairs of daemons, in both directions.
@@ -145,7 +144,7 @@ func (r *router) apply(lines []string) error {
 	return r.hub.ip(lines...)
 }
 
-// rule is the line of ip(8) about packets of one direction.
+// rule returns the ip(8) command for one direction of a link.
 func rule(verb string, how Cutting, from, to int) string {
 	action := map[Cutting]string{Drop: fmt.Sprintf("lookup %d", voidTable), Refuse: "type unreachable", Forbid: "type prohibit"}[how]
 	return fmt.Sprintf("rule %s from %s to %s %s pref %d", verb, address(from), address(to), action, 100+16*from+to)
@@ -220,7 +219,7 @@ func unreachables() (n uint64, err error) {
 	return 0, errors.New("no figures of ICMP")
 }
 
-// close gives the networks back; processes in them must have ended.
+// close releases the namespaces. All processes in them must have exited.
 func (r *router) close() error {
 	err := errors.Join(r.hub.close(), r.void.close())
 	for _, ns := range r.ports {

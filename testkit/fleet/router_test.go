@@ -1,6 +1,7 @@
 //go:build e2e
 
-// What the router does to real packets, and a disk that is really full. Both need root; the relay's own fleets cover the rest.
+// This file tests the router with real packets, and a full disk. Both tests need root; fleets that use the relay cover
+// the rest.
 
 package fleet
 
@@ -62,7 +63,7 @@ func TestRouterCuts(t *testing.T) {
 	echoes(t, there, netip.AddrPortFrom(address, 7443))
 	echoes(t, other, netip.AddrPortFrom(elsewhere, 7443))
 
-	// ask sends until an answer or an error comes, or the patience is over.
+	// ask sends datagrams until it gets a reply or an error, or times out.
 	ask := func(to netip.Addr, patience time.Duration) error {
 		c, err := here.dial("udp", netip.AddrPortFrom(to, 7443).String())
 		require.NoError(t, err)
@@ -87,7 +88,7 @@ func TestRouterCuts(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, r.cut(how, pair, [2]int{1, 0}), "a link is cut once, whoever names it first")
 		require.ErrorIs(t, ask(address, short), want, how)
-		if how != Unplug { // it is this one's own link that is down
+		if how != Unplug { // Unplug takes down the sender's own link
 			require.NoError(t, ask(elsewhere, long), "%s: another link was cut too", how)
 		}
 		after, err := r.dropped()

@@ -1,4 +1,4 @@
-// What a fleet needs for stored secrets: a key, and a trusted agent.
+// This file sets up a key and a trusted agent for stored secrets.
 
 package fleet
 

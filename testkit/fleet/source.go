@@ -1,4 +1,4 @@
-// A source tree for a run: packed, uploaded, named by its digest.
+// This file packs and uploads the source tree of a run.
 
 package fleet
 
@@ -32,7 +32,7 @@ func (n *Node) upload(ctx context.Context, dir string) (string, error) {
 		w.CloseWithError(err)
 	}()
 	defer func() { <-packed }()
-	defer r.Close() // lets the packing go when the daemon refused
+	defer r.Close() // unblocks the packing goroutine if the daemon refuses the upload
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, n.Endpoint()+"/v1/sources", r)
 	if err != nil {
 		return "", err

@@ -1,4 +1,4 @@
-// Failover of the fleet's PostgreSQL, and moving the fleet to another server.
+// This file fails PostgreSQL over and moves the fleet to another server.
 
 package fleet
 
@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// postgresOptions are those of a server of the fleet in a directory.
+// postgresOptions returns the options for a server in dir.
 func (f *Fleet) postgresOptions(dir string) postgres.Options {
 	return postgres.Options{Dir: dir, Fsync: f.opts.Fsync, LogFile: f.path("postgres.log"), Extra: postgres.Replicable()}
 }
@@ -25,7 +25,7 @@ func (f *Fleet) postgresDir() string {
 }
 
 // UsePostgres points every daemon at another server, which runs in dir, and cuts their sessions, as a moved address
-// would. The fleet stops that server from now on, and the earlier one is the caller's.
+// would. The fleet takes ownership of srv, and the caller must stop the previous server.
 func (f *Fleet) UsePostgres(srv *postgres.Server, dir string) {
 	f.mu.Lock()
 	f.pg, f.pgDir = srv, dir
@@ -35,8 +35,8 @@ func (f *Fleet) UsePostgres(srv *postgres.Server, dir string) {
 	}
 }
 
-// FailoverPostgres makes a standby, kills the primary and promotes the standby. The standby is synchronous; a lossy one
-// stops following a second before the kill. It returns the directory of the killed primary.
+// FailoverPostgres makes a standby, kills the primary and promotes the standby. The standby is synchronous, unless
+// lossy is set: then replication stops a second before the kill. It returns the directory of the killed primary.
 func (f *Fleet) FailoverPostgres(ctx context.Context, lossy bool) (old string, err error) {
 	primary, old := f.Postgres(), f.postgresDir()
 	dir, err := os.MkdirTemp(f.Dir(), "pg")

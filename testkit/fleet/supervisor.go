@@ -1,4 +1,4 @@
-// The fleet as a rolling provider: it restarts its daemons on the images that they ask for.
+// This file makes the fleet a rolling provider, which restarts daemons on the images that they request.
 
 package fleet
 
@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 )
 
-// replaceStopBound is how long a daemon may take to stop before it is killed.
-const replaceStopBound = 15 * time.Second
+// replaceStopTimeout is how long a daemon may take to stop before it is killed.
+const replaceStopTimeout = 15 * time.Second
 
 type supervisor struct {
 	fleet  *Fleet
@@ -55,8 +55,8 @@ func (f *Fleet) startSupervisor(context.Context) error {
 		return fmt.Errorf("provider socket: %w", err)
 	}
 	s := &supervisor{fleet: f, images: map[*Process]string{}}
-	s.server = &http.Server{Handler: provider.Handler(s), ReadHeaderTimeout: callBound}
-	s.served.Go(func() { _ = s.server.Serve(l) }) // it ends with close
+	s.server = &http.Server{Handler: provider.Handler(s), ReadHeaderTimeout: callTimeout}
+	s.served.Go(func() { _ = s.server.Serve(l) }) // returns when the supervisor is closed
 	f.supervisor = s
 	return nil
 }
@@ -73,7 +73,7 @@ func (s *supervisor) close() error {
 	return s.server.Close()
 }
 
-// admit fences a change. It needs the lock.
+// admit rejects a stale or invalid request. The caller must hold mu.
 func (s *supervisor) admit(r provider.Request) (*Node, error) {
 	if cmp.Or(cmp.Compare(r.Generation, s.newest.Generation), cmp.Compare(r.Epoch, s.newest.Epoch)) < 0 {
 		return nil, fmt.Errorf("epoch %d is stale: the supervisor has seen epoch %d", r.Epoch, s.newest.Epoch)
@@ -151,9 +151,9 @@ func (s *supervisor) Replace(ctx context.Context, r provider.Request) error {
 
 // Replace stops the daemon, if it runs, and starts it from another binary, which later starts use too.
 func (n *Node) Replace(ctx context.Context, binary string) error {
-	ctx, cancel := context.WithTimeout(ctx, replaceStopBound)
+	ctx, cancel := context.WithTimeout(ctx, replaceStopTimeout)
 	defer cancel()
-	_ = n.process().Stop(ctx) // one that had to be killed is stopped too
+	_ = n.process().Stop(ctx) // the process is gone even if it had to be killed
 	n.mu.Lock()
 	n.binary = binary
 	n.mu.Unlock()
@@ -170,7 +170,7 @@ func (s *supervisor) Observe(_ context.Context, r provider.Request) (provider.Ob
 	return s.observe(n), nil
 }
 
-// observe needs the lock.
+// observe reports the state of a daemon. The caller must hold mu.
 func (s *supervisor) observe(n *Node) provider.Observation {
 	p := n.process()
 	switch {

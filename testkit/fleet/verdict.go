@@ -1,4 +1,5 @@
-// What a fleet's run must have left behind: every job terminal, each attempt started once by the agents' own logs, leases that never overlap.
+// This file checks that every job finished, that each attempt started once according to the agents' logs, and that no
+// leases overlap.
 
 package fleet
 

@@ -1,4 +1,4 @@
-// Reading PostgreSQL's protocol on its way through the proxy, so that the reply to one transaction can be lost after it was committed.
+// This file parses the PostgreSQL protocol in the proxy, so that the reply to a committed transaction can be dropped.
 
 package fleet
 
@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	maxMessage = 64 << 20 // of the protocol; a longer one ends the connection
-	maxHeld    = 64 << 10 // is passed on in one piece
+	maxMessage = 64 << 20 // a longer protocol message closes the connection
+	maxHeld    = 64 << 10 // bytes that are buffered and forwarded in one write
 )
 
 // Loss says which reply is lost.
 type Loss struct {
 	SQL  string // part of a statement of the transaction
-	Tail bool   // only the last message, which says that it is committed; else the whole reply
+	Tail bool   // drop only the final message, which confirms the commit, and not the whole reply
 }
 
 // errLost ends a connection whose reply was lost.
@@ -33,17 +33,17 @@ type wire struct {
 	p *Proxy
 
 	mu         sync.Mutex
-	statements map[string]string // prepared ones by name
+	statements map[string]string // prepared statements, by name
 	text       []string          // statements since the last Sync
 	rounds     [][]string        // statements of each round that is not answered yet
 }
 
 func newWire(p *Proxy) *wire {
-	// What the client sends first is no message, and is answered like a round.
+	// The startup packet is not a regular message, but it is also answered by a ReadyForQuery.
 	return &wire{p: p, statements: map[string]string{}, rounds: [][]string{nil}}
 }
 
-// up carries what the client sends.
+// up forwards the client's messages to the server.
 func (w *wire) up(server io.Writer, client *bufio.Reader) error {
 	held, err := readStartup(client)
 	for err == nil {
@@ -80,8 +80,8 @@ func (w *wire) sent(m []byte) {
 	}
 }
 
-// down carries what the server sends. A reply that is to be lost is held until
-// the server says that the transaction is over.
+// down forwards the server's messages. It buffers a reply that may be dropped until the server reports the end of the
+// transaction.
 func (w *wire) down(client net.Conn, server *bufio.Reader) error {
 	var held []byte
 	failed := false
@@ -117,7 +117,7 @@ func (w *wire) down(client net.Conn, server *bufio.Reader) error {
 	}
 }
 
-// wanted reports whether the reply that comes now may be one to lose.
+// wanted reports whether the current reply is a candidate for dropping.
 func (w *wire) wanted() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -165,23 +165,22 @@ func readBody(r io.Reader, head []byte, at int) ([]byte, error) {
 	return m, err
 }
 
-// LoseReply loses the reply to the next transaction that is committed through this
-// proxy and holds a statement with the text; its connection is cut then. The
-// proxy must have been made to read the protocol.
+// LoseReply drops the reply to the next committed transaction with a statement that contains loss.SQL, and then closes
+// its connection. It needs Options.LoseReplies.
 func (p *Proxy) LoseReply(loss Loss) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.loss = &loss
 }
 
-// KeepReplies takes back a LoseReply that has met nothing.
+// KeepReplies cancels a LoseReply that has not matched yet.
 func (p *Proxy) KeepReplies() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.loss = nil
 }
 
-// LostReplies counts the replies that were lost: proof that a fault happened.
+// LostReplies counts the dropped replies, so that a test can prove that its fault happened.
 func (p *Proxy) LostReplies() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -206,8 +205,8 @@ func (p *Proxy) matches(round []string) bool {
 	return false
 }
 
-// loses decides about a reply that is complete, once: a transaction that was
-// rolled back is answered as it is.
+// loses decides whether to drop a complete reply. Each Loss applies once, and never to a transaction that was rolled
+// back.
 func (p *Proxy) loses(round []string, failed bool) (Loss, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

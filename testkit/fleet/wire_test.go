@@ -1,4 +1,4 @@
-// A reply is lost after the commit, wholly or but for its last word, and only the one that was asked for.
+// This file tests that only the selected reply, or its final message, is dropped after the commit.
 
 package fleet
 

@@ -41,7 +41,7 @@ type AgentEvent struct {
 	Attempt                 int
 }
 
-// EventsOf are the agents' journals, by agent, each oldest first, as the checker takes them.
+// EventsOf converts the agents' journals, each oldest first, into events for the checker.
 func EventsOf(journals map[string][]runner.Entry) (events []AgentEvent) {
 	for agent, entries := range journals {
 		for n, e := range entries {
@@ -145,9 +145,8 @@ const (
 	Unknown      Outcome = "unknown"
 )
 
-// Answered is the outcome of a request that was answered with an HTTP status, 0 for
-// no answer: a client that is refused for good knows that nothing was done, one
-// that is told to come back later does not.
+// Answered maps an HTTP status, or 0 for no response, to an outcome. A permanent refusal means that nothing was done,
+// but after a temporary one the outcome is unknown.
 func Answered(status int) Outcome {
 	switch {
 	case status >= 200 && status < 300:
@@ -170,7 +169,7 @@ func AddFault(ctx context.Context, conn *pgx.Conn, kind string, from, to time.Ti
 	return err
 }
 
-// AddRemoved notes that a node is no member any more: from now on it may leave no row.
+// AddRemoved records that a node was removed. Any later row from it is a violation.
 func AddRemoved(ctx context.Context, conn *pgx.Conn, node string) error {
 	_, err := conn.Exec(ctx, `INSERT INTO hist (kind, node, state) VALUES ('member', $1, 'removed')`, node)
 	return err

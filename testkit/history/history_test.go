@@ -1,4 +1,4 @@
-// Each invariant fires on the violation that is planted for it, on nothing else, and not on a history that is correct.
+// This file tests that each invariant detects its planted violation, and reports nothing else.
 
 package history
 
@@ -25,7 +25,7 @@ const (
 	job     = "01J0B000000000000000000000"
 )
 
-// Keys of its clients: one was told that its run is there, one that it is not.
+// These are the idempotency keys of an accepted and a rejected submission.
 var (
 	accepted = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000001")
 	rejected = uuid.MustParse("aaaaaaaa-0000-4000-8000-000000000002")
@@ -101,7 +101,7 @@ func (r recorded) removed(node string) {
 	require.NoError(r, AddRemoved(r.Context(), r.conn, node))
 }
 
-// did plants a row of hist: what node-b did under epoch 6, but for what is said otherwise.
+// did plants a row in hist. By default it is attributed to node-b under epoch 6.
 func (r recorded) did(kind string, generation, epoch int64, node, subject string, attempt int, state string) {
 	r.Helper()
 	r.exec(`INSERT INTO hist (kind, role, generation, epoch, node, inc, subject, attempt, state) VALUES ($1, 'role-1', $2, $3, $4, 'process', $5, $6, $7)`,
@@ -153,7 +153,7 @@ func (r recorded) live() {
 	require.NoError(r, AddFault(r.Context(), r.conn, QuorumLoss, time.Now(), time.Now().Add(time.Hour))) // after the last grant
 }
 
-// TestWhatIsRecorded: each change that record.sql names leaves its row, and no other does.
+// Each change that record.sql names leaves its row, and no other does.
 func TestWhatIsRecorded(t *testing.T) {
 	r := install(t)
 	r.live()
@@ -172,9 +172,9 @@ func TestWhatIsRecorded(t *testing.T) {
 	require.ErrorContains(t, report.Err(map[string]int{"write active": 3}), "too little traffic")
 }
 
-// planted are violations of the history of live. With some, another invariant
-// cannot hold either: a role's epoch that falls is a grant that does not rise or
-// a write after a takeover, and an epoch of two owners was granted twice or not.
+// planted lists violations to add to the correct history. Some necessarily break a second invariant. A falling epoch is
+// also a non-increasing grant or a write after a takeover, and an epoch with two owners was either granted twice or
+// used without a grant.
 var planted = []struct {
 	view  string
 	also  []string

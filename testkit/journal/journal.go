@@ -1,4 +1,4 @@
-// Package journal reads what an agent noted of everything that it ever started.
+// Package journal reads an agent's journal of the jobs that it has started.
 package journal
 
 import (
@@ -12,13 +12,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Read returns the entries of an agent's directory, oldest first, and none when it
-// was never given anything. What the agent put aside when its file had grown too
-// long comes first; the entries that it then wrote once more come once. Only
-// the last such part is kept: of an agent that has shortened its file twice, the
-// oldest entries are gone. A last line without its end is no entry, as it is none
-// for the agent. Whoever needs the last entries too stops the agent first, or
-// knows that nothing runs.
+// Read returns the journal entries in an agent's directory, oldest first, or none if the agent never had a job. It
+// includes the rotated file, and returns entries that the rotation copied only once. Only one rotated file is kept, so
+// the oldest entries are missing after two rotations.
+//
+// Like the agent, Read ignores an incomplete last line. To get all entries, call it when the agent is stopped or idle.
 func Read(dir string) (entries []runner.Entry, err error) {
 	aside, err := lines(filepath.Join(dir, runner.OldStartsFile))
 	if err != nil {
@@ -32,7 +30,7 @@ func Read(dir string) (entries []runner.Entry, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The copies stand at the head. Behind them, what is there twice was noted twice.
+	// The copies are at the start of the file. Any later duplicate was really recorded twice.
 	for len(now) > 0 && copied[string(now[0])] {
 		delete(copied, string(now[0]))
 		now = now[1:]
@@ -47,7 +45,7 @@ func Read(dir string) (entries []runner.Entry, err error) {
 	return entries, nil
 }
 
-// lines are those of a file that have an end; of a file that is not there, none.
+// lines returns the complete lines of a file, or none if it does not exist.
 func lines(file string) (all [][]byte, err error) {
 	text, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {

@@ -1,4 +1,4 @@
-// What an agent noted is read once and whole, also when it has put a part aside.
+// This file tests that each entry is read exactly once, even after a rotation.
 
 package journal
 
@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// lay writes a file of an agent's directory.
-func lay(t *testing.T, dir, name string, entries ...runner.Entry) {
+// writeJournal writes a file of an agent's directory.
+func writeJournal(t *testing.T, dir, name string, entries ...runner.Entry) {
 	t.Helper()
 	var text strings.Builder
 	lines := json.NewEncoder(&text)
@@ -25,7 +25,7 @@ func lay(t *testing.T, dir, name string, entries ...runner.Entry) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text.String()), 0o600))
 }
 
-func TestShortenedJournal(t *testing.T) {
+func TestRotatedJournalIsReadWithoutDuplicates(t *testing.T) {
 	dir := t.TempDir()
 	got, err := Read(dir)
 	require.NoError(t, err)
@@ -38,17 +38,17 @@ func TestShortenedJournal(t *testing.T) {
 	runs, ended := at(runner.EntryStart, "runs", 4), at(runner.EntryFinish, "ended", 6)
 	old := append(closed, runs, at(runner.EntryStart, "ended", 5), ended)
 	twice := at(runner.EntryStart, "next", 7)
-	lay(t, dir, runner.OldStartsFile, old...)
-	lay(t, dir, runner.StartsFile, ended, runs, twice, twice, runs)
+	writeJournal(t, dir, runner.OldStartsFile, old...)
+	writeJournal(t, dir, runner.StartsFile, ended, runs, twice, twice, runs)
 	got, err = Read(dir)
 	require.NoError(t, err)
 	require.Equal(t, append(old, twice, twice, runs), got, "copies are left out, and nothing else is")
 }
 
-func TestJournalThatEndsAmidALine(t *testing.T) {
+func TestIncompleteLastLineIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	start := runner.Entry{What: runner.EntryStart, Lease: "one"}
-	lay(t, dir, runner.StartsFile, start)
+	writeJournal(t, dir, runner.StartsFile, start)
 	path := filepath.Join(dir, runner.StartsFile)
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	require.NoError(t, err)

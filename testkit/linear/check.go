@@ -1,4 +1,4 @@
-// What both models share: intervals, outcomes, and the verdict with its reason.
+// This file has the intervals, outcomes and error reports that both models share.
 
 package linear
 
@@ -36,10 +36,11 @@ const (
 
 func (o Outcome) String() string { return [...]string{"done", "refused", "unknown"}[o] }
 
-// patience bounds one check. A history that takes longer is too long or too full of unknown outcomes.
-const patience = time.Minute
+// checkTimeout is the timeout of one check. A history that takes longer is too long or too full of unknown outcomes.
+const checkTimeout = time.Minute
 
-// check is the verdict. An empty history is refused: it proves nothing.
+// check returns an error unless the history is linearizable. An empty history is an error too, because it proves
+// nothing.
 func check(what string, model porcupine.NondeterministicModel, ops []porcupine.Operation) error {
 	if len(ops) == 0 {
 		return fmt.Errorf("%s: the history is empty", what)
@@ -52,19 +53,19 @@ func check(what string, model porcupine.NondeterministicModel, ops []porcupine.O
 	for _, part := range model.Partition(ops) {
 		alone := model
 		alone.Partition = nil
-		switch porcupine.CheckOperationsTimeout(alone.ToModel(), part, patience) {
+		switch porcupine.CheckOperationsTimeout(alone.ToModel(), part, checkTimeout) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
-			return fmt.Errorf("%s: %d operations were not decided in %s", what, len(part), patience)
+			return fmt.Errorf("%s: %d operations were not decided in %s", what, len(part), checkTimeout)
 		default:
-			_, info := porcupine.CheckOperationsVerbose(alone.ToModel(), part, patience)
+			_, info := porcupine.CheckOperationsVerbose(alone.ToModel(), part, checkTimeout)
 			return fmt.Errorf("%s: not linearizable: %s", what, explain(model, part, info))
 		}
 	}
 	return nil
 }
 
-// explain shows the longest order that fits and what does not fit behind it.
+// explain describes the longest valid linearization and the operations that cannot follow it.
 func explain(model porcupine.NondeterministicModel, ops []porcupine.Operation, info porcupine.LinearizationInfo) string {
 	var best []porcupine.Operation
 	for _, part := range info.PartialLinearizationsOperations() {

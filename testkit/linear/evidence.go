@@ -1,4 +1,4 @@
-// Histories from what a fleet leaves behind: traces of daemons, journals of agents, rows of PostgreSQL.
+// This file builds histories from daemons' traces, agents' journals and PostgreSQL rows.
 
 package linear
 
@@ -13,9 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Raises reads from the traces of all processes, in any order, when each owner
-// raised its fence: called after the grant, answered before it was fenced. One
-// that never was may have raised it all the same.
+// Raises extracts the Raise operations from the traces of all processes, which may be in any order. Each spans from the
+// Grant event to the Fenced event. Without a Fenced event, its outcome is unknown.
 func Raises(events []trace.Event) []Grant {
 	type key struct {
 		role  fsm.Role
@@ -40,15 +39,14 @@ func Raises(events []trace.Event) []Grant {
 	return history
 }
 
-// Journals reads from the agents' journals, by agent, when each held a lease:
-// it got it between the order and the start. done tells which leases the database
-// has as completed; of those the result was accepted between the end of the work
-// and the daemon's word. Any other was ended by the fenced expiry, some time later.
+// Journals extracts lease operations from the agents' journals. A lease was taken between its dispatch and its start.
+// done reports whether the database has a lease as completed, in which case it was completed between the end of the job
+// and the daemon's acknowledgement. Any other lease expired at some later time.
 func Journals(journals map[string][]runner.Entry, done func(lease string) bool) []Lease {
 	var history []Lease
 	for agent, entries := range journals {
 		ordered := map[string]int64{} // when a lease's order was first accepted
-		last := map[string]int{}      // where the end of a lease stands in the history
+		last := map[string]int{}      // index in the history of the operation that ends a lease
 		for _, e := range entries {
 			op := Lease{Job: e.Job, Holder: agent, Attempt: e.Attempt}
 			switch e.What {
@@ -79,11 +77,9 @@ func Journals(journals map[string][]runner.Entry, done func(lease string) bool) 
 	return history
 }
 
-// Recorded reads what the triggers of testkit/history wrote. Its rows of one role,
-// or of one job, stand in the order of their commits, because each was drawn
-// under the lock that its writer held: so the history has no two operations at a
-// time. Writes of one owner with nothing between them are one observation; those
-// of jobs and orders are nothing else.
+// Recorded reads the rows that the triggers of testkit/history wrote. The rows of one role or job are in commit order,
+// because each was numbered under its writer's lock, so no operations overlap. Consecutive writes of one owner become
+// one observation. Writes of jobs and dispatches count only as observations.
 func Recorded(ctx context.Context, conn *pgx.Conn) (grants []Grant, leases []Lease, err error) {
 	rows, err := conn.Query(ctx, `SELECT seq, kind, coalesce(substr(role, 6), '0')::int, generation, coalesce(epoch, 0), coalesce(node || '/' || inc, ''),
  coalesce(subject, ''), coalesce(attempt, 0), coalesce(state, '') FROM public.hist WHERE kind IN ('acquire', 'write', 'complete') ORDER BY seq`)

@@ -1,8 +1,8 @@
-// Package linear checks recorded histories for linearizability: every operation
-// must have taken effect at one instant between its call and its answer.
+// Package linear checks recorded histories for linearizability: every operation must have taken effect at one instant
+// between its call and its answer.
 //
-// This file: who owned which role. There are two registers of that, the committed
-// state and the fence of PostgreSQL; each has its own history.
+// This file models the ownership of roles. It is stored in two places, the committed state and the fence of PostgreSQL;
+// each has its own history.
 package linear
 
 import (
@@ -36,9 +36,9 @@ type Grant struct {
 	Interval
 	Kind       GrantKind
 	Role       fsm.Role
-	Owner      string // a process, as Process names it: no two have the same; Remove: a node
+	Owner      string // a unique name from Process, or a node for Remove
 	Generation fsm.Generation
-	Expected   fsm.Epoch // Assign, Renew
+	Expected   fsm.Epoch // set for Assign and Renew
 	Epoch      fsm.Epoch // 0 when the outcome is unknown and the epoch would have come with it
 	Outcome    Outcome
 }
@@ -51,8 +51,8 @@ func (g Grant) String() string {
 	return fmt.Sprintf("%s: epoch %d of generation %d, owner %q, %s", s, g.Epoch, g.Generation, g.Owner, g.Outcome)
 }
 
-// Grants returns an error that tells the first contradiction: a later grant has a
-// strictly higher epoch, and between two grants the role has one owner or none.
+// Grants returns an error that describes the first violation of these rules: a later grant has a strictly higher epoch,
+// and between two grants the role has one owner or none.
 func Grants(history []Grant) error {
 	ops := make([]porcupine.Operation, len(history))
 	for i, g := range history {
@@ -116,9 +116,9 @@ var grantModel = porcupine.NondeterministicModel{
 		switch {
 		case g.Outcome == Refused:
 			if g.Kind == Raise && fits {
-				return nil // it would have been in order
+				return nil // a valid raise must not be refused
 			}
-			return []any{s} // what else may refuse a command is not in this model
+			return []any{s} // the model does not cover other reasons for a refusal
 		case g.Outcome == Unknown && (!fits || next == s):
 			return []any{s}
 		case g.Outcome == Unknown:
@@ -133,7 +133,7 @@ var grantModel = porcupine.NondeterministicModel{
 	DescribeState:     func(s any) string { return s.(held).String() },
 }
 
-// after is the state that an operation leads to, and whether it is in order at all.
+// after returns the state after an operation, and whether the operation is valid.
 func (h held) after(g Grant) (held, bool) {
 	next := held{g.Generation, g.Epoch, g.Owner, false, h.removed}
 	switch g.Kind {
@@ -159,7 +159,7 @@ func (h held) after(g Grant) (held, bool) {
 	case Remove:
 		return h.without(g.Owner), true
 	}
-	if g.Epoch == 0 { // Observe: never granted, in whatever generation
+	if g.Epoch == 0 { // the role was observed as never granted, in any generation
 		return h, h == held{removed: h.removed}
 	}
 	return next, h.at(g.Epoch) && h.owner == g.Owner && h.generation == g.Generation

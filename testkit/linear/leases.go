@@ -1,4 +1,4 @@
-// Leases: one at a time for a job, ended only by whoever holds it, under attempts that grow.
+// This file models leases. A job has one at a time, only its holder completes it, and attempt numbers increase.
 
 package linear
 
@@ -25,7 +25,7 @@ type Lease struct {
 	Interval
 	Kind    LeaseKind
 	Job     string
-	Holder  string // empty in a history that does not tell; then it is so everywhere
+	Holder  string // empty in all operations if the history does not record holders
 	Attempt int
 	Outcome Outcome
 }
@@ -34,8 +34,8 @@ func (l Lease) String() string {
 	return fmt.Sprintf("%s attempt %d of job %s, holder %q, %s", leaseNames[l.Kind], l.Attempt, l.Job, l.Holder, l.Outcome)
 }
 
-// Leases returns an error that tells the first contradiction: a job has at most
-// one active lease, only its holder completes it, and a later lease has a higher attempt.
+// Leases returns an error that describes the first violation of these rules: a job has at most one active lease, only
+// its holder completes it, and a later lease has a higher attempt.
 func Leases(history []Lease) error {
 	ops := make([]porcupine.Operation, len(history))
 	for i, l := range history {
@@ -78,7 +78,7 @@ var leaseModel = porcupine.NondeterministicModel{
 	DescribeState:     func(s any) string { return s.(leased).String() },
 }
 
-// after is the state that an operation leads to, and whether it is in order at all.
+// after returns the state after an operation, and whether the operation is valid.
 func (s leased) after(l Lease) (leased, bool) {
 	mine := s.attempt == l.Attempt && s.holder == l.Holder
 	switch l.Kind {

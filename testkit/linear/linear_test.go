@@ -1,4 +1,4 @@
-// Histories made by hand: what each model must take and what it must refuse.
+// This file tests both models with small valid and invalid histories.
 
 package linear
 
@@ -99,8 +99,8 @@ func TestGrants(t *testing.T) {
 	}
 }
 
-// TestRemovalIsOfTheWholeNode: a recorded removal names the node as its processes do.
-func TestRemovalIsOfTheWholeNode(t *testing.T) {
+// A recorded removal uses the same node name as the node's processes, so it applies to all of them.
+func TestRemovalAppliesToEveryProcessOfANode(t *testing.T) {
 	n := cluster.NewNodeID()
 	ops := operations(fsm.RemoveMember{Node: n}, 1)
 	require.Len(t, ops, len(fsm.BuiltinRoles()))
@@ -124,15 +124,15 @@ func judge(t *testing.T, err error, good bool) {
 	t.Log(err)
 }
 
-func TestRefusalNamesWhatDoesNotFit(t *testing.T) {
+func TestErrorNamesTheConflictingOperation(t *testing.T) {
 	err := Grants([]Grant{on(1, 2, assign(0, 3, "a")), on(3, 4, observe(9, "b"))})
 	require.ErrorContains(t, err, `1 of 2 operations fit, the last is assign SchedulerLeader at 0: epoch 3`)
 	require.ErrorContains(t, err, `observe SchedulerLeader: epoch 9 of generation 1, owner "b", done [3, 4]`)
 	require.ErrorContains(t, Grants([]Grant{on(4, 3, observe(0, ""))}), "before it was called")
 }
 
-// Roles are registers of their own: what contradicts in one does not in two.
-func TestRolesAreApart(t *testing.T) {
+// Operations that conflict on one role are valid on two different roles.
+func TestRolesAreCheckedIndependently(t *testing.T) {
 	other := on(3, 4, assign(0, 4, "b"))
 	require.Error(t, Grants([]Grant{on(1, 2, assign(0, 3, "a")), other}))
 	other.Role = fsm.ReleaseCoordinator

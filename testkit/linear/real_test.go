@@ -1,4 +1,4 @@
-// Histories of real engines: rivals on the committed state, owners and leases in PostgreSQL.
+// This file checks histories from real engines: concurrent proposals, and owners and leases in PostgreSQL.
 
 package linear
 
@@ -27,7 +27,7 @@ func rivals(t *testing.T, b cluster.Backend) {
 	l, leads := b.Leadership()
 	require.True(t, leads)
 	propose := func(c fsm.Command) {
-		_, _ = b.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: c}) // a lost rivalry is part of the history
+		_, _ = b.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: c}) // a lost race is part of the history
 	}
 	propose(fsm.BumpEpoch{Term: l.Term, Node: self.Node, Incarnation: self.Incarnation})
 	var all sync.WaitGroup
@@ -62,7 +62,7 @@ func engine(t *testing.T) cluster.Backend {
 	return b
 }
 
-func TestRivalsOnTheLocalEngine(t *testing.T) {
+func TestConcurrentProposalsOnTheLocalEngineAreLinearizable(t *testing.T) {
 	var rec Recorder
 	rivals(t, rec.Watch(engine(t)))
 	got := map[string]int{}
@@ -93,15 +93,14 @@ func (l *lagging) LinearizableView(ctx context.Context) (cluster.View, error) {
 	return old, err
 }
 
-// TestLaggingReadsAreRefused: the same rivals on an engine with one planted fault.
+// This test runs the same concurrent clients on an engine that serves stale reads.
 func TestLaggingReadsAreRefused(t *testing.T) {
 	var rec Recorder
 	rivals(t, rec.Watch(&lagging{Backend: engine(t)}))
 	require.ErrorContains(t, Grants(rec.Grants()), "not linearizable")
 }
 
-// TestRetryIsOneOperation: a request that is sent again is not done twice, and a
-// refusal of the second attempt says nothing of the first.
+// A request that is sent again is not done twice, and a refusal of the second attempt says nothing of the first.
 func TestRetryIsOneOperation(t *testing.T) {
 	var rec Recorder
 	b := rec.Watch(engine(t))
@@ -120,8 +119,7 @@ func TestRetryIsOneOperation(t *testing.T) {
 	require.NoError(t, Grants(rec.Grants()))
 }
 
-// TestRecordedRows: what the triggers write of real takeovers and leases is
-// linearizable, and stops being so when a row is planted.
+// The recorded history of real takeovers and leases is linearizable, until an invalid row is planted.
 func TestRecordedRows(t *testing.T) {
 	ctx, db := t.Context(), pgtest.New(t)
 	s, err := store.Open(ctx, store.Config{Owner: db.Owner, App: db.App, Direct: db.Direct, Cluster: cluster.NewClusterID()})

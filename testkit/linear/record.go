@@ -1,4 +1,4 @@
-// Histories of the committed state, recorded at its callers: real calls, real answers, unknown outcomes.
+// This file records the calls to a coordination engine and their outcomes, as the callers see them.
 
 package linear
 
@@ -16,15 +16,15 @@ import (
 
 // Recorder keeps what any number of engines of one cluster answered. The zero value is ready.
 type Recorder struct {
-	mu    sync.Mutex
-	ops   []Grant
-	asked map[fsm.RequestID]*asked
-	lives map[fsm.NodeID]fsm.IncarnationID // of each node the newest that is watched
+	mu           sync.Mutex
+	ops          []Grant
+	asked        map[fsm.RequestID]*asked
+	incarnations map[fsm.NodeID]fsm.IncarnationID // the newest watched incarnation of each node
 }
 
 // asked is a request: all attempts of it are one operation (or one for each role).
 type asked struct {
-	first, n int // its operations
+	first, n int // the range of its operations in ops
 	attempts int
 }
 
@@ -44,7 +44,7 @@ func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	self := b.Self()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before, known := r.lives[self.Node]
+	before, known := r.incarnations[self.Node]
 	if known && before != self.Incarnation {
 		call := now()
 		for _, op := range vacate(self.Node, before, 0) {
@@ -52,10 +52,10 @@ func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 			r.ops = append(r.ops, op)
 		}
 	}
-	if r.lives == nil {
-		r.lives = map[fsm.NodeID]fsm.IncarnationID{}
+	if r.incarnations == nil {
+		r.incarnations = map[fsm.NodeID]fsm.IncarnationID{}
 	}
-	r.lives[self.Node] = self.Incarnation
+	r.incarnations[self.Node] = self.Incarnation
 	return watched{b, r}
 }
 
@@ -129,7 +129,7 @@ func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	}
 	request.attempts++
 	for i := range request.n {
-		// An attempt that was refused was the only one till now; this one may be committed all the same.
+		// The earlier attempt was refused, but this one may still commit.
 		if op := &r.ops[request.first+i]; op.Outcome == Refused {
 			op.Outcome, op.Return = Unknown, Open
 		}
@@ -137,8 +137,8 @@ func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	return request
 }
 
-// answered notes what an attempt became. A refusal is certain only of the one
-// attempt: an earlier one may still be on its way.
+// answered records the outcome of an attempt. A refusal applies only to that attempt, because an earlier one may still
+// be in flight.
 func (r *Recorder) answered(request *asked, commit cluster.Commit, err error) {
 	at := now()
 	r.mu.Lock()

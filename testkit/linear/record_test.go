@@ -1,4 +1,4 @@
-// What the recorder notes by itself.
+// This file tests the operations and outcomes that the recorder infers.
 
 package linear_test
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-// process is an engine that is asked who it is, and nothing else.
+// process is a stub engine that only reports its identity.
 type process struct {
 	cluster.Backend
 	self cluster.Identity
@@ -21,8 +21,8 @@ type process struct {
 
 func (p process) Self() cluster.Identity { return p.self }
 
-// A new incarnation may end the grants of the one before, at any time after it was
-// begun: the engine says so by itself, past every caller.
+// A new incarnation may end its predecessor's grants at any time, because the engine announces it without a recorded
+// call.
 func TestNewIncarnationMayVacate(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}
@@ -52,9 +52,8 @@ func (a answers) Propose(context.Context, fsm.Proposal) (cluster.Commit, error) 
 	return cluster.Commit{Result: fsm.Result{Epoch: 10}}, err
 }
 
-// A refusal is certain of its own attempt only: what the request became is what
-// the last attempt was told.
-func TestRequestIsAskedAgain(t *testing.T) {
+// A refusal applies only to its own attempt. The last attempt decides the outcome of the request.
+func TestLastAttemptDecidesTheOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		errs []error
 		want linear.Outcome

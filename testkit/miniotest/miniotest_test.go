@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The server lives until Stop, whichever threads of the test binary end.
+// This file tests that the server runs until Stop, even if threads of the test binary exit.
 
 package miniotest
 

@@ -1,4 +1,5 @@
-// Conn: one socket of the network. Its reader waits for the next packet that is due; nothing runs in between.
+// This file implements a simulated socket. The reader itself waits until the next packet is due, so no goroutine is
+// needed.
 
 package netsim
 
@@ -11,7 +12,7 @@ import (
 	"time"
 )
 
-// queueLimit is how many packets wait for a reader, like a kernel's buffer, in packets.
+// queueLimit is the size of a socket's receive buffer, in packets.
 const queueLimit = 8192
 
 // packet is one datagram on its way.
@@ -19,7 +20,7 @@ type packet struct {
 	from    netip.AddrPort
 	due     time.Time
 	seq     uint64
-	held    bool // back, by the weather
+	held    bool // delayed by Weather.Reorder
 	payload []byte
 }
 

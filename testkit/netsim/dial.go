@@ -1,4 +1,4 @@
-// Dial: a connected socket, which hears that nobody listens where its packets arrive.
+// This file implements connected sockets, which get an error when nothing listens at the destination.
 
 package netsim
 
@@ -17,7 +17,7 @@ type dialled struct {
 	to netip.AddrPort
 
 	mu      sync.Mutex
-	refused bool // a packet found nobody, and nobody was told yet
+	refused bool // a refusal has not been reported yet
 }
 
 // Dial opens a socket at an address of its own that talks to one other. Where
@@ -27,8 +27,8 @@ func (n *Network) Dial(from, to string) net.Conn {
 	return &dialled{packetConn: n.Listen(from).(*packetConn), to: parse(to)}
 }
 
-// firstFurther is the lowest port of a further socket, as the first of those that a kernel chooses itself.
-const firstFurther = 49152
+// firstEphemeralPort is the first ephemeral port.
+const firstEphemeralPort = 49152
 
 // DialAs is Dial for the process that listens at an address: whatever cuts that
 // address off, delays it or unplugs it does so to this socket as well.
@@ -37,7 +37,7 @@ func (n *Network) DialAs(process, to string) net.Conn {
 	n.mu.Lock()
 	var at netip.AddrPort
 	for taken := true; taken; _, taken = n.behind[at] {
-		at = netip.AddrPortFrom(of.Addr(), firstFurther+n.further%(1<<16-firstFurther))
+		at = netip.AddrPortFrom(of.Addr(), firstEphemeralPort+n.further%(1<<16-firstEphemeralPort))
 		n.further++
 	}
 	n.behind[at] = of
@@ -45,16 +45,15 @@ func (n *Network) DialAs(process, to string) net.Conn {
 	return n.Dial(at.String(), to)
 }
 
-// LoseRefusals makes every refusal vanish, as a filter of ICMP does.
+// LoseRefusals drops all refusals, like a firewall that blocks ICMP.
 func (n *Network) LoseRefusals(lose bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loseRefusals = lose
 }
 
-// Reject refuses what connected sockets send to an address, whoever listens
-// there; packets of other sockets pass. It is what a filter does that does not
-// know a protocol.
+// Reject refuses what connected sockets send to an address, whoever listens there; packets of other sockets pass. It
+// simulates a firewall that rejects unknown protocols.
 func (n *Network) Reject(addr string, reject bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,7 +80,7 @@ func (n *Network) refuses(from, to netip.AddrPort) (refused, heard bool) {
 	return true, !n.loseRefusals && !n.cuts[link{l.to, l.from}] && !n.loses() && !n.loses()
 }
 
-// loses draws whether the weather loses a packet; the caller holds mu.
+// loses decides at random whether a packet is lost; the caller holds mu.
 func (n *Network) loses() bool { return n.bad.Loss > 0 && n.rnd.Float64() < n.bad.Loss }
 
 // RemoteAddr is the address that the socket talks to.
@@ -134,7 +133,7 @@ func (c *dialled) Read(b []byte) (int, error) {
 	}
 }
 
-// pending is the refusal that was not told yet.
+// pending returns a refusal that has not been reported yet.
 func (c *dialled) pending(op string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,4 +1,4 @@
-// A connected socket of a process that listens elsewhere: who refuses it, who is silent, and what cuts it off.
+// This file tests when a socket from DialAs is answered, refused or cut off.
 
 package netsim
 
@@ -40,7 +40,7 @@ func TestDialAs(t *testing.T) {
 		for _, c := range []struct {
 			name     string
 			do, undo func()
-			want     error // nil: it is answered
+			want     error // nil if a reply is expected
 		}{
 			{"nothing", func() {}, func() {}, nil},
 			{"the other process is gone", func() { n.Unplug(holds) }, func() { n.Plug(holds) }, syscall.ECONNREFUSED},
@@ -58,7 +58,7 @@ func TestDialAs(t *testing.T) {
 			c.do()
 			require.ErrorIs(t, ask(), c.want, c.name)
 			c.undo()
-			<-time.After(50 * time.Millisecond) // what was late has arrived
+			<-time.After(50 * time.Millisecond) // let delayed packets arrive
 			for late := error(nil); late == nil; {
 				require.NoError(t, probe.SetReadDeadline(time.Now().Add(time.Millisecond)))
 				_, late = probe.Read(make([]byte, 8))

@@ -1,4 +1,4 @@
-// The network keeps its promises: order by delay, loss by seed, cuts, deadlines, and nothing left behind.
+// This file tests delays, seeded loss, cuts, deadlines and cleanup.
 
 package netsim_test
 

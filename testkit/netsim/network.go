@@ -24,9 +24,9 @@ type Network struct {
 	max   time.Duration
 	lags  map[netip.AddrPort]time.Duration
 	lossy map[netip.AddrPort]float64
-	holds map[netip.AddrPort]time.Time // until when
+	holds map[netip.AddrPort]time.Time // when each Hold expires
 	last  map[link]uint64              // the newest packet that arrived, in the order of sending
-	rate  int                          // bytes a second of one direction; 0 without bound
+	rate  int                          // bytes per second in each direction; 0 is unlimited
 	busy  map[link]time.Time           // until when a direction transmits what was sent before
 	seq   uint64
 	stats Stats
@@ -34,23 +34,23 @@ type Network struct {
 
 	loseRefusals bool
 	rejected     map[netip.AddrPort]bool           // connected sockets are refused there
-	behind       map[netip.AddrPort]netip.AddrPort // further sockets of a process, and the one whose links are theirs
-	further      uint16                            // how many there were
+	behind       map[netip.AddrPort]netip.AddrPort // maps a socket from DialAs to the address whose faults it shares
+	further      uint16                            // number of such sockets so far
 }
 
-// bufferTime is how much a direction with a rate holds back before it drops, as routers do.
+// bufferTime is how much data a rate-limited link queues before it drops packets, as a router does.
 const bufferTime = 100 * time.Millisecond
 
 // link is one direction between two addresses.
 type link struct{ from, to netip.AddrPort }
 
-// Weather is what all links do to packets beside the delay that they always have.
+// Weather describes the random faults of all links, in addition to their base delay.
 type Weather struct {
 	Loss      float64       // this share of the packets is dropped, 0 to 1
 	Duplicate float64       // this share arrives twice
 	Reorder   float64       // this share is held back by up to HoldBack, so that later ones overtake it
-	HoldBack  time.Duration // at most
-	Slow      time.Duration // every packet takes up to so much longer
+	HoldBack  time.Duration // maximum delay of a reordered packet
+	Slow      time.Duration // maximum extra delay of every packet
 }
 
 // Stats counts packets since the network was made.
@@ -60,8 +60,8 @@ type Stats struct {
 	Lost      int // by the loss rate, a cut, a full queue or because nobody listens
 	Refused   int // written by connected sockets to where nobody listens, or to where they are rejected
 
-	Dropped    int // of the lost ones: by the loss rate
-	Cut        int // by a cut, those in flight included
+	Dropped    int // the part of Lost that is due to the loss rate
+	Cut        int // the part of Lost that is due to cuts, including packets in flight
 	Duplicated int // arrived a second time, as Weather demands
 	Overtaken  int // held back as Weather demands, and arrived after a packet that was sent later
 	Slowed     int // took longer as Weather, Lag or Hold demands
@@ -139,9 +139,8 @@ func (n *Network) HealAll() {
 	clear(n.cuts)
 }
 
-// Unplug stops all packets from and to an address, whoever the other side is,
-// until Plug: like a process that is gone, it takes its leave of nobody, and what
-// connected sockets send there is refused.
+// Unplug drops all packets from and to an address until Plug is called. As with a dead process, peers are not notified,
+// and packets from connected sockets are refused.
 func (n *Network) Unplug(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -162,7 +161,7 @@ func (n *Network) Loss(share float64) {
 	n.bad.Loss = share
 }
 
-// SetWeather replaces what all links do to packets.
+// SetWeather sets the random faults of all links.
 func (n *Network) SetWeather(w Weather) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -176,8 +175,7 @@ func (n *Network) Delay(least, most time.Duration) {
 	n.min, n.max = least, max(least, most)
 }
 
-// Lag holds every packet from and to an address back by so much more, as a
-// starved process does; 0 removes it.
+// Lag adds a delay to every packet from and to an address, as if its process were overloaded. Zero removes it.
 func (n *Network) Lag(addr string, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,8 +196,8 @@ func (n *Network) Hold(addr string, d time.Duration) {
 	n.holds[parse(addr)] = time.Now().Add(d)
 }
 
-// Rate bounds each direction to so many bytes a second; 0 removes the bound. A
-// direction that is more than a tenth of a second behind drops what comes on top.
+// Rate limits the bandwidth of each link direction; 0 removes the limit. Packets are dropped while more than 100 ms of
+// data is queued.
 func (n *Network) Rate(bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

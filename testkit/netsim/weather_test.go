@@ -1,4 +1,4 @@
-// Weather does what it says, and what it did is counted packet by packet.
+// This file tests that each Weather fault takes effect and is counted.
 
 package netsim_test
 

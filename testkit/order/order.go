@@ -1,5 +1,5 @@
-// Package order says which order the trace of a process must have, whatever
-// happened to it. Stamps are compared exactly, so it is for virtual time.
+// Package order checks the order of events in a process's trace. It compares timestamps exactly, so it needs virtual
+// time.
 package order
 
 import (
@@ -54,9 +54,8 @@ func Require(t testing.TB, events []trace.Event) {
 	}
 }
 
-// Revocation checks the end of one epoch and returns its cause: inactive,
-// cancel, invalidate, each once, after everything that needs a guard and before
-// anything that ends the tree.
+// Revocation checks the end of one epoch and returns its cause: inactive, cancel, invalidate, each once, after
+// everything that needs a guard and before anything that stops the role instance.
 func Revocation(t testing.TB, events []trace.Event) (cause string) {
 	t.Helper()
 	var steps []trace.Kind

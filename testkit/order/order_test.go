@@ -1,4 +1,4 @@
-// The checker refuses each wrong order.
+// This file tests that the checker rejects each wrong order.
 
 package order
 

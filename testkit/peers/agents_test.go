@@ -1,4 +1,5 @@
-// Agents of the product's side: bare ones, which only speak the protocol, and whole ones with journal, directories and logs.
+// This file runs Forgeyard's agents for the benchmarks. Bare agents only speak the protocol; whole agents also have a
+// journal, directories and logs.
 
 package peers
 
@@ -90,7 +91,7 @@ func nothingToDo(context.Context, runner.Task, io.Writer) runner.Exit {
 	return runner.Exit{Code: &code}
 }
 
-// whole runs real agents in this process; how tells by which way they reach the daemon.
+// whole runs real agents in this process; how connects them to the daemon.
 func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Dialer, string)) (stop func()) {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fyagents")
@@ -133,7 +134,7 @@ func (p *plane) overQUIC(b *testing.B, n, slots int) (stop func()) {
 	runner.Attach(serves, p.sessions)
 	ctx, cancel := context.WithCancel(context.Background())
 	var daemon sync.WaitGroup
-	daemon.Go(func() { _ = p.sessions.Run(ctx) }) // nil by contract
+	daemon.Go(func() { _ = p.sessions.Run(ctx) }) // Run always returns nil
 	quit := p.whole(b, n, slots, func(id string) (runner.Dialer, string) {
 		return runner.QUIC{Endpoint: runnertest.Endpoint(b, ca, pki.Subject{Cluster: ca.Cluster(), Kind: pki.KindAgent, ID: id}, "")}, serves.Addr().String()
 	})

@@ -1,4 +1,4 @@
-// What a job costs: processor time on both sides of the connection, and WAL.
+// This file measures what a job costs: processor time on both sides of the connection, and WAL.
 
 package peers
 

@@ -1,3 +1,4 @@
-// Package peers measures the job plane beside a job queue that its users know, on the same durable PostgreSQL. It is a
-// module of its own, so that nothing of the peer enters the product's module; the pins that build together are repeated.
+// Package peers benchmarks Forgeyard's job queue against River on the same durable PostgreSQL. It is a separate module,
+// so that River is not a dependency of the product. Its go.mod repeats the version pins that the product needs to
+// build.
 package peers

@@ -1,4 +1,4 @@
-// Whether a job costs more when many finished ones are stored.
+// This file measures whether a job costs more when many finished ones are stored.
 
 package peers
 
@@ -39,8 +39,8 @@ func (p *plane) storeHistory(b *testing.B, jobs int) {
 	p.tidy(b)
 }
 
-// BenchmarkHistory submits and works off jobs on two databases in turn, which begin with 10,000 and with 1,000,000
-// finished jobs. Nothing is vacuumed by hand between the rounds.
+// BenchmarkHistory submits and runs jobs on two databases in turn, which begin with 10,000 and with 1,000,000 finished
+// jobs. Nothing is vacuumed by hand between the rounds.
 func BenchmarkHistory(b *testing.B) {
 	const thousands = 3
 	srv := durable(b)

@@ -1,4 +1,5 @@
-// The product beside River: leases and completions, submissions, more and more agents.
+// This file compares Forgeyard with River on leases, completions and submissions, and measures growing numbers of
+// agents.
 
 package peers
 
@@ -17,10 +18,10 @@ import (
 )
 
 const (
-	rounds = 5 // of each side, in turn: what else the machine does befalls both
+	rounds = 5 // per side, alternating, so that background load affects both
 	many   = 10
 	few    = 2 // thousands of jobs for whole agents, which sync their journal twice a job
-	// Both sides may have so many jobs under way at a time.
+	// atOnce is the limit on concurrent jobs for both sides.
 	atOnce = 1000
 )
 
@@ -37,8 +38,8 @@ func durable(b *testing.B, settings ...string) *postgres.Server {
 	return srv
 }
 
-// BenchmarkLeaseAndComplete works off thousands of queued jobs: River with no-op workers, the product with bare agents, with
-// whole ones, and with whole ones over QUIC. Jobs are stored before and not counted.
+// BenchmarkLeaseAndComplete runs thousands of queued jobs: River with no-op workers, the product with bare agents, with
+// whole ones, and with whole ones over QUIC. Inserting the jobs is not timed.
 func BenchmarkLeaseAndComplete(b *testing.B) {
 	for _, way := range []struct {
 		name      string
@@ -100,7 +101,7 @@ func BenchmarkSubmit(b *testing.B) {
 	}
 }
 
-// BenchmarkAgents works off 10,000 jobs with more and more bare agents of the same capacity in all.
+// BenchmarkAgents runs 10,000 jobs with growing numbers of bare agents and a constant total capacity.
 func BenchmarkAgents(b *testing.B) {
 	for _, n := range []int{2, 20, 200} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -1,4 +1,5 @@
-// The product's side: a real scheduler under a guard of the standalone engine, a real daemon's sessions, and its store.
+// This file sets up Forgeyard for the benchmarks: a real scheduler on the standalone engine, real agent sessions, and
+// the store.
 
 package peers
 
@@ -29,7 +30,7 @@ type plane struct {
 	sessions *runner.Sessions
 	sched    *scheduler.Scheduler
 	super    *pgxpool.Pool
-	held     atomic.Bool // nothing is leased
+	held     atomic.Bool // while set, nothing is leased
 }
 
 func newPlane(b *testing.B, srv *postgres.Server, db string) *plane {
@@ -110,7 +111,7 @@ func (p *plane) lead(b *testing.B, backend *local.Backend) {
 		defer done()
 		ended := make(chan struct{})
 		var reporter sync.WaitGroup
-		reporter.Go(func() { // plays the actor system: what is revoked ends
+		reporter.Go(func() { // stands in for the actor system by stopping a revoked role
 			for t := time.NewTicker(time.Millisecond); ; {
 				select {
 				case <-ended:
@@ -146,7 +147,7 @@ func (p *plane) insert(b *testing.B, thousands int) {
 	}
 }
 
-// drain lets the scheduler go and returns how long it took until every job had ended.
+// drain unblocks the scheduler and returns how long it took until every job had ended.
 func (p *plane) drain(b *testing.B) time.Duration {
 	b.Helper()
 	began := time.Now()
@@ -176,7 +177,7 @@ func (p *plane) tidy(b *testing.B) {
 	require.NoError(b, err)
 }
 
-// linked waits until so many agents hold a link.
+// linked waits until n agents are connected.
 func (p *plane) linked(b *testing.B, n int) {
 	b.Helper()
 	waitFor(b, func() bool {

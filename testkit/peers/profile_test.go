@@ -1,4 +1,4 @@
-// Where the time of a job goes in PostgreSQL, statement by statement, beside River.
+// This file profiles the PostgreSQL statements of a job, for Forgeyard and River.
 
 package peers
 
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkProfile prints pg_stat_statements for each job submitted and for each job worked off. Statements inside
+// BenchmarkProfile prints pg_stat_statements for each job submitted and for each job completed. Statements inside
 // triggers and functions are marked with "+": their cost is also part of the statement that called them.
 func BenchmarkProfile(b *testing.B) {
 	srv := durable(b, "shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track=all", "pg_stat_statements.track_planning=on")

@@ -1,4 +1,4 @@
-// The peer: River, with no-op workers and its shortest fetch cooldown.
+// This file sets up River with no-op workers and its shortest fetch cooldown.
 
 package peers
 
@@ -73,14 +73,14 @@ func (r *rivers) insert(b *testing.B, n int) {
 	require.NoError(b, err)
 }
 
-// tidy leaves to no round what the one before it has left.
+// tidy cleans up after a round, so that it does not affect the next one.
 func (r *rivers) tidy(b *testing.B) {
 	_, err := r.pool.Exec(b.Context(), `VACUUM (ANALYZE)`)
 	require.NoError(b, err)
 }
 
-// drain works off what is queued and returns how long that took, from the start of the client to the last completion.
-// The question costs one look into the index that River fetches by.
+// drain runs the queued jobs and returns how long that took, from the start of the client to the last completion. Each
+// poll costs one lookup in the index that River fetches by.
 func (r *rivers) drain(b *testing.B) time.Duration {
 	b.Helper()
 	began := time.Now()
@@ -95,7 +95,7 @@ func (r *rivers) drain(b *testing.B) time.Duration {
 	return took
 }
 
-// waitFor asks every few milliseconds.
+// waitFor polls done every few milliseconds.
 func waitFor(b *testing.B, done func() bool) {
 	b.Helper()
 	t := time.NewTicker(5 * time.Millisecond)

@@ -1,4 +1,4 @@
-// The database's clock under a test's control.
+// This file lets a test shift the database's clock.
 
 package pgtest
 

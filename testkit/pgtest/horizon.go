@@ -1,5 +1,5 @@
-// The transaction horizon, which all databases of the server share: pg_snapshot_xmin is that of the oldest open
-// transaction of any test that runs at the moment.
+// This file waits for the transaction horizon, which all databases of the server share: pg_snapshot_xmin is that of the
+// oldest open transaction of any test that runs at the moment.
 
 package pgtest
 

@@ -66,7 +66,7 @@ func create(t testing.TB, migrated bool) *Database {
 	return d
 }
 
-// Refuse ends the sessions of all but superusers and lets the application begin no other.
+// Refuse terminates all sessions except those of superusers, and blocks new connections from the application.
 func (d *Database) Refuse(t testing.TB) {
 	t.Helper()
 	c, err := pgx.Connect(t.Context(), d.Super)
@@ -88,7 +88,7 @@ func (d *Database) Refuse(t testing.TB) {
 type server struct {
 	host string
 	port int
-	own  *postgres.Server // kept reachable: were it collected, its watcher would end the server
+	own  *postgres.Server // kept reachable, because the watcher stops a server that is garbage collected
 }
 
 func (s server) database(name string) *Database {

@@ -1,4 +1,4 @@
-// Databases of tests: separate, migrated, dropped with their sessions, and their clock.
+// This file tests that test databases are separate, migrated and dropped, and that their clock can be shifted.
 
 package pgtest_test
 

@@ -1,4 +1,4 @@
-// Where the server of a test run comes from: the environment, or one of this process's own.
+// This file finds the test run's server in the environment, or starts a private one.
 
 package pgtest
 

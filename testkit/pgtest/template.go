@@ -1,4 +1,4 @@
-// The template: a migrated database that every test's database is a copy of, made once per server.
+// This file creates the migrated template, once per server, from which each test's database is copied.
 
 package pgtest
 

@@ -1,4 +1,4 @@
-// The account a private server runs under: PostgreSQL refuses to run as root.
+// This file selects the account for a private server, because PostgreSQL refuses to run as root.
 
 package postgres
 

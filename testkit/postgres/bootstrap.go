@@ -1,4 +1,4 @@
-// The two database roles and a database, made once and safe to repeat from several processes.
+// This file creates the two database roles and a database. Several processes may do so at once.
 
 package postgres
 

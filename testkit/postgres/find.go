@@ -1,4 +1,4 @@
-// Finding the server binaries of an installed PostgreSQL.
+// This file finds the server binaries of an installed PostgreSQL.
 
 package postgres
 
@@ -16,7 +16,7 @@ import (
 // BinEnv names the environment variable that points to a directory with postgres and initdb.
 const BinEnv = "FORGEYARD_PG_BIN"
 
-// ErrNotInstalled tells that no PostgreSQL server binaries were found; its text has the install lines.
+// ErrNotInstalled reports that no PostgreSQL server binaries were found; its text has installation commands.
 var ErrNotInstalled = errors.New("no PostgreSQL server found: install one (Debian, Ubuntu: apt-get install postgresql; Fedora: dnf install postgresql-server; macOS: brew install postgresql@17) or set " + BinEnv + " to the directory that holds postgres and initdb")
 
 // Binaries are the two programs that a private server needs.
@@ -25,9 +25,9 @@ type Binaries struct {
 	Initdb   string
 }
 
-// Find looks in FORGEYARD_PG_BIN, then PATH, then the newest of Debian's
-// version directories, then the user's cache. A FORGEYARD_PG_BIN without the programs is an error, not
-// a reason to look further. ErrNotInstalled when nothing was found.
+// Find looks in FORGEYARD_PG_BIN, then PATH, then the newest of Debian's version directories, then the user's cache. A
+// FORGEYARD_PG_BIN without the programs is an error, not a reason to look further. It returns ErrNotInstalled if
+// nothing was found.
 func Find() (Binaries, error) {
 	if dir := os.Getenv(BinEnv); dir != "" {
 		b, ok := in(dir)

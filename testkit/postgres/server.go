@@ -37,7 +37,7 @@ type Options struct {
 	Dir     string   // absolute; holds data, socket and log; made when missing, reused when it holds a database cluster
 	Port    int      // TCP port on 127.0.0.1; 0 = unix socket only
 	Fsync   bool     // durable commits; off makes tests fast
-	LogFile string   // "" = Dir/postgres.log
+	LogFile string   // defaults to Dir/postgres.log
 	Remove  bool     // remove Dir when the server ends, also when this process is killed
 	Extra   []string // further settings, "name=value"
 }
@@ -47,7 +47,7 @@ type Server struct {
 	host string
 	port int
 	log  string
-	from int64 // where in the log the last launch begins
+	from int64 // log offset at which the last launch begins
 
 	mu    sync.Mutex // guards the end of the process
 	cmd   *exec.Cmd
@@ -56,8 +56,8 @@ type Server struct {
 	stops bool // paused with SIGSTOP
 }
 
-// Start makes the database cluster where needed, starts the server and returns
-// once it answers. ErrNotInstalled when there are no binaries.
+// Start makes the database cluster where needed, starts the server and returns once it answers. It returns
+// ErrNotInstalled if there are no binaries.
 func Start(ctx context.Context, o Options) (*Server, error) {
 	bin, err := Find()
 	if err != nil {
@@ -115,12 +115,12 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		if !errors.Is(err, errHeld) || ctx.Err() != nil {
 			return nil, errors.Join(err, s.Kill())
 		}
-		_ = s.cmd.Wait() // it has ended, and said why
+		_ = s.cmd.Wait() // it has exited, and its log has the reason
 	}
 }
 
-// errHeld: sessions of a server that was killed have not ended yet, and hold the
-// directory. They end by themselves, so a start is tried again.
+// errHeld means that sessions of a killed server still hold the data directory. They exit by themselves, so the start
+// is retried.
 var errHeld = errors.New("the directory is held by sessions of a server that was killed")
 
 func initdb(ctx context.Context, bin Binaries, data string, cred *syscall.Credential) error {
@@ -158,8 +158,8 @@ func (s *Server) launch(bin Binaries, data string, cred *syscall.Credential, o O
 	}
 	cmd := exec.Command(bin.Postgres, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = "/", log, log
-	// An own process group: Ctrl-C at the terminal must not reach the server
-	// before the processes that use it have stopped.
+	// Use a separate process group, because Ctrl-C at the terminal must not reach the server before the processes that
+	// use it have stopped.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
@@ -176,7 +176,7 @@ func (s *Server) ready(ctx context.Context) error {
 			return conn.Close(ctx)
 		}
 		if s.exited() {
-			end := s.said()
+			end := s.logTail()
 			if strings.Contains(end, "pre-existing shared memory block") {
 				return fmt.Errorf("%w; its log %s ends: %s", errHeld, s.log, end)
 			}
@@ -184,13 +184,13 @@ func (s *Server) ready(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("postgres did not answer: %w; its log %s ends: %s", errors.Join(ctx.Err(), err), s.log, s.said())
+			return fmt.Errorf("postgres did not answer: %w; its log %s ends: %s", errors.Join(ctx.Err(), err), s.log, s.logTail())
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
 
-// exited looks without waiting or reaping.
+// exited reports whether the server has exited, without blocking or reaping it.
 func (s *Server) exited() bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.cmd.Process.Pid))
 	if err != nil {
@@ -200,9 +200,8 @@ func (s *Server) exited() bool {
 	return strings.HasPrefix(rest, "Z")
 }
 
-// said is the end of what the server logged since its last launch: an earlier
-// one's last words are not its own.
-func (s *Server) said() string {
+// logTail returns the end of the server's log, excluding the output of earlier launches.
+func (s *Server) logTail() string {
 	const most = 600
 	b, err := os.ReadFile(s.log)
 	if err != nil {
@@ -267,7 +266,7 @@ func (s *Server) signalAll(sig syscall.Signal) error {
 	return nil
 }
 
-// Stop ends the server in order (SIGINT, sessions are cut off), within ctx; then it is killed.
+// Stop shuts the server down with SIGINT, which terminates its sessions. It kills the server if ctx is done first.
 func (s *Server) Stop(ctx context.Context) error {
 	done := make(chan error, 1)
 	go func() { done <- s.end(syscall.SIGINT) }()

@@ -1,4 +1,4 @@
-// The private server's life: started, stopped, and ended with a parent that was killed.
+// This file tests that the server starts, stops, and exits when its parent is killed.
 
 package postgres_test
 

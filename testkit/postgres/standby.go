@@ -1,4 +1,4 @@
-// Standbys and their promotion, with PostgreSQL's own tools.
+// This file creates and promotes standbys with PostgreSQL's own tools.
 
 package postgres
 

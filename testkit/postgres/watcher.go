@@ -1,4 +1,4 @@
-// The watcher: a shell that outlives this process and ends the server when this process dies without doing so.
+// This file runs the watcher, a shell that stops the server if this process dies without doing so.
 
 package postgres
 
@@ -13,12 +13,10 @@ import (
 	"syscall"
 )
 
-// watchScript blocks on its standard input, whose other end only this process
-// holds. "done" means the server was ended in order; end of file means this
-// process died: the postmaster (found by its own pid file, for it may have been
-// started a moment ago) gets SIGQUIT. Either way the directories in $@ go.
-// A process-death signal of the kernel would not do: it is tied to the thread
-// that forked, and the Go runtime ends threads.
+// watchScript blocks on its standard input, whose other end only this process holds. "done" means the server was shut
+// down cleanly; end of file means this process died: the postmaster (found by its own pid file, for it may have been
+// started a moment ago) gets SIGQUIT. Either way the directories in $@ are removed. A process-death signal of the
+// kernel would not do: it is tied to the thread that forked, and the Go runtime ends threads.
 const watchScript = `trap '' INT TERM HUP
 data=$1; shift
 read -r word
@@ -56,7 +54,7 @@ func startWatcher(data string, remove []string) (*watcher, error) {
 	return &watcher{cmd: cmd, in: w}, nil
 }
 
-// dismiss ends the watcher after the server ended, and with it the directories it was to remove.
+// dismiss tells the watcher that the server has stopped. The watcher removes its directories and exits.
 func (w *watcher) dismiss() error {
 	_, werr := io.WriteString(w.in, "done\n")
 	if err := errors.Join(werr, w.in.Close(), w.cmd.Wait()); err != nil {

@@ -1,15 +1,15 @@
-// Property tests whose random draws must reach certain cases.
+// This file supports property tests whose random draws must reach certain cases.
 
 package sample
 
 import "pgregory.net/rapid"
 
-// mostRounds bounds Reaching. A case that one round in three draws is missed by all of them once in 10^17 runs.
+// mostRounds limits the rounds of Reaching. A case that occurs in one round of three is missed in about one of 10^17
+// runs.
 const mostRounds = 100
 
-// Reaching checks a property with ever new draws, until missing names no case that they have yet to reach.
-// Any fixed number of draws can miss a case by chance. The test fails with the property's first failure, or if a case
-// is never reached.
+// Reaching checks a property with new random draws until missing returns no cases. Any fixed number of draws can miss a
+// case by chance. The test fails with the property's first failure, or if a case is never reached.
 func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Helper()
 	for range mostRounds {
@@ -20,7 +20,7 @@ func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Fatalf("%d rounds of draws never reached %q", mostRounds, missing())
 }
 
-// Uncounted is the missing of Reaching for a property that counts its cases by name.
+// Uncounted returns the missing argument of Reaching for a property that counts its cases by name.
 func Uncounted(counts map[string]int, cases ...string) func() []string {
 	return func() (missing []string) {
 		for _, name := range cases {

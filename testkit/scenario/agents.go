@@ -1,4 +1,5 @@
-// Agents that are cut off, stopped past their lease, or killed: their work goes on, or is done once more, and never twice at a time.
+// This file cuts off, pauses and kills agents. Their jobs must continue or be retried, and never run twice at the same
+// time.
 
 package scenario
 
@@ -14,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// LeaseEnv shortens the leases of a fleet whose agents shall lose one; give it in Options.Env.
+// LeaseEnv shortens leases for scenarios in which they must expire. Pass it in Options.Env.
 const LeaseEnv = "FORGEYARD_LEASE_TTL=12s"
 
 // agentNamed finds an agent of the fleet.
@@ -29,14 +30,14 @@ func (w *World) agentNamed(t testing.TB, name string) *fleet.Agent {
 	return nil
 }
 
-// alone makes a script fail when another process runs it at the same time: what
-// holds the lock is the job's own processes, so it speaks for what really ran.
+// alone wraps a script so that it fails if two copies run at once. The job's own processes hold the lock, so the check
+// reflects what really ran.
 func (w *World) alone(t testing.TB, name, script string) string {
 	t.Helper()
 	return "exec 9>" + w.place(t, name+".lock") + "; flock -n 9 || { echo two at a time; exit 66; }\n" + script
 }
 
-// CutOff is an agent without a link that has work.
+// CutOff is an agent that was disconnected while it ran a job.
 type CutOff struct {
 	w       *World
 	agent   string
@@ -58,9 +59,9 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	return c
 }
 
-// Mend lets the job end while its agent has no link, heals the link span after
-// the cut, and requires that the one attempt counted: shorter than a lease, so
-// nobody else ran the job, and its completion and log were accepted afterwards.
+// Mend lets the job finish while its agent is disconnected, and restores the link when span has passed since the cut.
+// The span must be shorter than a lease. Mend asserts that the job had one attempt, whose completion and log were
+// accepted afterwards.
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))
@@ -80,9 +81,9 @@ func (w *World) hangs(t testing.TB, name string) (job runner.JobSpec, marked str
 	return shell("work", w.alone(t, name, "[ $FORGEYARD_ATTEMPT = 1 ] || exit 0; touch "+marked+"; while :; do sleep 0.1; done")), marked
 }
 
-// PauseAgent stops an agent past its lease. Its job is killed meanwhile, run once
-// more by another agent when the lease is over and not before, and what the agent
-// says when it wakes changes nothing; it then works again. The fleet needs LeaseEnv.
+// PauseAgent pauses an agent until its lease has expired. The job must be killed, and retried on another agent only
+// after the expiry. When the agent resumes, its late reports must change nothing, and it must run jobs again. The fleet
+// needs LeaseEnv.
 func PauseAgent(t testing.TB, w *World) {
 	ctx := bounded(t)
 	job, marked := w.hangs(t, "paused")
@@ -108,8 +109,8 @@ func PauseAgent(t testing.TB, w *World) {
 	t.Logf("%s was stopped; attempt 2 began %s after attempt 1", name, j.Leases[1].LeasedAt.Sub(j.Leases[0].LeasedAt).Round(time.Millisecond))
 }
 
-// KillAgent kills an agent with kill -9 and starts it again. What it ran is dead
-// before anybody runs it once more; the agent itself gives its lease up.
+// KillAgent kills an agent with SIGKILL and restarts it. Its job must be dead before the retry starts, and the agent
+// must release the lease itself.
 func KillAgent(t testing.TB, w *World) {
 	job, marked := w.hangs(t, "killed")
 	run := w.submit(t, "killed", job)

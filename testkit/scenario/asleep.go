@@ -1,4 +1,4 @@
-// Processes that sleep without anybody being told: PostgreSQL as a whole, and a daemon that leads nothing.
+// This file pauses PostgreSQL or a follower without closing any connection.
 
 package scenario
 
@@ -16,13 +16,12 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// answersWithin bounds what a daemon says of the cluster, whatever PostgreSQL does.
+// answersWithin is the longest that a daemon may take to report on the cluster, whatever the state of PostgreSQL.
 const answersWithin = 500 * time.Millisecond
 
-// PausePostgres stops PostgreSQL with SIGSTOP for a while: no session ends and
-// nobody is answered. Raft goes on with the same leader and term, daemons answer
-// what needs no database, a submission is not acknowledged, and when it wakes
-// everything goes on alone.
+// PausePostgres pauses PostgreSQL with SIGSTOP, so that sessions stay open but get no replies. Raft must keep its
+// leader and term, daemons must serve requests that need no database, and no submission may be acknowledged. Work must
+// resume by itself afterwards.
 func PausePostgres(t testing.TB, w *World, away time.Duration) {
 	for range tries {
 		if w.pausePostgres(t, away) {
@@ -32,8 +31,8 @@ func PausePostgres(t testing.TB, w *World, away time.Duration) {
 	require.FailNow(t, "leadership moved each time that PostgreSQL slept")
 }
 
-// pausePostgres reports whether leadership stayed meanwhile: on a starved machine
-// it may move by itself.
+// pausePostgres pauses the server once and reports whether the leader stayed the same. An overloaded machine can cause
+// an unrelated election.
 func (w *World) pausePostgres(t testing.TB, away time.Duration) (stayed bool) {
 	w.moreLeases(t, 20)
 	pids := map[string]int{}
@@ -42,7 +41,7 @@ func (w *World) pausePostgres(t testing.TB, away time.Duration) (stayed bool) {
 	}
 	leader, err := w.Leader(bounded(t))
 	require.NoError(t, err)
-	before := w.whole(t, leader)
+	before := w.waitAllHealthy(t, leader)
 	require.NoError(t, w.Fleet.PausePostgres())
 	began := now()
 	defer func() { require.NoError(t, w.ResumePostgres()) }()
@@ -78,9 +77,8 @@ func (w *World) submittedWithin(t testing.TB, n *fleet.Node, span time.Duration)
 	return n.Call(ctx, http.MethodPost, "/v1/runs", spec, nil) == nil
 }
 
-// PauseFollower stops a daemon that neither leads nor owns the role for a while.
-// Nobody notices: no lease is lost, and when it wakes there is the same leader in
-// the same term, and the role under the same epoch.
+// PauseFollower pauses a daemon that neither leads nor owns the role. No lease may be lost, and the leader, the term
+// and the role's epoch must not change.
 func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 	for try := 1; try <= tries; try++ {
 		w.moreLeases(t, 20)
@@ -88,7 +86,7 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 		owner, epoch := w.owner(t, 0)
 		leader, err := w.Leader(ctx)
 		require.NoError(t, err)
-		before := w.whole(t, leader)
+		before := w.waitAllHealthy(t, leader)
 		follower := w.bystander(t, owner, leader)
 		require.NoError(t, follower.Pause(ctx))
 		elapse(t, asleep)
@@ -96,11 +94,11 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 		during, err := leader.Status(ctx)
 		require.NoError(t, err)
 		require.NoError(t, follower.Resume(ctx))
-		w.whole(t, follower)
+		w.waitAllHealthy(t, follower)
 		w.moreLeases(t, 10)
-		after := w.whole(t, leader)
+		after := w.waitAllHealthy(t, leader)
 		_, last := w.owner(t, 0)
-		if same(before, during) { // else a starved machine has moved the leader while only one follower was left
+		if same(before, during) { // otherwise overload caused an election while only one follower was left
 			require.True(t, same(before, after), "the daemon that woke disturbed the others: term %d -> %d", before.Term, after.Term)
 			require.Equal(t, epoch, last, "the role took an extra epoch")
 			t.Logf("%s slept %s: term %d, epoch %d of %s", follower.Name, asleep, after.Term, last, owner.Name)
@@ -113,7 +111,7 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 
 func same(a, b health.ClusterStatus) bool { return a.Term == b.Term && a.Leader.Node == b.Leader.Node }
 
-// bystander is a daemon that is none of these.
+// bystander returns a daemon that is not among others.
 func (w *World) bystander(t testing.TB, others ...*fleet.Node) *fleet.Node {
 	t.Helper()
 	taken := map[fsm.NodeID]bool{}

@@ -1,4 +1,4 @@
-// A panic in one actor of a running daemon, for each kind of actor.
+// This file makes each kind of actor panic in a running daemon.
 
 package scenario
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// Kinds are the kinds of actor that CrashActor crashes. The death of the root is CrashRoot's.
+// Kinds returns the kinds of actor that CrashActor accepts. Use CrashRoot for the root actor.
 func Kinds() []actors.Kind {
 	return []actors.Kind{
 		actors.KindWatcher, actors.KindRoleSupervisor, actors.KindRole,
@@ -21,9 +21,8 @@ func Kinds() []actors.Kind {
 	}
 }
 
-// CrashActor makes one actor of the daemon that owns the role (or leads) panic
-// under load. The process goes on and the role is active; after a crash of the
-// role's own actor under a higher epoch, for no actor of a role is restarted in place.
+// CrashActor makes an actor panic under load, on the role's owner or the leader. The process must survive and the role
+// must be active. A crash of one of the role's actors must raise the epoch, because they are never restarted in place.
 func CrashActor(t testing.TB, w *World, kind actors.Kind) {
 	w.moreLeases(t, 10)
 	ctx := bounded(t)
@@ -62,21 +61,21 @@ func CrashRoot(t testing.TB, w *World) {
 	within(t, 5*time.Second, died, step(t, successor, after, trace.Active).Mono, "active on "+successor.Name+" after the root's death")
 	w.moreLeases(t, 10)
 	require.NoError(t, victim.Resume(ctx))
-	w.whole(t, victim)
+	w.waitAllHealthy(t, victim)
 }
 
-// crash finds a living actor of the kind and crashes it. It may be between two lives at the first try.
+// crash crashes a running actor of the given kind. It retries, because the actor may be restarting.
 func crash(t testing.TB, n *fleet.Node, kind actors.Kind) {
 	t.Helper()
 	ctx := bounded(t)
 	eventually(t, n.Name+" has a living "+string(kind), func() bool {
 		forest, err := n.Actors(ctx)
-		if err != nil { // also when the last crash was answered by nobody
+		if err != nil { // also if the previous crash request got no response
 			return kind == actors.KindRoot && n.State() != "running"
 		}
 		for _, a := range forest.Actors {
 			if a.Kind == kind && (a.Role == 0 || a.Role == role) {
-				// A root takes its process along, perhaps before the daemon has answered.
+				// A crash of the root makes the process exit, possibly before it has responded.
 				return n.Crash(ctx, a.Path) == nil || kind == actors.KindRoot && n.State() != "running"
 			}
 		}

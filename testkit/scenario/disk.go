@@ -1,4 +1,5 @@
-// A daemon whose disk refuses one operation on its log, or never ends it: it ends by itself, the fleet goes on, and it comes back whole.
+// This file makes one operation on a daemon's Raft log fail or hang. The daemon must exit and later recover, while the
+// fleet keeps working.
 
 package scenario
 
@@ -31,13 +32,13 @@ func RefusedWrite() disk.Fault { return disk.Fault{Op: disk.Write, Errno: unix.E
 // HungSync is a fault of FailDisk: fsync never answers.
 func HungSync() disk.Fault { return disk.Fault{Op: disk.Sync, Delay: disk.Hang} }
 
-// FailDisk has the disk fail once under the log of a follower, and then of the leader,
-// under load. Either daemon ends by itself with the exit status of its disk, at the latest
-// when a sync has hung for 10 s, and says why; once the leader has ended, the role is active
-// elsewhere within 5 s; nothing that was acknowledged is lost; and started again, on a disk
-// that is sound, it is a healthy voter that agrees with the others. It needs what testkit/disk
-// needs, and no root: where the kernel does not let one process supervise another one's file
-// operations, it fails.
+// FailDisk injects one disk fault into the Raft log of a follower, and then of the leader, under load. Each daemon must
+// log the reason and exit with the status for storage failures, at the latest when a sync has hung for 10 s. The role
+// must be active elsewhere within 5 s of the leader's exit, and no acknowledged write may be lost. After a restart on a
+// working disk, the daemon must be a healthy voter with the same state as the others.
+//
+// FailDisk needs no root, but fails if the kernel does not let testkit/disk intercept another process's file
+// operations.
 func FailDisk(t testing.TB, w *World, fault disk.Fault) {
 	w.moreLeases(t, 10)
 	confine := product.Build(t, "testkit/disk/confine")
@@ -60,7 +61,7 @@ func FailDisk(t testing.TB, w *World, fault disk.Fault) {
 	w.failDisk(t, leader, disks[leader], fault)
 }
 
-// supervise starts a daemon again with what it does to files below dir in this process's hands.
+// supervise restarts a daemon so that this process intercepts its file operations below dir.
 func (w *World) supervise(t testing.TB, n *fleet.Node, confine, dir string) (p *disk.Process) {
 	t.Helper()
 	require.NoError(t, n.Kill())
@@ -72,11 +73,11 @@ func (w *World) supervise(t testing.TB, n *fleet.Node, confine, dir string) (p *
 		}
 		return p.Wait, nil
 	}))
-	w.whole(t, n)
+	w.waitAllHealthy(t, n)
 	return p
 }
 
-// leads kills leaders until one of these daemons is it.
+// leads kills leaders until one of the given daemons is elected.
 func (w *World) leads(t testing.TB, these map[*fleet.Node]*disk.Process) *fleet.Node {
 	t.Helper()
 	for range 2 * tries {
@@ -87,15 +88,15 @@ func (w *World) leads(t testing.TB, these map[*fleet.Node]*disk.Process) *fleet.
 		}
 		_, epoch := w.owner(t, 0)
 		require.NoError(t, leader.Kill())
-		w.owner(t, epoch) // each change of the leader raises it
+		w.owner(t, epoch) // each new leader raises the epoch
 		require.NoError(t, leader.Resume(bounded(t)))
-		w.whole(t, leader)
+		w.waitAllHealthy(t, leader)
 	}
 	require.FailNow(t, "none of the daemons that are supervised came to lead")
 	return nil
 }
 
-// failDisk hits one daemon and has it back.
+// failDisk injects the fault into one daemon, and restarts the daemon afterwards.
 func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, fault disk.Fault) {
 	t.Helper()
 	ctx := bounded(t)
@@ -115,7 +116,7 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 	require.NoError(t, err)
 	died := now()
 	if fault.Delay == disk.Hang {
-		within(t, 11*time.Second, hit, died, victim.Name+" ended") // it looks twenty times in ten seconds
+		within(t, 11*time.Second, hit, died, victim.Name+" ended") // the watchdog checks twice a second
 	}
 	require.Equal(t, exitStorage, code, "see %s", victim.LogFile())
 	require.Equal(t, []int{1}, p.Hits())
@@ -124,19 +125,19 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 
 	successor, after := owner, before
 	if owner == victim {
-		successor, after = w.ownerBeside(t, victim, before)
+		successor, after = w.ownerOtherThan(t, victim, before)
 		within(t, 5*time.Second, died, step(t, successor, after, trace.Active).Mono, "active on "+successor.Name+" after the disk of "+victim.Name+" failed")
 	}
 	w.moreLeases(t, 10)
-	stop() // it may have had nothing acknowledged since: a scope that the victim held is its until it is back
+	stop() // there may be no new acknowledgements, because the victim keeps any scope that it held until it is back
 	require.NoError(t, victim.Resume(ctx))
-	w.whole(t, victim)
+	w.waitAllHealthy(t, victim)
 	w.agree(t, seen())
 	w.moreLeases(t, 10)
 	t.Logf("%s of %s: exit %d, %s; epoch %d of %s, then %d of %s", fault.Op, victim.Name, code, says, before, owner.Name, after, successor.Name)
 }
 
-// agree waits until all daemons show the same coordination state, with what was acknowledged.
+// agree waits until all daemons show the same coordination state, which must include the acknowledged entries.
 func (w *World) agree(t testing.TB, seen acknowledged) {
 	t.Helper()
 	ctx := bounded(t)

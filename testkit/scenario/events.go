@@ -1,4 +1,4 @@
-// A client of the event stream that loses its daemon again and again, and what it must have been told.
+// This file checks that a client of the event stream misses nothing when it is repeatedly disconnected.
 
 package scenario
 
@@ -26,7 +26,7 @@ type Listener struct {
 	mu    sync.Mutex
 	first string // the id with which the first stream began
 	heard []heard
-	drop  context.CancelFunc // of the stream that is open
+	drop  context.CancelFunc // cancels the open stream
 	lost  int                // streams that ended
 }
 
@@ -79,7 +79,7 @@ func (l *Listener) run(ctx context.Context) {
 	}
 }
 
-// stream reads until the stream breaks. last is the id to go on after.
+// stream reads until the stream breaks. last is the id to resume from.
 func (l *Listener) stream(ctx context.Context, endpoint string, last *string) (opened bool) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/v1/events", nil)
 	if err != nil {
@@ -105,7 +105,7 @@ func (l *Listener) stream(ctx context.Context, endpoint string, last *string) (o
 			id = value
 		case "data":
 			data = value
-		case "": // the end of a message; one that broke off before it did not happen
+		case "": // end of a message; a truncated message is ignored
 			l.take(id, data)
 			*last, data = id, ""
 		}
@@ -143,9 +143,8 @@ func (l *Listener) Cut() {
 	l.drop()
 }
 
-// Check requires that the client was told every event that was written since it
-// began, once and in order, although it lost its daemon at least atLeast times,
-// and that each grant of the scheduler's role was told once, under a higher epoch.
+// Check asserts that the client was disconnected at least atLeast times, and still received every event since it
+// started, once and in order. Each grant of the scheduler role must appear once, with a higher epoch than the last.
 func (l *Listener) Check(t testing.TB, atLeast int) {
 	start, err := events.ParseCursor(l.first)
 	require.NoError(t, err)
@@ -164,7 +163,7 @@ func (l *Listener) Check(t testing.TB, atLeast int) {
 		return len(got) >= len(want)
 	}
 	eventually(t, "the client has heard everything", read)
-	require.Equal(t, places(want), places(got))
+	require.Equal(t, withoutData(want), withoutData(got))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t.Logf("%d events over %d streams", len(got), l.lost+1)
@@ -187,8 +186,8 @@ func (l *Listener) Check(t testing.TB, atLeast int) {
 	require.Positive(t, grants, "no grant was told")
 }
 
-// places are the events without their data, whose text form is the database's own.
-func places(all []heard) []heard {
+// withoutData strips the data from events, because the database formats it differently.
+func withoutData(all []heard) []heard {
 	out := make([]heard, len(all))
 	for i, h := range all {
 		out[i] = heard{XID: h.XID, Seq: h.Seq, Kind: h.Kind}

@@ -1,4 +1,5 @@
-// Queues that share the fleet, jobs that nobody can run, and what daemons answer to "why does it wait".
+// This file tests fairness between queues, jobs that no agent can run, and the reasons that daemons give for a waiting
+// job.
 
 package scenario
 
@@ -17,12 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// Flood submits far more to one queue than the fleet can run, jobs that no agent
-// can run to both, and then a few jobs to another queue. From its first lease on,
-// the flood gets at most one lease between two of the other queue's; before it, no
-// more than what was already planned when they came.
+// Flood overloads one queue and then submits a few jobs to another. Both queues also hold jobs that no agent can run.
+// The flooded queue may get at most one lease between two leases of the other queue. Before the other queue's first
+// lease, it may get only the leases that were already planned.
 func Flood(t testing.TB, w *World, slots int) {
-	odd := []string{w.misfits(t, "calm"), w.misfits(t, "flood")}
+	odd := []string{w.submitUnrunnable(t, "calm"), w.submitUnrunnable(t, "flood")}
 	flood := runner.RunSpec{Name: "flood", Queue: "flood"}
 	for i := range 8 * slots {
 		flood.Jobs = append(flood.Jobs, shell(fmt.Sprint("f", i), "sleep 0.05"))
@@ -65,8 +65,8 @@ func Flood(t testing.TB, w *World, slots int) {
 	}
 }
 
-// misfits submits jobs to a queue that no agent can run, the oldest of all that wait there.
-func (w *World) misfits(t testing.TB, queue string) string {
+// submitUnrunnable submits jobs that no agent can run. They are the oldest in their queue.
+func (w *World) submitUnrunnable(t testing.TB, queue string) string {
 	t.Helper()
 	spec := runner.RunSpec{Name: "misfits", Queue: queue}
 	for i := range 50 {
@@ -93,8 +93,8 @@ func (w *World) waitLeasesOf(ctx context.Context, run string, count int) error {
 	}
 }
 
-// Why asks for the reasons that a fleet at work can give: labels that nobody
-// carries, needs, no capacity, and an attempt that is repeated later.
+// Why checks the reasons that a healthy fleet gives for a waiting job: unmatched labels, unfinished dependencies, no
+// capacity, and retry backoff.
 func Why(t testing.TB, w *World, slots int) {
 	g := w.gate(t, "why")
 	var fill []runner.JobSpec
@@ -120,7 +120,7 @@ func Why(t testing.TB, w *World, slots int) {
 	w.cancelled(t, run)
 }
 
-// cancelled asks for the end of a run and waits for it.
+// cancelled cancels a run and waits for it to finish.
 func (w *World) cancelled(t testing.TB, run string) {
 	t.Helper()
 	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", runner.CancelRequest{}, nil)
@@ -128,12 +128,11 @@ func (w *World) cancelled(t testing.TB, run string) {
 	require.NoError(t, err)
 }
 
-// lostQuorum matches what a daemon says without one; see also statusSaysWhy.
+// lostQuorum matches what a daemon reports without a quorum; see also statusSaysWhy.
 var lostQuorum = regexp.MustCompile(`unreachable|no leader|majority|contact`)
 
-// WhyNobodySchedules kills all daemons but one. What is left says that nobody
-// schedules, and why; it takes a cancel, which then waits for a scheduler too; and
-// the daemons that come back end the run.
+// WhyNobodySchedules kills all daemons but one. The survivor must report that there is no scheduler, and why. It must
+// accept a cancellation, which takes effect when the other daemons are back.
 func WhyNobodySchedules(t testing.TB, w *World) {
 	ctx := bounded(t)
 	run := w.submit(t, "nobody", shell("odd", "true", "mainframe"))
@@ -153,5 +152,5 @@ func WhyNobodySchedules(t testing.TB, w *World) {
 		require.NoError(t, n.Resume(ctx))
 	}
 	w.ended(t, run, runner.RunCancelled)
-	w.whole(t, nodes[0])
+	w.waitAllHealthy(t, nodes[0])
 }

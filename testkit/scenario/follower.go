@@ -1,4 +1,4 @@
-// `forgeyard run logs -f` as a process, and the numbered lines that it must have shown.
+// This file runs `forgeyard run logs -f` and checks the numbered lines that it prints.
 
 package scenario
 
@@ -18,11 +18,11 @@ import (
 
 // follower shows the log of one job, or of all jobs of a run.
 type follower struct {
-	out  string // file
+	out  string // path of the output file
 	proc *fleet.Process
 }
 
-// follow starts `run logs -f`. It asks first the daemons that are named first.
+// follow starts `run logs -f`. It tries the daemons in the given order.
 func (w *World) follow(t testing.TB, nodes []*fleet.Node, run, job string) *follower {
 	t.Helper()
 	args := []string{"run", "logs", "-f", run}
@@ -33,7 +33,7 @@ func (w *World) follow(t testing.TB, nodes []*fleet.Node, run, job string) *foll
 		args = append(args, "--endpoint", n.Endpoint())
 	}
 	f := &follower{out: filepath.Join(w.Dir(), "follow-"+run+"-"+job+".log")}
-	// What the command remarks on standard error must not get between the lines.
+	// Keep standard error apart from the log lines.
 	script := append([]string{"-c", `exec "$0" "$@" 2>>"$NOTES"`, w.exe}, args...)
 	var err error
 	f.proc, err = fleet.StartProcess("follower of "+job, "/bin/sh", script, []string{"NOTES=" + f.out + ".notes"}, w.Dir(), f.out)
@@ -49,7 +49,7 @@ func (f *follower) text(t testing.TB) string {
 	return string(b)
 }
 
-// shows waits until a line has come.
+// shows waits until the command has printed line.
 func (f *follower) shows(t testing.TB, line string) {
 	t.Helper()
 	eventually(t, line+" is shown", func() bool {
@@ -58,7 +58,7 @@ func (f *follower) shows(t testing.TB, line string) {
 	})
 }
 
-// end waits until the command ends by itself, successfully.
+// end waits for the command to exit successfully.
 func (f *follower) end(t testing.TB, ctx context.Context) string {
 	t.Helper()
 	select {
@@ -72,12 +72,12 @@ func (f *follower) end(t testing.TB, ctx context.Context) string {
 	return f.text(t)
 }
 
-// spokenLines is how many numbered lines each job of the pipeline says.
-const spokenLines = 400
+// printedLines is how many numbered lines each job of the pipeline prints.
+const printedLines = 400
 
 var spoken = regexp.MustCompile(`(?m)(\w+) line (\d+)$`)
 
-// checkLines requires of a text each numbered line of each job once, in order.
+// checkLines asserts that text has each numbered line of each job once, in order.
 func checkLines(t testing.TB, text string, jobs ...string) {
 	t.Helper()
 	got := map[string][]string{}
@@ -85,7 +85,7 @@ func checkLines(t testing.TB, text string, jobs ...string) {
 		got[m[1]] = append(got[m[1]], m[2])
 	}
 	var want []string
-	for i := range spokenLines {
+	for i := range printedLines {
 		want = append(want, fmt.Sprint(i+1))
 	}
 	require.Len(t, got, len(jobs))

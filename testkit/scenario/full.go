@@ -1,4 +1,4 @@
-// A daemon whose disk is full: it gives its part up, says so, and takes it again when there is room.
+// This file fills a daemon's disk. The daemon must step down, log the reason, and recover when space is free again.
 
 package scenario
 
@@ -18,18 +18,16 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// DataSpace is what a daemon of a fleet needs whose disks shall be filled.
+// DataSpace is the value of fleet.Options.DataSpace that FillDisk needs.
 const DataSpace = 48 << 20
 
 // exitStorage is the exit status of a daemon that can no longer write its log.
 const exitStorage = 74
 
-// FillDisk fills the disk of the leader, which owns the role, under load, and has
-// entries committed until its log cannot be written. Another daemon leads and owns
-// the role under a higher epoch; the full one says why, and either goes on without
-// a part or ends with the exit status of its disk. With room again, and started
-// again where it ended, it is a healthy voter that has all entries. The fleet
-// needs disks of its own.
+// FillDisk fills the disk of the leader, which owns the role, under load, and commits entries until its log cannot be
+// written. Another daemon must then lead and own the role under a higher epoch. The old leader must log the reason, and
+// either keep running passively or exit with the status for storage failures. Once it has space again, and has been
+// restarted if necessary, it must be a healthy voter with all entries. The fleet needs Options.DataSpace.
 func FillDisk(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	ctx := bounded(t)
@@ -40,7 +38,7 @@ func FillDisk(t testing.TB, w *World) {
 	_, stop := w.entries(t)
 	defer stop()
 
-	successor, after := w.ownerBeside(t, victim, before)
+	successor, after := w.ownerOtherThan(t, victim, before)
 	require.Greater(t, after, before)
 	eventually(t, victim.Name+" says that its disk fails", func() bool { return logged(t, victim, cluster.ErrStoreFailed.Code) > told })
 	stop() // not earlier, because the disk probe may move the role while the log still has room
@@ -53,7 +51,7 @@ func FillDisk(t testing.TB, w *World) {
 	}
 
 	require.NoError(t, victim.FreeDisk())
-	if victim.State() == "running" { // it may end late, by its watchdog, or recover by itself
+	if victim.State() == "running" { // its watchdog may still make it exit, or it may recover
 		waitHealthyOrDead(t, w, successor, victim)
 	}
 	if victim.State() == "dead" {
@@ -62,9 +60,9 @@ func FillDisk(t testing.TB, w *World) {
 		require.Equal(t, exitStorage, code, "see %s", victim.LogFile())
 		require.NoError(t, victim.Resume(ctx))
 	}
-	w.whole(t, victim)
+	w.waitAllHealthy(t, victim)
 	w.moreLeases(t, 10)
-	index := w.whole(t, successor).AppliedIndex
+	index := w.waitAllHealthy(t, successor).AppliedIndex
 	eventually(t, victim.Name+" has all entries", func() bool {
 		s, err := victim.Status(bounded(t))
 		return err == nil && s.AppliedIndex >= index
@@ -72,15 +70,15 @@ func FillDisk(t testing.TB, w *World) {
 	t.Logf("%s: %d bytes filled, then %s; epoch %d -> %d of %s", victim.Name, filled, state, before, after, successor.Name)
 }
 
-// acknowledged is what daemons have answered of committed entries: at least so many are there.
+// acknowledged records the commits that daemons have confirmed. It is a lower bound on what was committed.
 type acknowledged struct {
-	count int // answers
+	count int // successful responses
 	index uint64
 	epoch fsm.Epoch
 }
 
-// entries has the cluster commit entries until stop: each collection takes and frees a
-// scope under an epoch of its own. seen is what was acknowledged so far.
+// entries commits Raft entries until stop is called, by requesting garbage collections. Each acquires and releases a
+// scope under a new epoch. seen returns the acknowledgements so far.
 func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -90,7 +88,7 @@ func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {
 			nodes := w.Nodes()
-			// While nobody leads it is refused.
+			// The request fails while there is no leader.
 			if n := nodes[i%len(nodes)]; n.State() == "running" && n.Call(ctx, http.MethodPost, "/v1/gc", nil, nil) == nil {
 				if s, err := n.Status(ctx); err == nil {
 					mu.Lock()
@@ -115,8 +113,8 @@ func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 	}
 }
 
-// ownerBeside waits until another daemon than this one has the role.
-func (w *World) ownerBeside(t testing.TB, n *fleet.Node, above fsm.Epoch) (*fleet.Node, fsm.Epoch) {
+// ownerOtherThan waits until a daemon other than n owns the role.
+func (w *World) ownerOtherThan(t testing.TB, n *fleet.Node, above fsm.Epoch) (*fleet.Node, fsm.Epoch) {
 	t.Helper()
 	for {
 		owner, epoch := w.owner(t, above)
@@ -127,7 +125,7 @@ func (w *World) ownerBeside(t testing.TB, n *fleet.Node, above fsm.Epoch) (*flee
 	}
 }
 
-// waitHealthyOrDead waits until a daemon has recovered in the eyes of another one, or has ended.
+// waitHealthyOrDead waits until witness reports n as healthy, or n has exited.
 func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	t.Helper()
 	eventually(t, n.Name+" recovers or ends", func() bool {
@@ -139,7 +137,7 @@ func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	})
 }
 
-// logged counts what a daemon has logged of something.
+// logged counts the occurrences of word in a daemon's log.
 func logged(t testing.TB, n *fleet.Node, word string) int {
 	t.Helper()
 	log, err := os.ReadFile(n.LogFile())

@@ -1,4 +1,4 @@
-// Many agents hit at once, each in the middle of a job of its own: every one of them is checked.
+// This file injects a fault into many busy agents at once, and checks each of them.
 
 package scenario
 
@@ -15,20 +15,20 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// herd is one run whose jobs each keep one agent. The fleet's agents must have one slot.
-type herd struct {
+// jobSet is one run whose jobs each occupy one agent. The fleet's agents must have one slot.
+type jobSet struct {
 	w      *World
 	run    string
 	agents map[string]string // job → the agent that runs its first attempt
-	goOn   map[string]gate   // job → lets it end; nil when its first attempt never ends
+	goOn   map[string]gate   // job → the gate that lets it finish; nil if first attempts hang
 }
 
-// gather starts count jobs on as many agents. Held jobs wait for their gates;
+// startJobSet starts count jobs on as many agents. Held jobs wait for their gates;
 // others never end in their first attempt and end at once in the second.
-func gather(t testing.TB, w *World, name string, count int, held bool) *herd {
+func startJobSet(t testing.TB, w *World, name string, count int, held bool) *jobSet {
 	t.Helper()
 	mark := fmt.Sprintf("%s-%d", name, now())
-	h := &herd{w: w, agents: map[string]string{}, goOn: map[string]gate{}}
+	h := &jobSet{w: w, agents: map[string]string{}, goOn: map[string]gate{}}
 	var jobs []runner.JobSpec
 	for i := range count {
 		job := fmt.Sprint("work-", i)
@@ -54,7 +54,7 @@ func gather(t testing.TB, w *World, name string, count int, held bool) *herd {
 }
 
 // begun waits until the agents' own logs say that each first attempt was started.
-func (h *herd) begun(t testing.TB) {
+func (h *jobSet) begun(t testing.TB) {
 	t.Helper()
 	jobs := h.jobs(t)
 	eventually(t, "each job was started", func() bool {
@@ -62,7 +62,7 @@ func (h *herd) begun(t testing.TB) {
 	})
 }
 
-func (h *herd) jobs(t testing.TB) []runner.Job {
+func (h *jobSet) jobs(t testing.TB) []runner.Job {
 	t.Helper()
 	var d runner.RunDocument
 	h.w.ask(t, http.MethodGet, "/v1/runs/"+h.run, nil, &d)
@@ -70,13 +70,13 @@ func (h *herd) jobs(t testing.TB) []runner.Job {
 }
 
 // job reads one of the jobs.
-func (h *herd) job(t testing.TB, name string) runner.Job {
+func (h *jobSet) job(t testing.TB, name string) runner.Job {
 	t.Helper()
 	return h.w.job(t, h.run, name)
 }
 
 // undisturbed requires that a job ended well in its one attempt, with its whole log.
-func (h *herd) undisturbed(t testing.TB, name string) {
+func (h *jobSet) undisturbed(t testing.TB, name string) {
 	t.Helper()
 	eventually(t, "the log of "+name+" is whole", func() bool { return h.job(t, name).Leases[0].LogFinal })
 	j := h.job(t, name)
@@ -86,11 +86,10 @@ func (h *herd) undisturbed(t testing.TB, name string) {
 	require.Equal(t, map[int]int{1: 1}, h.w.starts(t, j.ID), "starts of %s", name)
 }
 
-// CutAgents cuts count agents off from all daemons for a span that is shorter than
-// a lease. Each one's job ends meanwhile; its completion and its log are accepted
-// afterwards, and nobody else ran it. It returns how many agents it hit.
+// CutAgents cuts count agents off from all daemons for a span that is shorter than a lease. Their jobs finish
+// meanwhile; the completions and logs must be accepted afterwards, without a retry. It returns how many agents it hit.
 func CutAgents(t testing.TB, w *World, count int, span time.Duration) int {
-	h := gather(t, w, "cut", count, true)
+	h := startJobSet(t, w, "cut", count, true)
 	since, dropped := time.Now(), w.Relay().Dropped()
 	for job, agent := range h.agents {
 		w.CutAgent(agent)
@@ -111,11 +110,10 @@ func CutAgents(t testing.TB, w *World, count int, span time.Duration) int {
 	return len(h.agents)
 }
 
-// KillDaemonsOfAgents kills one daemon after the other while its agents work.
-// Each of their jobs ends in its one attempt, and another daemon accepts that
-// while theirs is dead. It returns how many agents lost their daemon so.
+// KillDaemonsOfAgents kills each daemon in turn while its agents run jobs. Each job must finish in one attempt, and
+// another daemon must accept the result. It returns the number of agents that lost their daemon.
 func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
-	h := gather(t, w, "orphans", count, true)
+	h := startJobSet(t, w, "orphans", count, true)
 	for _, n := range w.Nodes() {
 		var orphans []string
 		for job, agent := range h.agents {
@@ -139,9 +137,9 @@ func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
 		}
 		hit += len(orphans)
 		require.NoError(t, n.Resume(bounded(t)))
-		w.whole(t, n)
+		w.waitAllHealthy(t, n)
 	}
-	for _, g := range h.goOn { // those whose agent was between two daemons at every kill
+	for _, g := range h.goOn { // release the jobs whose agent was reconnecting at every kill
 		g.open(t)
 	}
 	w.ended(t, h.run, runner.RunSucceeded)
@@ -155,7 +153,7 @@ func (w *World) linked(t testing.TB, agent string) (node string) {
 	return node
 }
 
-// AgentFault takes an agent from its work for longer than a lease.
+// AgentFault makes an agent unavailable for longer than a lease.
 type AgentFault struct {
 	Make, Undo func(testing.TB, *World, *fleet.Agent)
 }
@@ -168,7 +166,7 @@ func PauseFault() AgentFault {
 	}
 }
 
-// CutFault takes the agent's links.
+// CutFault cuts the agent off from all daemons.
 func CutFault() AgentFault {
 	return AgentFault{
 		Make: func(_ testing.TB, w *World, a *fleet.Agent) { w.CutAgent(a.Name) },
@@ -176,13 +174,12 @@ func CutFault() AgentFault {
 	}
 }
 
-// LoseLeases makes a fault to count agents, for span or until their leases are over
-// and their jobs have ended elsewhere, whichever is later. Each job is run once
-// more, by another agent, not before the first lease was over; what the hit agent
-// says afterwards changes nothing, and it works again. The fleet needs LeaseEnv and
-// as many agents again. It returns how many agents it hit.
+// LoseLeases applies a fault to count agents, for at least span and until their leases have expired and their jobs have
+// finished elsewhere. Each job must be retried once, on another agent, after the first lease has expired. Late reports
+// from the affected agents must change nothing, and those agents must run jobs again. The fleet needs LeaseEnv and
+// 2*count agents. LoseLeases returns the number of affected agents.
 func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault AgentFault) int {
-	h := gather(t, w, "lost", count, false)
+	h := startJobSet(t, w, "lost", count, false)
 	since := time.Now()
 	for _, agent := range h.agents {
 		fault.Make(t, w, w.agentNamed(t, agent))
@@ -211,7 +208,7 @@ func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault Age
 }
 
 // hit lists the agents that were hit.
-func (h *herd) hit() (agents []string) {
+func (h *jobSet) hit() (agents []string) {
 	for _, a := range h.agents {
 		agents = append(agents, a)
 	}

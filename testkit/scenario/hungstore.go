@@ -1,4 +1,4 @@
-// A daemon that is told to stop while the artifact store hangs under it: it ends all the same.
+// This file checks that a daemon can stop while the artifact store hangs.
 
 package scenario
 
@@ -15,17 +15,16 @@ import (
 )
 
 const (
-	// artifactStore is the directory of the store that all daemons share, below the fleet's.
+	// artifactStore is the directory of the store that all daemons share, relative to the fleet's directory.
 	artifactStore = "cas/"
-	// exitStuck is the exit status of a daemon that its own work keeps from stopping.
+	// exitStuck is the exit status of a daemon whose shutdown is blocked by unfinished work.
 	exitStuck = 70
 	stuckCode = "FY-STOP-001"
 )
 
-// StopOnHungStore has the file system of the artifact store hang under one daemon that
-// stores logs for its agents, and tells it to stop. It ends within 20 s and says why; jobs
-// go on without it, and it is whole when it is started again on a sound file system. It
-// needs what FailDisk needs.
+// StopOnHungStore makes the artifact store hang for one daemon that is storing its agents' logs, and then stops that
+// daemon. It must exit within 20 s and log the reason. Jobs must continue, and the daemon must be healthy after a
+// restart on a working file system. The requirements are those of FailDisk.
 func StopOnHungStore(t testing.TB, w *World) {
 	ctx := bounded(t)
 	victim := w.Nodes()[0]
@@ -45,14 +44,14 @@ func StopOnHungStore(t testing.TB, w *World) {
 	require.Greater(t, logged(t, victim, stuckCode), said, "see %s", victim.LogFile())
 	w.moreLeases(t, 10)
 	require.NoError(t, victim.Resume(ctx))
-	w.whole(t, victim)
+	w.waitAllHealthy(t, victim)
 	for _, run := range runs {
 		w.ended(t, run, runner.RunSucceeded)
 	}
 }
 
-// attract has the agents work, and kills and resumes the daemons after the first, until
-// what the agents do shows: whoever loses a daemon goes to another one.
+// attract moves agents to the first daemon by killing and restarting the others. It keeps calling work until shows
+// returns true.
 func (w *World) attract(t testing.TB, shows func() bool, work func()) {
 	t.Helper()
 	for i := range 4 * tries {
@@ -66,7 +65,7 @@ func (w *World) attract(t testing.TB, shows func() bool, work func()) {
 		require.NoError(t, other.Kill())
 		<-time.After(time.Second)
 		require.NoError(t, other.Resume(bounded(t)))
-		w.whole(t, other)
+		w.waitAllHealthy(t, other)
 	}
 	require.FailNow(t, "no agent came")
 }

@@ -1,4 +1,4 @@
-// A leader that the other daemons cannot reach, while PostgreSQL still can be: the database must refuse what it cannot know.
+// This file isolates the leader from the other daemons but not from PostgreSQL, which must reject its stale writes.
 
 package scenario
 
@@ -21,7 +21,7 @@ import (
 // cluster.ConfirmationBound.
 const stopsWithin = 500 * time.Millisecond
 
-// stopBound is stopsWithin, or the longer time of a daemon that earlier faults have made patient.
+// stopBound returns stopsWithin, or more if the daemon has lengthened its timeouts after earlier faults.
 func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	s, err := n.Status(bounded(t))
 	require.NoError(t, err)
@@ -31,14 +31,13 @@ func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	return stopsWithin
 }
 
-// IsolateOwner cuts the leader, which owns the role, off from all daemons under load, not from
-// PostgreSQL. It stops its role by itself, the majority owns it, and a late write
-// of the old epoch, sent by the isolated daemon's own way, is FENCED. Healed, the
-// daemon follows.
+// IsolateOwner cuts the leader, which owns the role, off from all daemons under load, not from PostgreSQL. It stops its
+// role by itself, the majority takes the role over, and a late write of the old epoch, sent through the isolated
+// daemon's proxy, is FENCED. After the partition heals, the daemon is a follower.
 func IsolateOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	dropped := w.dropped(t)
-	b := w.strike(t, w.leadingOwner(t),
+	b := w.injectFault(t, w.leadingOwner(t),
 		func(n *fleet.Node) { require.NoError(t, w.Partition(n.Name, false)) },
 		func(n *fleet.Node) { require.NoError(t, w.Heal(n.Name)) })
 	owner, before := b.owner, b.epoch
@@ -50,20 +49,19 @@ func IsolateOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 10)
 
 	require.NoError(t, w.Heal(owner.Name))
-	s := w.whole(t, owner)
+	s := w.waitAllHealthy(t, owner)
 	require.NotEqual(t, owner.ID, s.Leader.Node, "the isolated leader leads on")
 	t.Logf("epoch %d of %s -> %d of %s", before, owner.Name, after, successor.Name)
 }
 
-// IsolateOwnerBy is IsolateOwner with links that are cut in another way. The
-// fleet's daemons need networks of their own.
+// IsolateOwnerBy is IsolateOwner with links that are cut in another way. The fleet's daemons need network namespaces.
 func IsolateOwnerBy(t testing.TB, w *World, how fleet.Cutting) {
 	require.True(t, w.CutBy(how), "the daemons have no networks of their own")
 	defer w.CutBy(fleet.Drop)
 	IsolateOwner(t, w)
 }
 
-// dropped counts what cuts swallowed so far.
+// dropped counts the packets dropped on cut links.
 func (w *World) dropped(t testing.TB) uint64 {
 	t.Helper()
 	n, err := w.Dropped()

@@ -1,4 +1,4 @@
-// Jobs that a scenario holds and lets go: submitting them, following them to their end, asking daemons about them.
+// This file submits, blocks, releases and inspects the jobs of a scenario.
 
 package scenario
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// gate holds jobs: one that asks for it waits until the scenario opens it.
+// gate is a file that jobs wait for until the scenario creates it.
 type gate string
 
 // place is a path of this name that jobs and scenarios share.
@@ -29,7 +29,7 @@ func (w *World) place(t testing.TB, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// gate makes a gate of this name, closed also when an earlier scenario opened one.
+// gate returns a closed gate, even if an earlier scenario opened one of the same name.
 func (w *World) gate(t testing.TB, name string) gate {
 	t.Helper()
 	path := w.place(t, name)
@@ -61,9 +61,8 @@ func (w *World) submitSpec(t testing.TB, spec runner.RunSpec) string {
 	return w.Accepted(t, 0, spec).ID
 }
 
-// Accepted hands a run to the i-th of the daemons that run, again under the same key
-// while it says that it is unavailable: one whose PostgreSQL was away a moment ago may not have noticed yet,
-// whatever its status says.
+// Accepted submits a run to the i-th running daemon, and retries under the same key while the daemon is unavailable. A
+// daemon may refuse runs shortly after a PostgreSQL outage even though its status is healthy.
 func (w *World) Accepted(t testing.TB, i int, spec runner.RunSpec) runner.Run {
 	t.Helper()
 	ctx, key := bounded(t), uuid.New()
@@ -154,7 +153,7 @@ func (w *World) waitsFor(t testing.TB, run, job string, code scheduler.ReasonCod
 	return found
 }
 
-// starts counts what the agents' own logs say of a run's job: how often each attempt was started.
+// starts counts how often each attempt of a job was started, according to the agents' logs.
 func (w *World) starts(t testing.TB, job string) map[int]int {
 	t.Helper()
 	all := map[int]int{}

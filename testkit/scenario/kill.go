@@ -1,4 +1,4 @@
-// kill -9 of the role's owner, and what the daemon owns when it comes back.
+// This file kills the role's owner and checks what it owns after a restart.
 
 package scenario
 
@@ -13,10 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// KillOwner kills the role's owner under load after leases more leases were made.
-// The role is active elsewhere under a higher epoch, the killed incarnation never
-// acts again, and the daemon, started again under load, rejoins as a new
-// incarnation that owns nothing it was not given again.
+// KillOwner kills the role's owner under load once the given number of further leases has been granted. The role is
+// active elsewhere under a higher epoch, the killed incarnation never acts again, and the daemon, started again under
+// load, rejoins as a new incarnation that inherits no role.
 func KillOwner(t testing.TB, w *World, leases int) {
 	w.moreLeases(t, leases)
 	ctx := bounded(t)
@@ -28,7 +27,7 @@ func KillOwner(t testing.TB, w *World, leases int) {
 
 	killed, err := w.Node(f.Node)
 	require.NoError(t, err)
-	dead := lastLife(t, killed)
+	dead := lastIncarnation(t, killed)
 	require.NoError(t, killed.Resume(ctx))
 	s, err := killed.WaitStatus(ctx, "the killed daemon under a new incarnation", func(s health.ClusterStatus) bool {
 		m := memberOf(s, killed.ID)
@@ -49,8 +48,8 @@ func KillOwner(t testing.TB, w *World, leases int) {
 	require.Zero(t, w.count(t, `SELECT count(*) FROM hist WHERE seq > $1 AND inc = $2`, mark, dead.String()), "the killed incarnation acted")
 }
 
-// lastLife is the incarnation that a daemon traced last.
-func lastLife(t testing.TB, n *fleet.Node) fsm.IncarnationID {
+// lastIncarnation is the incarnation that a daemon traced last.
+func lastIncarnation(t testing.TB, n *fleet.Node) fsm.IncarnationID {
 	t.Helper()
 	events := traceOf(t, n)
 	require.NotEmpty(t, events)

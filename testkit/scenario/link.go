@@ -1,4 +1,5 @@
-// A follower that owns the role loses the leader for a second: its epoch is spent and must end in exactly one command.
+// This file cuts a follower that owns the role off from the leader for a second. Exactly one command must end its
+// epoch.
 
 package scenario
 
@@ -14,15 +15,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// CutOwnersLeaderLink cuts the link between the leader and the follower that owns
-// the role for at least 1 s. The guard is revoked, one committed command ends its epoch (the
-// owner's bump or release, or the leader's release of a silent owner), and the role is
-// active again under a higher epoch, alone.
+// CutOwnersLeaderLink cuts the link between the leader and the follower that owns the role for at least 1 s. The guard
+// is revoked, one committed command ends its epoch (the owner's bump or release, or the leader's release of a silent
+// owner), and the role is active again under a higher epoch without intervention.
 func CutOwnersLeaderLink(t testing.TB, w *World) {
 	ctx := bounded(t)
 	var leader *fleet.Node
 	var owned fsm.Epoch
-	b := w.strike(t,
+	b := w.injectFault(t,
 		func() (owner *fleet.Node, _ fsm.Epoch) {
 			owner, leader, owned = w.followingOwner(t)
 			return owner, owned
@@ -31,7 +31,7 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 			dropped := w.dropped(t)
 			require.NoError(t, w.Cut(owner.Name, leader.Name))
 			elapse(t, time.Second)
-			step(t, owner, owned, trace.Inactive) // a fleet that earlier faults have made patient needs longer
+			step(t, owner, owned, trace.Inactive) // takes longer if earlier faults have lengthened the timeouts
 			require.Greater(t, w.dropped(t), dropped, "nothing was cut")
 			require.NoError(t, w.Mend(owner.Name, leader.Name))
 		},
@@ -42,10 +42,10 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 	own := steps(t, owner, epoch, trace.Bump, trace.Release)
 	s, err := successor.Status(ctx)
 	require.NoError(t, err)
-	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // a new leader grants every role anew: no command of ours to count
+	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // a new leader grants all roles again, so there is no command to count
 	for _, r := range s.RoleRows {
 		if l := r.LastRelease; r.Role == role && l != nil {
-			later = later || l.Epoch > epoch // hides the one we look for
+			later = later || l.Epoch > epoch // a later epoch hides the one that we look for
 			if l.Epoch == epoch && l.Code == placement.CodeOwnerSilent {
 				vacated = 1
 			}

@@ -1,4 +1,4 @@
-// What operators and users ask for while work runs: the end of a run, the rest of an agent.
+// This file cancels runs and drains agents while jobs are running.
 
 package scenario
 
@@ -19,7 +19,7 @@ func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text
 // its parents, and ignores SIGTERM. Not one process of it is left.
 func CancelTree(t testing.TB, w *World) {
 	const variable = "TREE_OF"
-	word := variable + "=" + w.Dir() // other fleets of this machine may do the same
+	word := variable + "=" + w.Dir() // unique among the fleets on this machine
 	j := shell("tree", `trap "" TERM INT HUP
 setsid sh -c 'trap "" TERM; sleep 600 & (setsid sleep 600 &) ; sleep 600' &
 (nohup sleep 600 >/dev/null 2>&1 &)
@@ -38,8 +38,8 @@ sleep 600`)
 	w.ended(t, w.submit(t, "after-tree", shell("next", "true", agent)), runner.RunSucceeded)
 }
 
-// RestAgent drains an agent that works, then quarantines it: what runs ends,
-// nothing new comes, `why` says so, and both are undone.
+// RestAgent drains a busy agent and then quarantines it. Running jobs must finish, no new job may start there, and
+// `why` must give the reason. It undoes both states afterwards.
 func RestAgent(t testing.TB, w *World, agent string) {
 	g := w.gate(t, "rest")
 	running := w.submit(t, "rest", shell("work", g.wait(), agent))

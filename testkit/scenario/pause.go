@@ -1,4 +1,4 @@
-// A long pause of the role's owner (SIGSTOP): a process that wakes must not believe that it still owns.
+// This file pauses the role's owner with SIGSTOP. After resuming, the process must not act as the owner.
 
 package scenario
 
@@ -38,7 +38,7 @@ func PauseOwner(t testing.TB, w *World) {
 		SELECT count(*) FROM hist h WHERE h.kind = 'write' AND h.epoch = $1
 		   AND h.seq > (SELECT min(seq) FROM hist WHERE kind = 'acquire' AND role = h.role AND epoch > $1)`, int64(before)),
 		"rows of the old epoch after the successor's first")
-	w.whole(t, owner)
+	w.waitAllHealthy(t, owner)
 }
 
 // pausedOwner stops a daemon that owns the role at that moment.
@@ -51,7 +51,7 @@ func (w *World) pausedOwner(t testing.TB) (*fleet.Node, fsm.Epoch) {
 			return owner, epoch
 		}
 		require.NoError(t, owner.Resume(bounded(t)))
-		w.whole(t, owner)
+		w.waitAllHealthy(t, owner)
 	}
 	require.FailNow(t, "the role never stayed long enough to be paused")
 	return nil, 0

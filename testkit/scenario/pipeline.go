@@ -1,4 +1,4 @@
-// A pipeline from its source to what its last job tests, its logs followed all the time, while daemons are killed.
+// This file runs a whole pipeline and follows its logs while daemons are killed.
 
 package scenario
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// The source tree of the pipeline. say.sh NAME GATE says numbered lines and waits half-way for the gate.
+// pipelineSource is the pipeline's source tree. say.sh NAME GATE prints numbered lines and waits for the gate half-way.
 var pipelineSource = map[string]string{
 	"say.sh": `i=1
 while [ $i -le 400 ]; do
@@ -40,7 +40,7 @@ sha256sum out/program out/data | tee out/sums
 // pipelineJobs are the names of its jobs, each of which needs the one before.
 func pipelineJobs() []string { return []string{"check", "build", "test"} }
 
-// Pipeline is one that runs. Each of its jobs waits half-way until it is let go.
+// Pipeline is a running pipeline. Each job waits half-way until it is released.
 type Pipeline struct {
 	w         *World
 	run       string
@@ -48,9 +48,8 @@ type Pipeline struct {
 	followers map[string]*follower // by job; "" follows the whole run
 }
 
-// StartPipeline uploads a source tree and submits three jobs in a chain; what
-// build makes is carried to test. word goes wherever a user's text may go. The
-// logs are followed by way of the leader first.
+// StartPipeline uploads a source tree and submits a chain of three jobs, in which test consumes the output of build. It
+// puts word wherever user text is allowed. The log followers connect to the leader first.
 func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	ctx := bounded(t)
 	dir := t.TempDir()
@@ -100,7 +99,7 @@ func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 // half waits until the log of a job was shown up to the middle, where the job waits.
 func (p *Pipeline) half(t testing.TB, job string) {
 	t.Helper()
-	p.followers[job].shows(t, fmt.Sprintf("%s line %d", job, spokenLines/2))
+	p.followers[job].shows(t, fmt.Sprintf("%s line %d", job, printedLines/2))
 }
 
 // KillLeaderAt kills the leader while a job runs, lets the job end without it, and starts it again.
@@ -111,7 +110,7 @@ func (p *Pipeline) KillLeaderAt(t testing.TB, job string) {
 	p.without(t, leader, job)
 }
 
-// KillDaemonOfAgentAt does that to the daemon to which the job's agent is linked.
+// KillDaemonOfAgentAt is like KillLeaderAt, but kills the daemon to which the job's agent is linked.
 func (p *Pipeline) KillDaemonOfAgentAt(t testing.TB, job string) {
 	p.half(t, job)
 	var id string
@@ -134,18 +133,18 @@ func (p *Pipeline) without(t testing.TB, n *fleet.Node, job string) {
 	p.gates[job].open(t)
 	eventually(t, job+" ends without "+n.Name, func() bool { return p.w.job(t, p.run, job).FinishedAt != nil })
 	require.NoError(t, n.Resume(bounded(t)))
-	p.w.whole(t, n)
+	p.w.waitAllHealthy(t, n)
 }
 
-// Let lets a job go on in peace.
+// Let releases a job without injecting a fault.
 func (p *Pipeline) Let(t testing.TB, job string) {
 	p.half(t, job)
 	p.gates[job].open(t)
 }
 
-// Check requires that the run succeeded, each job in one attempt that was started
-// once; that its followers have shown each line once, byte for byte what any
-// daemon has; and that every daemon gives the same artifact, which is what build made.
+// Check asserts that the run succeeded and that each job had one attempt, which started once. The followers must have
+// printed each line once, exactly as the daemons serve it, and every daemon must serve the artifact that build
+// produced.
 func (p *Pipeline) Check(t testing.TB) {
 	ctx := bounded(t)
 	run := p.w.ended(t, p.run, runner.RunSucceeded)
@@ -180,7 +179,7 @@ func (p *Pipeline) Check(t testing.TB) {
 	require.Contains(t, logs["build"], fmt.Sprintf("%x  out/data\n", sha256.Sum256(data)))
 }
 
-// read is what a daemon answers below the run.
+// read fetches a path below the run's URL from a daemon.
 func (p *Pipeline) read(t testing.TB, n *fleet.Node, path string) []byte {
 	t.Helper()
 	req, err := http.NewRequestWithContext(bounded(t), http.MethodGet, n.Endpoint()+"/v1/runs/"+p.run+path, nil)

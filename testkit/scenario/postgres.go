@@ -1,4 +1,4 @@
-// PostgreSQL away: for all, or for the role's owner alone.
+// This file makes PostgreSQL unavailable to all daemons, or only to the role's owner.
 
 package scenario
 
@@ -15,9 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// StopPostgres ends the server under load and starts it again after a while.
-// Raft goes on with the same processes, the role stops, does not wander, and
-// everything resumes alone. Settle then finds nothing lost and nothing run twice.
+// StopPostgres stops the server under load and restarts it after away. The daemons and Raft must keep running, the role
+// must stop without flapping between daemons, and work must resume by itself. Settle later checks that nothing was lost
+// or ran twice.
 func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 	ctx := bounded(t)
@@ -25,7 +25,7 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	for _, n := range w.Nodes() {
 		pids = append(pids, n.PID())
 	}
-	b := w.strike(t, w.anyOwner(t),
+	b := w.injectFault(t, w.anyOwner(t),
 		func(*fleet.Node) { require.NoError(t, w.Fleet.StopPostgres(ctx)) },
 		func(*fleet.Node) { require.NoError(t, w.StartPostgres(ctx)) })
 	stopped, before := b.at, b.epoch
@@ -48,12 +48,11 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 }
 
-// StopIdlePostgres ends the server while nobody asks for anything: no statement is
-// under way whose lost answer would cost the owner its epoch. The role stops all the
-// same, and work is done again when the server is back. Nobody else may submit.
+// StopIdlePostgres stops the server while the fleet is idle, so no lost reply can end the owner's epoch. The role must
+// still stop, and jobs must run when the server is back. There must be no other traffic.
 func StopIdlePostgres(t testing.TB, w *World) {
 	ctx := bounded(t)
-	b := w.strike(t, w.anyOwner(t),
+	b := w.injectFault(t, w.anyOwner(t),
 		func(*fleet.Node) { require.NoError(t, w.Fleet.StopPostgres(ctx)) },
 		func(*fleet.Node) { require.NoError(t, w.StartPostgres(ctx)) })
 	within(t, 10*time.Second, b.at, b.ended.Mono, b.owner.Name+" gave the role up")
@@ -73,13 +72,13 @@ func windows(span time.Duration) (n int) {
 	return n
 }
 
-// CutOwnerFromPostgres takes PostgreSQL from the leader alone while it owns the
-// role: it gives the role up within 10 s, and another daemon has it active within
-// 12 s. Placement is sticky: the follower keeps it when the way is healed.
+// CutOwnerFromPostgres cuts only the leader off from PostgreSQL while it owns the role: it gives the role up within 10
+// s, and another daemon has it active within 12 s. Placement is sticky: the follower keeps it when the connection is
+// restored.
 func CutOwnerFromPostgres(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
-	var resets uint64 // of the owner, before
-	b := w.strike(t, w.leadingOwner(t),
+	var resets uint64 // the owner's count before the cut
+	b := w.injectFault(t, w.leadingOwner(t),
 		func(n *fleet.Node) { resets = n.Proxy().Resets(); n.Proxy().Cut() },
 		func(n *fleet.Node) { n.Proxy().Heal() })
 	owner, before, cut := b.owner, b.epoch, b.at
@@ -104,8 +103,8 @@ func (w *World) healPostgres(t testing.TB) {
 	w.reachesPostgres(t)
 }
 
-// restorePostgres starts the server again and waits until each daemon says that it
-// reaches it: one that does not know yet takes no submission, and says so.
+// restorePostgres restarts the server and waits until every daemon reports it reachable. Until then, a daemon refuses
+// submissions.
 func (w *World) restorePostgres(t testing.TB) {
 	t.Helper()
 	require.NoError(t, w.StartPostgres(bounded(t)))

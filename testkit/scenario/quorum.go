@@ -1,4 +1,4 @@
-// No majority: nothing is granted, what runs completes, and the status says why.
+// This file tests a fleet without a quorum.
 
 package scenario
 
@@ -57,11 +57,11 @@ func LoseQuorum(t testing.TB, w *World, running int) {
 	w.owner(t, before)
 	w.ended(t, waiting.ID, runner.RunSucceeded)
 	for _, n := range w.Nodes() {
-		w.whole(t, n)
+		w.waitAllHealthy(t, n)
 	}
 }
 
-// statusSaysWhy asks as an operator does.
+// statusSaysWhy checks that `forgeyard cluster status` explains the lost quorum.
 func statusSaysWhy(t testing.TB, n *fleet.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Bound)

@@ -1,4 +1,4 @@
-// The coordination states of a fleet's daemons, compared entry by entry from their traces.
+// This file compares the daemons' coordination states entry by entry, using their traces.
 
 package scenario
 
@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-// checkReplicas requires that all daemons, in all their lives, had the same
-// coordination state after the same entry.
+// checkReplicas requires that all daemons, in all their incarnations, had the same coordination state after the same
+// entry.
 func (w *World) checkReplicas(t testing.TB) {
 	t.Helper()
 	if len(w.Nodes()) == 1 {

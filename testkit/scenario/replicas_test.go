@@ -1,4 +1,4 @@
-// States are compared between daemons and between the lives of one, and nothing else is.
+// This file tests that states are compared only between daemons and between incarnations of one daemon.
 
 package scenario
 

@@ -1,4 +1,4 @@
-// COMMIT's reply is lost: what the database did is true, and nobody was told.
+// This file drops the reply to a COMMIT, so that the caller does not learn that its transaction succeeded.
 
 package scenario
 
@@ -26,10 +26,9 @@ const (
 	submitStatement   = "INSERT INTO forge.runs"
 )
 
-// LoseLeaseReply loses the reply to a batch of leases under load, wholly or (tail)
-// but for the word that it is committed. The owner cannot know, so it spends the
-// epoch; the role goes on under a higher one, and the leases that were made are
-// neither made again nor started twice.
+// LoseLeaseReply drops the reply to a batch of leases under load, or only its final message if tail is set. The owner
+// cannot know the outcome, so it must give up its epoch. The role must continue under a higher one, and the committed
+// leases must be neither granted again nor started twice.
 func LoseLeaseReply(t testing.TB, w *World, tail bool) {
 	for range tries {
 		if w.loseLeaseReply(t, tail) {
@@ -39,8 +38,8 @@ func LoseLeaseReply(t testing.TB, w *World, tail bool) {
 	require.FailNow(t, "nothing was committed before a reply was lost")
 }
 
-// loseLeaseReply reports whether the batch had made leases: one whose whole plan
-// was outdated makes none.
+// loseLeaseReply drops one reply and reports whether its batch granted leases. A batch whose whole plan was outdated
+// grants none.
 func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	t.Helper()
 	w.moreLeases(t, 20)
@@ -65,8 +64,8 @@ func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	return made > 0
 }
 
-// loseOwnersReply arms the loss at whoever owns the role until a reply was lost, and
-// returns how the epoch ended to which that happened.
+// loseOwnersReply arms the proxy of the role's current owner until a reply is dropped. It returns that daemon and the
+// event that ended its epoch.
 func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Event) {
 	t.Helper()
 	for range tries {
@@ -84,14 +83,14 @@ func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Eve
 	return nil, trace.Event{}
 }
 
-// LoseCompletionReply loses the reply to a batch of completions. Their agents tell
-// them again and are told that all is well: each job ended once, in one attempt.
+// LoseCompletionReply loses the reply to a batch of completions. The agents resend them, which must succeed. Each job
+// must finish once, in one attempt.
 func LoseCompletionReply(t testing.TB, w *World) {
 	w.moreLeases(t, 10)
 	const jobs = 8
 	n, before := w.loseReply(t, completeStatement)
 	run := w.submitSpec(t, fleet.ShellRun("completed", jobs, "true"))
-	w.lostOne(t, n, before)
+	w.waitReplyLost(t, n, before)
 	for _, j := range w.ended(t, run, runner.RunSucceeded).Jobs {
 		require.Equal(t, 1, j.Attempt, "%s was repeated", j.Name)
 		require.Equal(t, map[int]int{1: 1}, w.starts(t, j.ID))
@@ -99,7 +98,7 @@ func LoseCompletionReply(t testing.TB, w *World) {
 	t.Logf("a reply to completions of %s was lost", n.Name)
 }
 
-// loseReply asks a daemon that holds agents to lose a reply.
+// loseReply arms the proxy of a daemon that has agents connected.
 func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 	t.Helper()
 	var found *fleet.Node
@@ -117,10 +116,10 @@ func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 	return found, before
 }
 
-// lostOne waits until the reply was lost. There must be work that goes on.
-func (w *World) lostOne(t testing.TB, n *fleet.Node, before uint64) {
+// waitReplyLost waits until the reply has been dropped. It needs ongoing work.
+func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 	t.Helper()
-	for i := 0; ; i++ { // its agents may have moved; short jobs for all agents find those that are left
+	for i := 0; ; i++ { // its agents may have moved, so give every agent short jobs to reach those that remain
 		if n.Proxy().LostReplies() > before {
 			return
 		}

@@ -1,4 +1,4 @@
-// The check at the end of a fleet: rows, agents' logs, acknowledged submissions and traces must tell one story.
+// This file runs the final check of a fleet: rows, agents' logs, acknowledged submissions and traces must agree.
 
 package scenario
 
@@ -20,14 +20,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-// Settle waits until all work is over and checks everything that a user may rely
-// on: nothing lost, nothing twice, no invariant and no order broken, enough
-// traffic. Nobody may submit any more. It checks a fleet once.
+// Settle waits for all work to finish. It then checks that nothing was lost or ran twice, that all invariants and
+// ordering rules hold, and that there was enough traffic. Call it once per fleet, after the last submission.
 func (w *World) Settle(t testing.TB, leases int) fleet.Verdict {
 	t.Helper()
 	ctx := bounded(t)
 	require.NoError(t, w.WaitTerminal(ctx))
-	leases += w.FillSlots(t) // which are no traffic
+	leases += w.FillSlots(t) // these leases do not count as traffic
 	v, err := w.Check(ctx)
 	require.NoError(t, err)
 	require.Empty(t, v.Problems())
@@ -37,14 +36,15 @@ func (w *World) Settle(t testing.TB, leases int) fleet.Verdict {
 	return v
 }
 
-// Judge holds what the fleet left behind of itself against everything that must be
-// true of it, whatever was done to it: the history in PostgreSQL, with the agents'
-// journals and what clients were told of their submissions, those of Submit and
-// others by key, against the invariants; grants and leases against the models; the daemons' traces against
-// the order of a revocation, and their states against each other. The history must
-// hold at least the given traffic, by history.Report.Counts. No job may be open, no
-// fault under way, and the faults that an invariant asks about are added before. It
-// judges a fleet once.
+// Judge runs the checks that must pass after any faults:
+//   - The history in PostgreSQL, the agents' journals and the outcomes of submissions satisfy the invariants. The
+//     outcomes are those of Submit and those in others, by idempotency key.
+//   - Grants and leases agree with the models.
+//   - The daemons' traces follow the revocation order, and their states agree.
+//   - The history has at least the traffic in atLeast, whose keys are those of history.Report.Counts.
+//
+// Call it once per fleet, when no job or fault is in progress, and after recording the faults that the invariants
+// depend on.
 func (w *World) Judge(t testing.TB, others map[uuid.UUID]history.Outcome, atLeast map[string]int) {
 	t.Helper()
 	w.mu.Lock()
@@ -68,9 +68,8 @@ func (w *World) Judge(t testing.TB, others map[uuid.UUID]history.Outcome, atLeas
 	w.checkReplicas(t)
 }
 
-// FillSlots requires that the agents run as many jobs at once as they have slots:
-// no fault has left an agent, or one slot of it, behind. It returns how many leases
-// that took. Nothing else may be queued.
+// FillSlots requires that the agents run as many jobs at once as they have slots, which shows that no fault has leaked
+// an agent or a slot. It returns how many leases that took. Nothing else may be queued.
 func (w *World) FillSlots(t testing.TB) (slots int) {
 	t.Helper()
 	require.Zero(t, w.count(t, `SELECT count(*) FROM forge.agents WHERE quarantined_at IS NOT NULL OR drain_requested_at IS NOT NULL`), "agents that are given nothing")
@@ -104,8 +103,7 @@ func (w *World) journals(t testing.TB) map[string][]runner.Entry {
 	return all
 }
 
-// checkLinear holds everything that was recorded of grants and leases against the
-// models: what PostgreSQL wrote, what the daemons traced, what the agents noted.
+// checkLinear checks the grants and leases recorded by PostgreSQL, the daemons and the agents against the models.
 func (w *World) checkLinear(ctx context.Context, t testing.TB, c *pgx.Conn, journals map[string][]runner.Entry) {
 	t.Helper()
 	grants, leases, err := linear.Recorded(ctx, c)
@@ -127,7 +125,7 @@ func (w *World) checkLinear(ctx context.Context, t testing.TB, c *pgx.Conn, jour
 	require.NoError(t, linear.Leases(held), "the leases, as the agents noted them")
 }
 
-// checkAcknowledged requires every job of every run that a daemon acknowledged.
+// checkAcknowledged asserts that every job of every acknowledged run exists.
 func (w *World) checkAcknowledged(t testing.TB) {
 	t.Helper()
 	w.mu.Lock()

@@ -1,4 +1,4 @@
-// Bytes: the artifact store is away and what needs it waits; and no user's byte ever reaches the Raft log.
+// This file tests an outage of the artifact store, and that user data never reaches the Raft log.
 
 package scenario
 
@@ -15,10 +15,9 @@ import (
 // largeLog prints too much for a completion to carry, so its log needs the artifact store.
 const largeLog = "seq 5000"
 
-// StoreAway takes the directory of the artifact store away, as a lost mount does.
-// Jobs that need no bytes are leased and end; a job that has an artifact to fetch
-// waits, keeps its one lease and says for what; a new source is refused with a
-// reason; and when the directory is back everything ends, logs complete.
+// StoreAway makes the artifact store's directory disappear, like a lost mount. Jobs that do not need the store must
+// finish. A job that fetches an artifact must keep its lease and report what it waits for, and a source upload must be
+// refused with a reason. Once the directory is back, all jobs must finish with complete logs.
 func StoreAway(t testing.TB, w *World) {
 	ctx := bounded(t)
 	g := w.gate(t, "store")
@@ -56,8 +55,8 @@ func StoreAway(t testing.TB, w *World) {
 	t.Logf("meanwhile: %s", note)
 }
 
-// Canary requires that no byte of what users gave or jobs wrote under this word
-// is in any daemon's Raft files, where a word that belongs there is found.
+// Canary asserts that word, which marks user input and job output, is in no daemon's Raft files. As a control, it also
+// searches for a string that must be there.
 func Canary(t testing.TB, w *World, word string) {
 	require.Positive(t, w.count(t, `SELECT count(*) FROM forge.runs WHERE name LIKE $1 || '%'`, word))
 	for _, n := range w.Nodes() {
@@ -72,7 +71,7 @@ func NoEntries(t testing.TB, w *World, word string) {
 	j := shell(word+"-job", "echo "+word+"-log; echo "+word+"-file > file")
 	j.Outputs = []runner.Output{{Name: "file", Path: "file"}}
 	added := uint64(1)
-	for try := 0; added > 0 && try < tries; try++ { // on a starved machine a role may move meanwhile, which is an entry
+	for try := 0; added > 0 && try < tries; try++ { // overload may move a role, which adds an entry
 		before := w.settledIndex(t)
 		w.ended(t, w.submit(t, word+"-quiet", j), runner.RunSucceeded)
 		added = w.settledIndex(t) - before

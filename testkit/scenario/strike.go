@@ -1,4 +1,4 @@
-// Striking the role's owner: a fault counts only when the role was the victim's at that moment.
+// This file injects faults into the role's owner. A fault counts only if its victim owned the role at that moment.
 
 package scenario
 
@@ -12,25 +12,24 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// tries bounds how often a fault that missed is made again.
+// tries limits the attempts at a fault that misses its target.
 const tries = 5
 
-// blow is a fault that hit.
-type blow struct {
+// injectedFault describes a fault that hit the role's owner.
+type injectedFault struct {
 	owner *fleet.Node
-	epoch fsm.Epoch // that the fault ended
-	at    int64     // when it was made
+	epoch fsm.Epoch // the epoch that the fault ended
+	at    int64     // when the fault was injected
 	ended trace.Event
 }
 
-// strike makes a fault against the owner that pick names and waits until the
-// guard is revoked. On a starved machine the role may move by itself in the moment
-// between; such a try is void, undone and repeated.
-func (w *World) strike(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), fault, undo func(*fleet.Node)) blow {
+// injectFault injects a fault into the owner that pick returns, and waits until the guard is revoked. On an overloaded
+// machine the role may move just before the fault, which is then undone and repeated.
+func (w *World) injectFault(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), fault, undo func(*fleet.Node)) injectedFault {
 	t.Helper()
 	for range tries {
 		owner, epoch := pick()
-		b := blow{owner: owner, epoch: epoch, at: now()}
+		b := injectedFault{owner: owner, epoch: epoch, at: now()}
 		fault(owner)
 		b.ended = step(t, owner, epoch, trace.Inactive)
 		if b.ended.Mono >= b.at {
@@ -38,10 +37,10 @@ func (w *World) strike(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), fault
 		}
 		t.Logf("void: epoch %d of %s ended (%s) before the fault", epoch, owner.Name, b.ended.Detail)
 		undo(owner)
-		w.whole(t, owner)
+		w.waitAllHealthy(t, owner)
 	}
 	require.FailNow(t, "the role never stayed long enough to be struck")
-	return blow{}
+	return injectedFault{}
 }
 
 // anyOwner picks whoever owns the role.
@@ -65,15 +64,15 @@ func (w *World) leadingOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 			require.NoError(t, leader.Kill())
 			w.owner(t, epoch)
 			require.NoError(t, leader.Resume(ctx))
-			w.whole(t, leader)
+			w.waitAllHealthy(t, leader)
 		}
 		require.FailNow(t, "no leader came to own the role")
 		return nil, 0
 	}
 }
 
-// followingOwner finds an owner that follows, or makes one: it takes PostgreSQL from
-// a leader that owns the role, so that placement moves it. healPostgres undoes that.
+// followingOwner finds an owner that is a follower. If the leader owns the role, it is cut off from PostgreSQL so that
+// the role moves. healPostgres undoes that.
 func (w *World) followingOwner(t testing.TB) (owner, leader *fleet.Node, epoch fsm.Epoch) {
 	t.Helper()
 	for range tries {

@@ -1,4 +1,4 @@
-// Reading the daemons' traces: waiting for a step, and the order that every revocation must keep.
+// This file waits for events in the daemons' traces and checks the order of every revocation.
 
 package scenario
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// traceOf is a daemon's trace of the role, in file order, all its incarnations.
+// traceOf returns the role's events from all incarnations of a daemon, in file order.
 func traceOf(t testing.TB, n *fleet.Node) []trace.Event {
 	t.Helper()
 	events, err := trace.Read(n.TraceFile())
@@ -81,9 +81,9 @@ func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	return moves, grants
 }
 
-// checkOrder requires of every epoch in every trace that one process had it, that
-// it ended inactive → cancel → invalidate, that its loops ended before its tree
-// did, and that the next epoch in the same process began after that.
+// checkOrder requires of every epoch in every trace that one process had it, that it ended inactive → cancel →
+// invalidate, that its loops ended before its role instance did, and that the next epoch in the same process began
+// after that.
 func (w *World) checkOrder(t testing.TB) {
 	t.Helper()
 	had := map[fsm.Epoch]fsm.IncarnationID{}
@@ -99,14 +99,14 @@ func (w *World) checkOrder(t testing.TB) {
 			had[e.Epoch] = e.Incarnation
 		}
 		for _, life := range lives {
-			checkLife(t, n.Name, life)
+			checkIncarnation(t, n.Name, life)
 		}
 	}
 	require.NotEmpty(t, had, "the traces hold no grant: they prove nothing")
 }
 
-// checkLife follows one process.
-func checkLife(t testing.TB, name string, life []trace.Event) {
+// checkIncarnation checks the trace of one incarnation.
+func checkIncarnation(t testing.TB, name string, life []trace.Event) {
 	t.Helper()
 	first := func(epoch fsm.Epoch, kind trace.Kind) int {
 		return slices.IndexFunc(life, func(e trace.Event) bool { return e.Epoch == epoch && e.Kind == kind })

@@ -1,4 +1,4 @@
-// Traffic: somebody submits short jobs all the time, whatever happens to the fleet; and what every client was told.
+// This file submits short jobs continuously and records the outcome of each submission.
 
 package scenario
 
@@ -54,8 +54,8 @@ func (w *World) Traffic(t testing.TB) (stop func()) {
 	return stop
 }
 
-// Submit is the fleet's, under a key of its own: the history holds what the client
-// was told against the rows.
+// Submit is like Fleet.Submit, but uses a new idempotency key and records the outcome, which Judge compares with the
+// database.
 func (w *World) Submit(ctx context.Context, i int, spec runner.RunSpec) (runner.Run, error) {
 	return w.submitAs(ctx, uuid.New(), i, spec)
 }
@@ -68,7 +68,7 @@ func (w *World) submitAs(ctx context.Context, key uuid.UUID, i int, spec runner.
 	return run, err
 }
 
-// verdict is what the client of a submission knows of it.
+// verdict converts the error of a submission to the outcome that its client observed.
 func verdict(err error) history.Outcome {
 	var refused *fleet.Refusal
 	switch {

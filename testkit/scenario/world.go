@@ -1,10 +1,8 @@
-// Package scenario holds what is done to a fleet of real processes and what must then be true.
+// Package scenario injects faults into a fleet of real processes and checks the results.
 //
-// testkit/suites/faults runs most of them once, testkit/chaos draws all by seed.
-// Every scenario leaves the fleet whole, so that the next one can follow. A time
-// is asserted at Slack times its stated bound only; order is read from the traces.
-//
-// This file: the running fleet and what every scenario asks of it.
+// testkit/suites/faults runs most scenarios once, and testkit/chaos draws from all of them by seed. Every scenario
+// leaves the fleet healthy for the next one. Time limits are asserted at Slack times their stated value, and the order
+// of events is read from the traces.
 package scenario
 
 import (
@@ -32,14 +30,14 @@ const Slack = 5
 // Bound is how long one scenario may take before it counts as stuck.
 const Bound = 3 * time.Minute
 
-// role is the one whose ownership the scenarios follow: the job plane's.
+// role is the role whose ownership the scenarios follow.
 const role = fsm.SchedulerLeader
 
 // World is a running fleet whose daemons trace and whose history is recorded.
 type World struct {
 	*fleet.Fleet
 
-	exe string // the product
+	exe string // path of the forgeyard binary
 
 	mu    sync.Mutex
 	acked []string                      // runs of the traffic that a daemon acknowledged
@@ -73,20 +71,21 @@ func Start(t testing.TB, o fleet.Options) *World {
 	return w
 }
 
-// Binary is the product: FORGEYARD_BIN, else built for this test.
+// Binary returns the path in FORGEYARD_BIN, or builds the binary for this test.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return product.Binary(t)
 }
 
-// bounded is the context of one scenario.
+// bounded returns a context with the timeout of one scenario.
 func bounded(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), Bound)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// database runs do with a superuser's connection that no fault reaches but a stop of the server.
+// database runs do with a superuser's connection that bypasses the proxies, so only faults of the server itself affect
+// it.
 func (w *World) database(t testing.TB, do func(context.Context, *pgx.Conn)) {
 	t.Helper()
 	ctx := bounded(t)
@@ -120,8 +119,8 @@ func (w *World) owner(t testing.TB, above fsm.Epoch) (*fleet.Node, fsm.Epoch) {
 	return n, epoch
 }
 
-// whole waits until a daemon sees all voters healthy and a leader.
-func (w *World) whole(t testing.TB, n *fleet.Node) health.ClusterStatus {
+// waitAllHealthy waits until a daemon sees all voters healthy and a leader.
+func (w *World) waitAllHealthy(t testing.TB, n *fleet.Node) health.ClusterStatus {
 	t.Helper()
 	s, err := n.WaitStatus(bounded(t), "all voters healthy", func(s health.ClusterStatus) bool {
 		return s.Leader.Node != (fsm.NodeID{}) && s.Quorum.VotersHealthy == s.Quorum.VotersTotal

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// Seeds drawn until the time is over, and one seed again and again.
+// This file runs new seeds for a given time, or replays one seed.
 
 package seeds
 
@@ -19,15 +19,15 @@ import (
 
 // Names of environment variables.
 const (
-	minutesEnv = "FORGEYARD_SEEDS_MINUTES" // how long to draw
+	minutesEnv = "FORGEYARD_SEEDS_MINUTES" // how long to run new seeds
 	seedEnv    = "FORGEYARD_SEED"          // a seed to replay
-	replayEnv  = "FORGEYARD_REPLAY"        // how often; 1 by default: one seed has many interleavings
-	lengthEnv  = "FORGEYARD_FAULTS"        // its phase with faults, when it is not that of a chaos run
-	firstEnv   = "FORGEYARD_CHAOS_SEED"    // where to begin; by default somewhere new
+	replayEnv  = "FORGEYARD_REPLAY"        // number of replays (default 1); one seed has many interleavings
+	lengthEnv  = "FORGEYARD_FAULTS"        // length of the fault phase, if it differs from that of a chaos run
+	firstEnv   = "FORGEYARD_CHAOS_SEED"    // the first seed; a new one by default
 )
 
-// TestChaosSeeds runs one seed after the other, and fails with the first that
-// does, or when a kind of fault, or what faults must bring about, never happened.
+// TestChaosSeeds runs seeds until one fails or the time is up. It also fails if a kind of fault or an expected effect
+// never occurred.
 func TestChaosSeeds(t *testing.T) {
 	counts := record.Begin(t, suite)
 	minutes, err := strconv.ParseFloat(os.Getenv(minutesEnv), 64)
@@ -54,7 +54,7 @@ func drawForChaos(seed uint64) Schedule {
 	if seed%4 == 0 {
 		return drawRough(seed)
 	}
-	return Draw(seed, fully)
+	return Draw(seed, fullFaultPhase)
 }
 
 // TestReplay runs FORGEYARD_SEED again and again, as a chaos run does.

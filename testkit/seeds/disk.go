@@ -1,4 +1,4 @@
-// A disk that is slow, fails or hangs: it stands between a daemon's Raft engine and its log, term and vote, and snapshots.
+// This file simulates a slow, failing or hanging disk under Raft's log, stable store and snapshots.
 
 package seeds
 
@@ -19,23 +19,23 @@ const stopping = 15 * time.Second
 
 var errDisk = errors.New("the disk fails, as was ordered")
 
-// disk is what the stores of one place in the fleet suffer from, through all incarnations.
+// disk holds the storage faults of one node index, across all incarnations.
 type disk struct {
 	mu   sync.Mutex
 	rnd  *rand.Rand
-	slow time.Duration // a write takes up to so much longer
+	slow time.Duration // maximum extra delay of a write
 	fail float64       // this share of the writes fails
 	hang chan struct{} // writes wait until it closes; nil when they do not
 	over time.Time     // when the last hang was over
 
-	slowed, failed, hung int // writes
+	slowed, failed, hung int // numbers of affected writes
 }
 
 func newDisk(seed uint64, place int) *disk {
 	return &disk{rnd: rand.New(rand.NewPCG(seed, uint64(place)))}
 }
 
-// below is daemon.Outside.Disk.
+// below returns the value for daemon.Outside.Disk.
 func (d *disk) below() daemon.Disk {
 	return daemon.Disk{
 		Log:       func(log raftnode.Log) raftnode.Log { return sickLog{log, d} },
@@ -66,7 +66,7 @@ func (l sickLog) DeleteRange(low, high uint64) error {
 	return l.Log.DeleteRange(low, high)
 }
 
-// sickStable keeps term and vote.
+// sickStable injects faults into the store of term and vote.
 type sickStable struct {
 	raftnode.Stable
 	disk *disk
@@ -108,7 +108,7 @@ type sickSink struct {
 	closed bool
 }
 
-// Close completes the snapshot, or leaves nothing of it; a second time it does nothing.
+// Close completes the snapshot or discards it. Further calls do nothing.
 func (s *sickSink) Close() error {
 	if s.closed {
 		return nil
@@ -120,7 +120,7 @@ func (s *sickSink) Close() error {
 	return s.SnapshotSink.Close()
 }
 
-// write takes as long as the disk's state demands, and fails when that demands it.
+// write applies the current faults to one write.
 func (d *disk) write() error {
 	d.mu.Lock()
 	hang, late, fails := d.hang, time.Duration(d.rnd.Float64()*float64(d.slow)), d.rnd.Float64() < d.fail
@@ -145,15 +145,15 @@ func (d *disk) write() error {
 	return nil
 }
 
-// set changes what the disk suffers from.
+// set changes the disk's faults.
 func (d *disk) set(change func(*disk)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	change(d)
 }
 
-// hangUp makes every later write wait until release.
-func (d *disk) hangUp() {
+// startHanging makes every later write wait until release.
+func (d *disk) startHanging() {
 	d.set(func(d *disk) {
 		if d.hang == nil {
 			d.hang = make(chan struct{})
@@ -178,7 +178,7 @@ func (d *disk) counts() (slowed, failed, hung int) {
 	return d.slowed, d.failed, d.hung
 }
 
-// hungLately reports whether writes waited while a daemon that has just stopped was stopping.
+// hungLately reports whether writes hung recently enough to have affected a shutdown that has just finished.
 func (d *disk) hungLately() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,4 +1,4 @@
-// A sick disk is sick for every store on it.
+// This file tests that a disk's faults apply to all of its stores.
 
 package seeds
 
@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSickDiskUnderEveryStore(t *testing.T) {
+func TestDiskFaultsApplyToEveryStore(t *testing.T) {
 	d := newDisk(1, 0)
 	below, kept := d.below(), raft.NewInmemStore()
 	log, stable, snapshots := below.Log(kept), below.Stable(kept), below.Snapshots(raft.NewInmemSnapshotStore())

@@ -1,4 +1,4 @@
-// Effects: what the faults must have led to in some of the seeds, or the judges have nothing to judge.
+// This file counts the effects of faults. Each must occur in some seed, or the checks would pass trivially.
 
 package seeds
 
@@ -14,25 +14,25 @@ import (
 const (
 	Takeover       Kind = "takeover"             // the scheduler's fence was raised again
 	Refusal        Kind = "fenced refusal"       // a guard refused its holder: FENCED
-	UnknownOutcome Kind = "unknown outcome"      // a proposal on which its caller had no certain answer
-	Election       Kind = "election"             // a seed at whose end another term had a leader than at its beginning
-	LedEarly       Kind = "leader elected early" // within the time in which the timers would not have
+	UnknownOutcome Kind = "unknown outcome"      // a proposal whose outcome its caller did not learn
+	Election       Kind = "election"             // the leader's term changed during a seed
+	LedEarly       Kind = "leader elected early" // elected before the election timeout
 	Compacted      Kind = "snapshot taken"
-	Installed      Kind = "snapshot installed" // over the log of a follower, or on a new node
-	Interrupted    Kind = "hand-over failed"   // amid it
+	Installed      Kind = "snapshot installed" // on a follower or a new node
+	Interrupted    Kind = "hand-over failed"   // a leadership transfer began and failed
 	TaskRun        Kind = "task run"
 	Notified       Kind = "notification delivered"
 )
 
-// often lists the effects that five short seeds have, too.
-func often() []Kind {
+// commonEffects lists the effects that occur even in five short seeds.
+func commonEffects() []Kind {
 	return []Kind{Takeover, Refusal, UnknownOutcome, Election, LedEarly, Compacted, TaskRun, Notified}
 }
 
-// Effects lists all.
-func Effects() []Kind { return append(often(), Installed, Interrupted) }
+// Effects lists all effects.
+func Effects() []Kind { return append(commonEffects(), Installed, Interrupted) }
 
-// What daemons log, word for word.
+// These are the exact log messages that indicate effects.
 const (
 	saysCampaign  = "campaigning early: the leader's process is gone"
 	saysLeads     = "leadership established"
@@ -40,7 +40,7 @@ const (
 	saysInstalled = "Installed remote snapshot"
 )
 
-// listener hears the log of one incarnation and counts effects.
+// listener reads the log of one incarnation and counts effects.
 type listener struct {
 	tally *Tally
 
@@ -48,7 +48,7 @@ type listener struct {
 	campaign uint64 // the term in which it last campaigned early
 }
 
-// hear is told of every line; attr gives a line's number by name.
+// hear processes one log record. attr returns a numeric attribute by name.
 func (l *listener) hear(message string, attr func(name string) uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,14 +66,14 @@ func (l *listener) hear(message string, attr func(name string) uint64) {
 	}
 }
 
-// overheard is a handler of log lines that a listener hears, too.
-type overheard struct {
+// teeHandler is a log handler that also passes each record to a listener.
+type teeHandler struct {
 	slog.Handler
 	by *listener
 }
 
 // Handle implements slog.Handler.
-func (o overheard) Handle(ctx context.Context, r slog.Record) error {
+func (o teeHandler) Handle(ctx context.Context, r slog.Record) error {
 	o.by.hear(r.Message, func(name string) (n uint64) {
 		r.Attrs(func(a slog.Attr) bool {
 			if a.Key == name && a.Value.Kind() == slog.KindUint64 {
@@ -87,13 +87,13 @@ func (o overheard) Handle(ctx context.Context, r slog.Record) error {
 }
 
 // WithAttrs implements slog.Handler.
-func (o overheard) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return overheard{o.Handler.WithAttrs(attrs), o.by}
+func (o teeHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return teeHandler{o.Handler.WithAttrs(attrs), o.by}
 }
 
 // WithGroup implements slog.Handler.
-func (o overheard) WithGroup(name string) slog.Handler {
-	return overheard{o.Handler.WithGroup(name), o.by}
+func (o teeHandler) WithGroup(name string) slog.Handler {
+	return teeHandler{o.Handler.WithGroup(name), o.by}
 }
 
 // effects says how often each effect came about.

@@ -1,4 +1,4 @@
-// The listener to the daemons' logs: what it counts, and what it must not count.
+// This file tests which events count as effects.
 
 package seeds
 
@@ -15,9 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/linear"
 )
 
-func TestEffectsAreHeard(t *testing.T) {
+func TestEffectsAreCountedFromLogs(t *testing.T) {
 	tally := NewTally()
-	log := slog.New(overheard{slog.NewTextHandler(io.Discard, nil), &listener{tally: tally}}).With("on", "node-a").WithGroup("engine")
+	log := slog.New(teeHandler{slog.NewTextHandler(io.Discard, nil), &listener{tally: tally}}).With("on", "node-a").WithGroup("engine")
 	led := func() int { return tally.Counts()[LedEarly] }
 	log.Info(saysLeads, "term", uint64(4))
 	log.Info(saysCampaign, "leader", "node-b", "term", uint64(4))
@@ -33,8 +33,8 @@ func TestEffectsAreHeard(t *testing.T) {
 	require.Contains(t, tally.effects(), "snapshot installed: 2, hand-over failed: 0")
 }
 
-// A daemon that is started again has an end on record that nobody answered, and no proposal.
-func TestRestartIsNoUnknownOutcome(t *testing.T) {
+// A restart records the end of an incarnation without a response, which must not count as a proposal.
+func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 	vacated := linear.Grant{Kind: linear.Vacate, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	lost := linear.Grant{Kind: linear.Renew, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	done := linear.Grant{Kind: linear.Assign, Role: fsm.SchedulerLeader, Outcome: linear.Done}
@@ -42,8 +42,8 @@ func TestRestartIsNoUnknownOutcome(t *testing.T) {
 	require.Equal(t, 1, unanswered([]linear.Grant{vacated, lost, done}))
 }
 
-// A hand-over counts when there was one, as cut off when it had not ended.
-func TestHandOverCountsWhenThereWasOne(t *testing.T) {
+// A transfer counts only if it began, and counts as cut off only if it was still in progress.
+func TestTransferCountsOnlyIfItBegan(t *testing.T) {
 	failed := cluster.ErrNoQuorum.Wrap(nil, "leadership was not handed over")
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")} {
 		require.Empty(t, handedOver(none, false), none)

@@ -1,4 +1,4 @@
-// The judges themselves: each finds what was planted for it.
+// This file tests that each checker detects a planted violation.
 
 package seeds
 
@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReplicasThatDiffer(t *testing.T) {
+func TestDivergentReplicasAreDetected(t *testing.T) {
 	r := newReplicas()
 	r.heard("a#1", 7, [32]byte{1})
 	r.heard("b#1", 7, [32]byte{1})
@@ -22,7 +22,7 @@ func TestReplicasThatDiffer(t *testing.T) {
 	require.Len(t, differ, 1)
 }
 
-func TestLocksThatFallBack(t *testing.T) {
+func TestDecreasingLockEpochsAreDetected(t *testing.T) {
 	l := &locks{history: []taken{{call: 1, answer: 2, epoch: 5}, {call: 3, answer: 9, epoch: 7}, {call: 4, answer: 8, epoch: 6}}}
 	count, err := l.verdict()
 	require.Equal(t, 3, count)
@@ -47,7 +47,7 @@ func TestSickDisk(t *testing.T) {
 	require.ErrorIs(t, d.write(), errDisk)
 	d.set(func(d *disk) { d.fail, d.slow = 0, time.Millisecond })
 	require.NoError(t, d.write())
-	d.hangUp()
+	d.startHanging()
 	done := make(chan error, 1)
 	go func() { done <- d.write() }()
 	require.Eventually(t, func() bool { _, _, hung := d.counts(); return hung == 1 }, time.Minute, time.Millisecond)

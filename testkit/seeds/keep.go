@@ -1,4 +1,4 @@
-// The whole story of a failed run, and where it is left.
+// This file saves the evidence of a failed run.
 
 package seeds
 
@@ -18,18 +18,18 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// What is in a failed run's directory. Schedule and log are there from the start.
+// These are the files in a failed run's directory. The schedule and the log exist from the start.
 const (
 	logFile        = "log.txt"
 	scheduleFile   = "schedule.txt"
 	traceFile      = "trace.jsonl"
 	tablesFile     = "tables.jsonl"     // rows, with their table's name
-	operationsFile = "operations.jsonl" // what callers asked for and were answered: on grants, exclusive operations, runs
-	replicasFile   = "replicas.jsonl"   // the hash after each entry, and who told it
+	operationsFile = "operations.jsonl" // requests and responses for grants, exclusive operations and runs
+	replicasFile   = "replicas.jsonl"   // the hash after each entry, and the processes that reported it
 	filesDir       = "fleet"            // the directories of all daemons and agents, with the agents' journals
 )
 
-// tables are those of which the rows are kept: what was recorded, and the job plane that it is about.
+// tables lists the tables to save: the recorded history and the job tables that it refers to.
 var tables = [...]string{
 	"public.hist", "public.agent_log", "public.client_op", "public.nemesis",
 	"coordination.fence", "coordination.audit", "coordination.join_tokens",
@@ -51,7 +51,7 @@ func (w *world) keepFiles(dir string) {
 	}
 }
 
-// keep leaves the whole story of a failed run behind, and nothing of one that passed.
+// keep saves the evidence of a failed run, and removes the directory of one that passed.
 func (w *world) keep(db *pgtest.Database) {
 	if !w.failed() {
 		require.NoError(w.t, os.RemoveAll(w.dir))
@@ -125,7 +125,7 @@ func (w *world) traces() (lines []any) {
 	return lines
 }
 
-// operation is what somebody asked for, on the time scale of the traces.
+// operation is a recorded request, on the time scale of the traces.
 type operation struct {
 	On     string `json:"on"`
 	Call   int64  `json:"call_ns,omitzero"`
@@ -133,7 +133,7 @@ type operation struct {
 	What   string `json:"what"`
 }
 
-// operations is what was asked of the committed state, and what clients were told.
+// operations returns the requests to the replicated state and the responses to clients.
 func (w *world) operations() (lines []any) {
 	for _, g := range w.grants.Grants() {
 		lines = append(lines, operation{"grants", g.Call, g.Return, g.String()})

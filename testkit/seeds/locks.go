@@ -1,5 +1,5 @@
-// An administrator who takes and gives back an exclusive operation all the time: the log always has something to write, and
-// the epochs that come of it are held against each other.
+// This file simulates an administrator who keeps acquiring and releasing an exclusive operation. That keeps the Raft
+// log busy and yields epochs whose order can be checked.
 
 package seeds
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// The scope that any member may take, and the pause between two acts.
+// These are a scope that any member may acquire, and the pause between two steps.
 const (
 	lockScope = fsm.TrustRootRotation
 	lockPause = 250 * time.Millisecond
@@ -28,14 +28,14 @@ type taken struct {
 	epoch        fsm.Epoch
 }
 
-// locks is the administrator.
+// locks is the simulated administrator.
 type locks struct {
 	stop context.CancelFunc
 	work sync.WaitGroup
 
 	mu      sync.Mutex
 	history []taken
-	unknown int // proposals of which it was not told what became
+	unknown int // proposals with an unknown outcome
 }
 
 // startLocks acts through one daemon after the other until halt.
@@ -51,8 +51,8 @@ func startLocks(ctx context.Context, node func(i int) *bubble.Node) *locks {
 	return l
 }
 
-// act takes the scope when it is free or abandoned, and gives it back when this
-// process has it. Errors are what faults lead to.
+// act acquires the scope if it is free or abandoned, and releases it if this process holds it. Errors are expected
+// under faults.
 func (l *locks) act(ctx context.Context, engine cluster.Backend) {
 	self, v := engine.Self(), engine.View()
 	start := fsm.StartExclusiveOperation{Scope: lockScope, Owner: self.Node, Incarnation: self.Incarnation}
@@ -88,20 +88,20 @@ func (l *locks) propose(ctx context.Context, engine cluster.Backend, c fsm.Comma
 	return commit, err
 }
 
-// taken is what was taken so far.
+// taken returns the operations started so far.
 func (l *locks) taken() []taken {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.history)
 }
 
-// halt ends the administrator.
+// halt stops the administrator.
 func (l *locks) halt() {
 	l.stop()
 	l.work.Wait()
 }
 
-// verdict: an operation that began after another one was answered has a higher epoch.
+// verdict checks that an operation that began after another one was answered has a higher epoch.
 func (l *locks) verdict() (count int, err error) {
 	history := l.taken()
 	for _, a := range history {

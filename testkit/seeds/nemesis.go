@@ -1,4 +1,4 @@
-// The nemesis: carries a schedule out, stroke by stroke, and undoes each in its time.
+// This file implements the nemesis, which injects the faults of a schedule and undoes each when it is due.
 
 package seeds
 
@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// look is how often the nemesis looks at the clock and at daemons that ended by themselves.
-	look = 50 * time.Millisecond
-	// restartAfter is how soon whoever supervises daemons starts one again that ended by itself.
+	// pollInterval is how often the nemesis checks the clock and looks for daemons that have exited.
+	pollInterval = 50 * time.Millisecond
+	// restartAfter is the delay before a daemon that has exited is restarted, as by a service manager.
 	restartAfter = time.Second
 )
 
-// undo is what ends a stroke, and when.
+// undo is a scheduled action that removes a fault.
 type undo struct {
 	at time.Time
 	do func()
 }
 
-// nemesis is where a schedule stands. It runs on the goroutine of the test.
+// nemesis executes a schedule. It runs on the goroutine of the test.
 type nemesis struct {
 	w     *world
 	undos []undo
@@ -33,13 +33,13 @@ type nemesis struct {
 	progress progress
 }
 
-// cut is a set of directions in which nothing passes, and how much each had stopped before.
+// cut is a set of blocked link directions, with their packet counts from before the cut.
 type cut struct {
 	kind  Kind
 	links map[[2]string]int
 }
 
-// run carries the schedule out. When it returns, strokes may still be in force.
+// run executes the schedule. Faults may still be active when it returns.
 func (n *nemesis) run(steps []Step, length time.Duration) {
 	begun := time.Now()
 	n.progress.excuse()
@@ -47,15 +47,14 @@ func (n *nemesis) run(steps []Step, length time.Duration) {
 		n.attend()
 		n.checkProgress()
 		for len(steps) > 0 && time.Since(begun) >= steps[0].At {
-			n.strike(steps[0])
+			n.inject(steps[0])
 			steps = steps[1:]
 		}
-		<-time.After(look)
+		<-time.After(pollInterval)
 	}
 }
 
-// attend undoes what is due, does what others asked for, and starts daemons again
-// that ended by themselves.
+// attend undoes the faults that are due, runs queued functions, and restarts daemons that have exited.
 func (n *nemesis) attend() {
 	for asked := true; asked; {
 		select {
@@ -110,13 +109,13 @@ func (n *nemesis) end() {
 	}
 	n.settle()
 	done := make(chan struct{})
-	go func() { // ends with done; whatever begins work on the side was undone before
+	go func() { // no new background work can start, because all faults were undone
 		n.w.side.Wait()
 		close(done)
 	}()
 	for over := false; !over; {
 		n.attend()
-		<-time.After(look)
+		<-time.After(pollInterval)
 		select {
 		case <-done:
 			over = true
@@ -129,12 +128,12 @@ func (n *nemesis) end() {
 // settle returns once there is nothing left to undo.
 func (n *nemesis) settle() {
 	for n.attend(); len(n.undos) > 0; n.attend() {
-		<-time.After(look)
+		<-time.After(pollInterval)
 	}
 }
 
-// strike makes one stroke.
-func (n *nemesis) strike(s Step) {
+// inject injects one fault.
+func (n *nemesis) inject(s Step) {
 	n.w.note("stroke: %s", s)
 	if !slices.Contains([]Kind{shortPause, slowLinks, slowDisks, SlowLog, TokenRace, TokenExpiry}, s.Kind) {
 		n.progress.excuse()
@@ -155,7 +154,7 @@ func (n *nemesis) strike(s Step) {
 	case KillAgent:
 		n.killAgent(s)
 	case SlowLog, FailingLog, HungLog:
-		n.sicken(s)
+		n.injectDiskFault(s)
 	case CrashActor:
 		n.crash(s)
 	case TokenRace:
@@ -164,11 +163,11 @@ func (n *nemesis) strike(s Step) {
 		n.w.side.Go(func() { n.w.raceForToken(n.w.ctx, twins, thief) })
 	case TokenExpiry:
 		late := n.w.stranger()
-		n.w.side.Go(func() { n.w.comeTooLate(n.w.ctx, late) })
+		n.w.side.Go(func() { n.w.redeemExpired(n.w.ctx, late) })
 	}
 }
 
-// victim is the running daemon that a step means; nil when none runs.
+// victim returns the running daemon that a step targets, or nil if none is running.
 func (n *nemesis) victim(s Step) *bubble.Node {
 	nodes := n.w.fleet.Nodes
 	first := s.Who
@@ -183,7 +182,7 @@ func (n *nemesis) victim(s Step) *bubble.Node {
 	return nil
 }
 
-// sever cuts links of a daemon until the stroke's time is over.
+// sever cuts links of a daemon for the duration of the step.
 func (n *nemesis) sever(s Step, one *bubble.Node) {
 	nodes := n.w.fleet.Nodes
 	if one == nil {
@@ -226,7 +225,7 @@ func (n *nemesis) sever(s Step, one *bubble.Node) {
 	})
 }
 
-// enforce makes the network's cuts those of all strokes in force.
+// enforce applies the cuts of all active faults to the network.
 func (n *nemesis) enforce() {
 	n.w.fleet.Net.HealAll()
 	for c := range n.cuts {
@@ -236,8 +235,8 @@ func (n *nemesis) enforce() {
 	}
 }
 
-// takeDown stops or kills a daemon, and starts it again when the stroke's time is
-// over: on its disk, or as a new node where the disk was lost.
+// takeDown stops or kills a daemon, and starts it again after the step's duration: on its disk, or as a new node where
+// the disk was lost.
 func (n *nemesis) takeDown(s Step) {
 	node := n.victim(s)
 	if node == nil || s.Kind == LoseDisk && n.lost {
@@ -275,9 +274,9 @@ func (n *nemesis) killAgent(s Step) {
 	})
 }
 
-// sicken makes what a daemon stores (log, term and vote, snapshots) slow, failing or
+// injectDiskFault makes what a daemon stores (log, term and vote, snapshots) slow, failing or
 // hanging for a time.
-func (n *nemesis) sicken(s Step) {
+func (n *nemesis) injectDiskFault(s Step) {
 	node := n.victim(s)
 	if node == nil {
 		return
@@ -295,7 +294,7 @@ func (n *nemesis) sicken(s Step) {
 			n.w.tally.Add(FailingLog, now-failed)
 		})
 	case HungLog:
-		ill.hangUp()
+		ill.startHanging()
 		n.after(s.Lasts, func() { n.unhang(node) })
 	}
 }

@@ -1,4 +1,4 @@
-// What is owed of seeds is each kind of fault, and each effect.
+// This file tests that testkit/record has a goal for every kind of fault and every effect.
 
 package seeds
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-func TestEveryKindIsOwed(t *testing.T) {
+func TestEveryKindHasAGoal(t *testing.T) {
 	made, owed := []string{aSeed}, []string{}
 	for _, kind := range slices.Concat(Kinds(), Effects()) {
 		made = append(made, string(kind))

@@ -1,4 +1,4 @@
-// The check of progress under faults: while a majority can store and talk, jobs keep starting.
+// This file checks that jobs keep starting while a majority can write to disk and communicate.
 
 package seeds
 
@@ -9,21 +9,21 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// progressBound is the longest time without the start of a job, while two voters can store and talk to each other
-// and an agent can reach them. Slow disks, slow or lossy links, pauses and one hung disk are no excuse. A stroke that
-// can depose the leader starts the time again.
+// progressBound is the longest time without the start of a job, while two voters can write to disk and reach each other
+// and an agent can reach them. Slow disks, slow or lossy links, pauses and one hung disk do not extend it. A fault that
+// can depose the leader resets the timer.
 const progressBound = 45 * time.Second
 
 // progress is the state of the check.
 type progress struct {
-	since   time.Time // of the last start of a job, or of the last excuse
+	since   time.Time // when a job last started or the timer was last reset
 	started int
 	longest time.Duration
 }
 
 func (p *progress) excuse() { p.since = time.Now() }
 
-// checkProgress runs at every look of the nemesis, while clients submit jobs.
+// checkProgress runs at every poll of the nemesis, while clients submit jobs.
 func (n *nemesis) checkProgress() {
 	p := &n.progress
 	if started, _ := n.w.work.twice(); started != p.started || !n.canWork() {

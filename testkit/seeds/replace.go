@@ -1,4 +1,4 @@
-// A disk that is lost: its node is removed from the cluster, and a new one joins in its place and is promoted.
+// This file replaces a node whose disk is lost: it is removed, and a new node joins and is promoted.
 
 package seeds
 
@@ -17,11 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// memberPatience is how long the removal, and then the way of the new node to its vote, may take.
-const memberPatience = 4 * time.Minute
+// memberTimeout is the timeout for removing the old node, and again for promoting the new one.
+const memberTimeout = 4 * time.Minute
 
-// replace puts a new node in the place of one whose disk was lost. The lost one is
-// removed and the new one promoted on the side, as soon as the fleet can.
+// replace puts a new node in the place of one whose disk was lost. The lost one is removed and the new one promoted in
+// the background, as soon as the fleet can.
 func (w *world) replace(gone *bubble.Node) {
 	n := w.fleet.Replace(gone)
 	w.side.Go(func() {
@@ -37,7 +37,7 @@ func (w *world) replace(gone *bubble.Node) {
 		case <-w.ctx.Done():
 			return
 		}
-		if w.until("removed: "+gone.Name, func(ctx context.Context, i int) error { return w.expel(ctx, w.node(i).Coordination(), gone.ID) }) {
+		if w.until("removed: "+gone.Name, func(ctx context.Context, i int) error { return w.removeMember(ctx, w.node(i).Coordination(), gone.ID) }) {
 			w.until("recorded as removed: "+gone.Name, func(ctx context.Context, _ int) error { return w.recordRemoved(ctx, gone.ID) })
 		}
 		promoted := w.until("promoted: "+n.Name, func(ctx context.Context, i int) error {
@@ -60,9 +60,9 @@ func (w *world) recordRemoved(ctx context.Context, gone fsm.NodeID) error {
 	return history.AddRemoved(ctx, c, gone.String())
 }
 
-// until tries an act on one daemon after the other until it succeeds.
+// until tries act on each daemon in turn until it succeeds.
 func (w *world) until(what string, act func(ctx context.Context, i int) error) bool {
-	ctx, cancel := context.WithTimeout(w.ctx, memberPatience)
+	ctx, cancel := context.WithTimeout(w.ctx, memberTimeout)
 	defer cancel()
 	var err error
 	for i := 0; ctx.Err() == nil; i++ {
@@ -73,14 +73,14 @@ func (w *world) until(what string, act func(ctx context.Context, i int) error) b
 		pass(ctx, tryAgain)
 	}
 	if w.ctx.Err() == nil {
-		w.problem("it did not happen within %s: %s: %v", memberPatience, what, err)
+		w.problem("it did not happen within %s: %s: %v", memberTimeout, what, err)
 	}
 	return false
 }
 
-// expel removes a node that is gone, step by step, on the leader; the steps that
+// removeMember removes a node that is gone, step by step, on the leader; the steps that
 // were taken before are not taken again.
-func (w *world) expel(ctx context.Context, engine cluster.Backend, gone fsm.NodeID) error {
+func (w *world) removeMember(ctx context.Context, engine cluster.Backend, gone fsm.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	node, ok := engine.(interface {

@@ -1,4 +1,4 @@
-// Compares the coordination state of all replicas, entry by entry.
+// This file compares the coordination state of all replicas, entry by entry.
 
 package seeds
 
@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// replicas collects what every incarnation says of its state after each entry.
+// replicas collects the state hash that every incarnation reports after each entry.
 type replicas struct {
 	mu      sync.Mutex
 	entries map[uint64]*state
@@ -17,11 +17,11 @@ type replicas struct {
 	differ  []string
 }
 
-// state is the state after an entry, as the first replica told it.
+// state is the state after an entry, as the first replica reported it.
 type state struct {
 	hash  [32]byte
 	first string
-	heard []string // which processes told the same
+	heard []string // the processes that reported the same state
 }
 
 func newReplicas() *replicas {
@@ -44,7 +44,7 @@ func (r *replicas) heard(process string, index uint64, hash [32]byte) {
 	}
 }
 
-// story is every entry's state and who told it, and last what differs.
+// story lists the state after every entry and the processes that reported it, followed by the differences.
 func (r *replicas) story() (lines []any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,7 +69,7 @@ func (r *replicas) reached(process string) uint64 {
 	return r.last[process]
 }
 
-// verdict returns how many entries more than one process has told of, and what differs.
+// verdict returns how many entries more than one process has reported, and what differs.
 func (r *replicas) verdict() (compared int, differ []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,4 @@
-// One seed from the empty fleet to the verdict.
+// This file runs one seed, from starting the fleet to the final checks.
 
 package seeds
 
@@ -45,7 +45,7 @@ const (
 	daemons  = 3
 	agents   = 2
 	slots    = 4
-	leaseTTL = 15 * time.Second // so that an agent that is cut off loses what it had
+	leaseTTL = 15 * time.Second // short enough that a partitioned agent loses its leases
 
 	promoteEvery = time.Second     // pause of each release client
 	deployEvery  = time.Second     // between two deployments
@@ -53,8 +53,8 @@ const (
 	rolloutEvery = 8 * time.Second
 	roundEvery   = 4 * time.Second // between two rounds of the application: secret, certificate, gate and task
 
-	// Log entries from one snapshot to the next, and those that stay behind it:
-	// who was away for some seconds, or is new, is sent a snapshot.
+	// These are the numbers of log entries between snapshots and kept after one. They are small, so that a node that is
+	// new or was down for a few seconds needs a snapshot.
 	compactAfter = 24
 	compactKeeps = 8
 )
@@ -62,15 +62,15 @@ const (
 // world is one fleet under one schedule.
 type world struct {
 	t        testing.TB
-	ctx      context.Context // of everything that asks the fleet for something
+	ctx      context.Context // for all requests to the fleet
 	schedule Schedule
-	dir      string   // of the run: what happened, while it may still fail
-	file     *os.File // what everybody logs
+	dir      string   // holds the evidence in case the run fails
+	file     *os.File // the shared log
 	log      *slog.Logger
 	fleet    *bubble.Fleet
 	places   [daemons]atomic.Pointer[bubble.Node]
 	disks    [daemons]*disk
-	tokens   map[*bubble.Node]membership.Token // of those that replace a lost one
+	tokens   map[*bubble.Node]membership.Token // join tokens of replacement nodes
 	super    *pgx.Conn                         // a superuser's session, used on the goroutine of the test
 	tally    *Tally
 	work     *work
@@ -84,28 +84,27 @@ type world struct {
 	replicas *replicas
 	grants   linear.Recorder
 	nemesis  *nemesis
-	side     sync.WaitGroup // what is asked beside the traffic: token races, promotions, the filling of all slots
+	side     sync.WaitGroup // background work: token races, promotions, and filling all slots
 
-	firstTerm       uint64 // in which somebody led before the first fault
-	lastTerm        uint64 // and after the last
+	firstTerm       uint64 // the leader's term before the first fault
+	lastTerm        uint64 // the leader's term after the last fault
 	strangers       int
 	removedStranger bool
-	starts          map[string]int // of each node
+	starts          map[string]int // number of starts, by node
 	ended           int            // daemons that ended by themselves
 	judged          bool           // the verdict was reached
 	mu              sync.Mutex
 	problems        []string
 }
 
-// Run runs one schedule on a fleet of its own and judges it: no invariant broken
-// under any fault, and progress within bounds once all are over. What happened is
-// added to total, also when the run fails; then everything that it left stays in
-// a directory whose name is printed at the start, and beside the schedule at the end.
+// Run runs a schedule on a new fleet. It checks that no invariant breaks during the faults, and that the fleet recovers
+// in time afterwards. It adds the faults and effects to total even if the run fails. A failed run keeps its evidence in
+// a directory, whose path is logged at the start and again at the end.
 func Run(t *testing.T, s Schedule, total *Tally) {
 	db := pgtest.New(t)
 	dir, err := os.MkdirTemp("", fmt.Sprintf("forgeyard-seed-%d-", s.Seed))
 	require.NoError(t, err)
-	t.Logf("seed %d: schedule and log are in %s", s.Seed, dir) // also when the process ends in the middle
+	t.Logf("seed %d: schedule and log are in %s", s.Seed, dir) // logged now in case the process crashes
 	ctx := context.Background()                                // outlives the test's, so that a failed one is still recorded
 	super, err := pgx.Connect(ctx, db.Super)
 	require.NoError(t, err)
@@ -123,7 +122,7 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 			w.keep(db)
 		})
 		w.begin(db)
-		w.suffer()
+		w.runFaults()
 		w.recover()
 		w.judge()
 		w.judged = true
@@ -148,7 +147,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 	for i := range w.disks {
 		w.disks[i] = newDisk(s.Seed, i)
 	}
-	t.Cleanup(func() { // whoever still waits for an answer when a run fails
+	t.Cleanup(func() { // stops the requests that are still waiting when a run fails
 		cancel()
 		for _, d := range w.disks {
 			d.release()
@@ -208,7 +207,7 @@ func (w *world) configure(cfg *config.Config) {
 	w.app.Configure(cfg)
 }
 
-// outside puts the harness between a new incarnation and the world.
+// outside connects a new incarnation's external dependencies to the harness.
 func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 	w.starts[n.Name]++
 	process := w.process(n)
@@ -216,7 +215,7 @@ func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 	out.Disk = w.disks[n.Place()].below()
 	out.Trailing = compactKeeps
 	out.Watch = w.grants.Watch
-	out.Logger = slog.New(overheard{out.Logger.Handler(), &listener{tally: w.tally}})
+	out.Logger = slog.New(teeHandler{out.Logger.Handler(), &listener{tally: w.tally}})
 	out.Scheduler.LeaseTTL = leaseTTL
 	w.releases.Equip(out)
 	w.app.Equip(out)
@@ -225,19 +224,18 @@ func (w *world) outside(n *bubble.Node, out *daemon.Outside) {
 // process names the current incarnation of a node.
 func (w *world) process(n *bubble.Node) string { return fmt.Sprintf("%s#%d", n.Name, w.starts[n.Name]) }
 
-// node is the daemon in a place, whatever its state; numbers go round.
+// node returns the daemon at index i, modulo the fleet's size, whether it is running or not.
 func (w *world) node(i int) *bubble.Node { return w.places[i%daemons].Load() }
 
-// suffer is the first phase: everything that the schedule holds, and up to twice
-// more each kind of stroke that hit nothing.
-func (w *world) suffer() {
+// runFaults runs the fault phase. After the schedule, it retries each kind of fault that had no effect, up to twice.
+func (w *world) runFaults() {
 	before := w.fleet.Net.Stats()
 	w.fleet.Net.SetWeather(w.schedule.Weather)
 	n := w.nemesis
 	n.run(w.schedule.Steps, w.schedule.Length)
 	n.end()
 	for range 2 {
-		for _, kind := range w.tally.Missing(w.schedule.strokes()) {
+		for _, kind := range w.tally.Missing(w.schedule.drawnSteps()) {
 			w.again(kind)
 		}
 	}
@@ -250,13 +248,13 @@ func (w *world) suffer() {
 	w.fleet.Heal()
 }
 
-// again makes one stroke of a kind on a fleet that is otherwise left alone.
+// again injects one fault of a kind while no other step is active.
 func (w *world) again(kind Kind) {
 	i := slices.IndexFunc(w.schedule.Steps, func(s Step) bool { return s.Kind == kind })
 	step := w.schedule.Steps[i]
 	step.At, step.Who = 0, Leader
 	if kind == CutTransfer {
-		step.Pick = uint64(atOnce) // what it drew was too late
+		step.Pick = uint64(atOnce) // the random delay was too long
 	}
 	w.awaitLeader()
 	w.nemesis.run([]Step{step}, step.Lasts+time.Second)
@@ -276,11 +274,11 @@ func (w *world) awaitLeader() {
 	}
 	for begun := time.Now(); time.Since(begun) < patience && !slices.ContainsFunc(w.fleet.Nodes, leads); {
 		w.nemesis.attend()
-		<-time.After(look)
+		<-time.After(pollInterval)
 	}
 }
 
-// leader is the place of the node that most likely leads now; the first place when none is known.
+// leader returns the index of the most likely leader, or 0 if none is known.
 func (w *world) leader() int {
 	for _, n := range w.fleet.Nodes {
 		if !n.Running() {
@@ -299,18 +297,18 @@ func (w *world) leader() int {
 	return 0
 }
 
-// start runs a daemon again as soon as nothing is left of its last incarnation.
-// A token is only used by a node that has not joined yet.
+// start runs a daemon again as soon as its last incarnation has stopped. A token is only used by a node that has not
+// joined yet.
 func (w *world) start(n *bubble.Node) {
 	switch {
 	case n.Running():
 		return
 	case !n.Gone():
-		w.nemesis.after(look, func() { w.start(n) })
+		w.nemesis.after(pollInterval, func() { w.start(n) })
 		return
 	}
 	switch err := n.Start(daemon.Start{Token: w.tokens[n]}); {
-	case errors.Is(err, raftnode.ErrStoreStalled) && w.disks[n.Place()].hungLately(): // it was told to end while its log hung: the process ends with that, too
+	case errors.Is(err, raftnode.ErrStoreStalled) && w.disks[n.Place()].hungLately(): // it was stopped while its log hung, so this error is expected
 		w.note("%v", err)
 		w.nemesis.unhang(n)
 		w.nemesis.after(restartAfter, func() { w.start(n) })

@@ -1,8 +1,8 @@
-// Package seeds runs a fleet of real daemons in virtual time, injects faults that are drawn from a seed, and checks the result.
+// Package seeds runs a fleet of real daemons in virtual time, injects faults that are drawn from a seed, and checks the
+// result.
 //
-// schedule.go draws the faults, nemesis.go carries them out, traffic.go keeps
-// the fleet busy, verdict.go judges, keep.go leaves the story of a failed run; run.go
-// is the order of it all.
+// schedule.go draws the faults, nemesis.go carries them out, traffic.go keeps the fleet busy, verdict.go checks the
+// result, and keep.go saves the evidence of a failed run. run.go calls them in order.
 package seeds
 
 import (
@@ -19,8 +19,8 @@ import (
 // Kind is one kind of fault.
 type Kind string
 
-// The kinds. Loss to Delay are weather: they last from the first second to the
-// last and hit every link. The others are strokes.
+// These are the kinds of fault. Loss through Delay are network conditions that affect every link for the whole fault
+// phase. The others are injected by a Step.
 const (
 	Loss      Kind = "loss"
 	Duplicate Kind = "duplication"
@@ -52,46 +52,46 @@ const (
 // Leader as Step.Who means whoever leads at that time.
 const Leader = -1
 
-// Step is one stroke: what, when, against whom and for how long.
+// Step is one scheduled fault, with its time, target and duration.
 type Step struct {
 	At    time.Duration // after the traffic began
 	Lasts time.Duration // until it is undone; 0 when there is nothing to undo
 	Kind  Kind
-	Who   int           // a place in the fleet, or Leader; the next place when that one cannot be hit
-	Other int           // the second party of a cut: so many places further on
-	Share float64       // FailingLog: of the writes
-	By    time.Duration // SlowLog: at most so much longer
+	Who   int           // a node index or Leader; the next node is used if that one is not eligible
+	Other int           // the other end of a cut, as an offset from the victim's index
+	Share float64       // for FailingLog, the fraction of writes that fail
+	By    time.Duration // for SlowLog, the maximum delay
 	Pick  uint64        // CrashActor, CutAgent, KillAgent: which; CutOneWay: which way; CutTransfer: how soon
 }
 
 // Schedule is everything that is done to one fleet. It follows from the seed alone.
 type Schedule struct {
 	Seed    uint64
-	Length  time.Duration // of the phase with faults
+	Length  time.Duration // duration of the fault phase
 	Weather netsim.Weather
-	Steps   []Step // by time
+	Steps   []Step // sorted by time
 }
 
-// stroke is how often and for how long a kind may be drawn.
-type stroke struct {
+// faultLimits limits how often a kind of fault is drawn and how long it lasts.
+type faultLimits struct {
 	kind           Kind
 	most           int // in a schedule of a minute
 	atLeast, under time.Duration
 }
 
-func strokes() []stroke {
-	return []stroke{
+func stepLimits() []faultLimits {
+	return []faultLimits{
 		{Cut, 6, 2 * time.Second, 8 * time.Second},
 		{CutOneWay, 6, 2 * time.Second, 8 * time.Second},
 		{Isolate, 4, 2 * time.Second, 10 * time.Second},
-		{CutAgent, 3, 3 * time.Second, 25 * time.Second}, // beyond the time of a lease
+		{CutAgent, 3, 3 * time.Second, 25 * time.Second}, // may outlast a lease
 		{Stop, 4, time.Second, 8 * time.Second},
 		{Kill, 4, time.Second, 8 * time.Second},
 		{KillAgent, 3, time.Second, 6 * time.Second},
-		{LoseDisk, 1, 2 * time.Second, 6 * time.Second}, // a second one of three disks could lose what is committed
+		{LoseDisk, 1, 2 * time.Second, 6 * time.Second}, // losing two of three disks could lose committed entries
 		{SlowLog, 4, 3 * time.Second, 10 * time.Second},
 		{FailingLog, 4, 2 * time.Second, 8 * time.Second},
-		{HungLog, 1, 15 * time.Second, 16 * time.Second}, // longer than the engine bears
+		{HungLog, 1, 15 * time.Second, 16 * time.Second}, // longer than the engine tolerates
 		{CrashActor, 8, 0, 0},
 		{TokenRace, 1, 0, 0},
 		{TokenExpiry, 1, 0, 0},
@@ -106,14 +106,14 @@ func strokes() []stroke {
 // Kinds lists every kind of fault.
 func Kinds() []Kind {
 	all := []Kind{Loss, Duplicate, Reorder, Delay}
-	for _, s := range strokes() {
+	for _, s := range stepLimits() {
 		all = append(all, s.kind)
 	}
 	return all
 }
 
-// half is the chance that a schedule has a kind at all: a seed that has
-// everything hides what only one kind alone would show.
+// half is the probability that a schedule includes a kind. A schedule with all kinds would mask bugs that one kind
+// alone reveals.
 const half = 0.5
 
 // Draw makes the schedule of a seed.
@@ -128,7 +128,7 @@ func Draw(seed uint64, length time.Duration) Schedule {
 	}
 	s.Weather = netsim.Weather{Loss: share(0.10), Duplicate: share(0.25), Reorder: share(0.25), HoldBack: 50 * time.Millisecond}
 	s.Weather.Slow = time.Duration(share(float64(40 * time.Millisecond)))
-	for _, k := range strokes() {
+	for _, k := range stepLimits() {
 		drawn, most := rnd.Float64() < half, max(1, int(float64(k.most)*length.Minutes()+0.5))
 		for n := 1 + rnd.IntN(most); drawn && n > 0; n-- {
 			s.Steps = append(s.Steps, draw(rnd, k, length))
@@ -138,7 +138,7 @@ func Draw(seed uint64, length time.Duration) Schedule {
 	return s
 }
 
-func draw(rnd *rand.Rand, k stroke, length time.Duration) Step {
+func draw(rnd *rand.Rand, k faultLimits, length time.Duration) Step {
 	step := Step{
 		At: time.Duration(rnd.Float64() * float64(length)).Round(time.Millisecond), Kind: k.kind,
 		Who: rnd.IntN(8), Other: 1 + rnd.IntN(8), Pick: rnd.Uint64(),
@@ -154,7 +154,7 @@ func draw(rnd *rand.Rand, k stroke, length time.Duration) Step {
 // lag is the delay of slowLinks in each direction: up to 150 ms.
 func (s Step) lag() time.Duration { return s.By / 10 }
 
-// Drawn is how many strokes of each kind the schedule has, and 1 for each kind of weather in it.
+// Drawn returns the number of steps of each kind, and 1 for each network condition in the schedule.
 func (s Schedule) Drawn() map[Kind]int {
 	drawn := map[Kind]int{}
 	for kind, there := range map[Kind]bool{
@@ -170,8 +170,8 @@ func (s Schedule) Drawn() map[Kind]int {
 	return drawn
 }
 
-// strokes is Drawn without the weather.
-func (s Schedule) strokes() map[Kind]int {
+// drawnSteps is like Drawn, but omits the network conditions.
+func (s Schedule) drawnSteps() map[Kind]int {
 	drawn := s.Drawn()
 	for _, weather := range []Kind{Loss, Duplicate, Reorder, Delay} {
 		delete(drawn, weather)
@@ -179,7 +179,7 @@ func (s Schedule) strokes() map[Kind]int {
 	return drawn
 }
 
-// String prints the schedule, a line for each stroke.
+// String prints the schedule, a line for each step.
 func (s Schedule) String() string {
 	var b strings.Builder
 	w := s.Weather

@@ -1,4 +1,4 @@
-// Counts what really happened, kind by kind: the faults, and what they are there to bring about.
+// This file counts the faults and effects that actually occurred.
 
 package seeds
 
@@ -10,20 +10,20 @@ import (
 	"sync"
 )
 
-// What the record of chaos runs calls the suite, and a schedule as a whole.
+// These are the names of the suite and of a whole schedule in the record of chaos runs.
 const (
 	suite = "seeds"
 	aSeed = "a seed"
 )
 
-// Tally is how often each kind of fault happened, and each effect came about: for weather and cuts in
-// packets, for sick logs in writes, for everything else in strokes.
+// Tally counts faults and effects by kind. Network conditions and cuts are counted in packets, disk faults in writes,
+// and everything else in occurrences.
 type Tally struct {
 	mu    sync.Mutex
 	count map[Kind]int
 }
 
-// NewTally returns a tally of nothing.
+// NewTally returns an empty tally.
 func NewTally() *Tally { return &Tally{count: map[Kind]int{}} }
 
 // Add counts n more of a kind.

@@ -1,4 +1,4 @@
-// Token races: certificates that want what one token gives, a stranger who found it, and one that comes too late.
+// This file tests join tokens against competing certificates, use by the wrong node, and use after expiry.
 
 package seeds
 
@@ -18,15 +18,15 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 )
 
-// joinPatience bounds one attempt to join, askPatience the asking for a token.
+// These are the timeouts for one attempt to join and for requesting a token.
 const (
-	joinPatience = 20 * time.Second
-	askPatience  = 20 * time.Second
+	joinTimeout  = 20 * time.Second
+	tokenTimeout = 20 * time.Second
 )
 
 // token asks one daemon after the other for a join token; "" when none gave one in time.
 func (w *world) token(ctx context.Context, node string, id membership.AddRequest) membership.Token {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, tokenTimeout)
 	defer cancel()
 	for i := 0; ctx.Err() == nil; i++ {
 		var added membership.Added
@@ -46,7 +46,7 @@ func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thi
 	if token == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var results [3]error
 	var racing sync.WaitGroup
@@ -66,18 +66,18 @@ func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thi
 	}
 }
 
-// decided: admitted, or refused because the other certificate was.
+// decided reports whether a node was admitted, or was refused because the other certificate had used the token.
 func decided(err error) bool { return err == nil || errors.Is(err, store.ErrTokenUsed) }
 
-// comeTooLate redeems a token after its time.
-func (w *world) comeTooLate(ctx context.Context, late *bubble.Stranger) {
+// redeemExpired redeems an expired token.
+func (w *world) redeemExpired(ctx context.Context, late *bubble.Stranger) {
 	const life = time.Second
 	token := w.token(ctx, "late", membership.AddRequest{Node: late.ID, TTL: life.String()})
 	if token == "" {
 		return
 	}
 	pass(ctx, life+3*dbclock.Step)
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err := late.Redeem(ctx, token)
 	w.note("a token was redeemed after its time: %v", err)
@@ -89,7 +89,7 @@ func (w *world) comeTooLate(ctx context.Context, late *bubble.Stranger) {
 	}
 }
 
-// stranger is another process that only ever tries to join: a new node, or the one given.
+// stranger returns a process that only tries to join. It has a new node ID, or that of the given stranger.
 func (w *world) stranger(id ...*bubble.Stranger) *bubble.Stranger {
 	w.strangers++
 	node := cluster.NewNodeID()
@@ -120,7 +120,7 @@ func (w *world) removeStrangers() {
 				continue
 			}
 			w.removedStranger = true
-			w.note("removal of %s on %s: %v", m.Name, n.Name, w.expel(w.ctx, n.Coordination(), m.Node))
+			w.note("removal of %s on %s: %v", m.Name, n.Name, w.removeMember(w.ctx, n.Coordination(), m.Node))
 		}
 	}
 }

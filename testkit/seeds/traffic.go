@@ -1,4 +1,4 @@
-// Traffic: clients that submit jobs through whichever daemon answers, and an executor in process.
+// This file implements clients that submit jobs through any available daemon, and an in-process executor.
 
 package seeds
 
@@ -25,23 +25,23 @@ import (
 const (
 	pauseMost  = 1200 * time.Millisecond // between two runs
 	clientsMax = 8                       // submissions under way
-	tryAgain   = 300 * time.Millisecond  // after an answer that is no verdict
-	workMost   = 1500 * time.Millisecond // a job
-	slowAnswer = time.Second             // is noted
+	tryAgain   = 300 * time.Millisecond  // delay after an inconclusive response
+	workMost   = 1500 * time.Millisecond // longest duration of a job
+	slowAnswer = time.Second             // slower responses are logged
 )
 
-// Programs of jobs. One makes its first attempt fail, one is of the run that fills all slots.
+// These are the jobs' program names. One fails on its first attempt, and one belongs to the run that fills all slots.
 const (
 	works      = "work"
 	failsFirst = "fail-first"
 	fills      = "fill"
 )
 
-// traffic is the work that is asked of the fleet.
+// traffic is the client workload.
 type traffic struct {
-	node func(i int) *bubble.Node // some daemon, running or not; numbers go round
+	node func(i int) *bubble.Node // returns a daemon, running or not; i wraps around
 	log  *slog.Logger
-	stop context.CancelFunc // no new runs
+	stop context.CancelFunc // stops new submissions
 	work sync.WaitGroup
 	room chan struct{} // a token for each submission under way
 
@@ -49,7 +49,7 @@ type traffic struct {
 	rnd      *rand.Rand
 	outcomes map[uuid.UUID]history.Outcome
 	runs     []string
-	jobs     int // of the acknowledged runs
+	jobs     int // number of jobs in acknowledged runs
 	problems []string
 }
 
@@ -90,7 +90,7 @@ func (tr *traffic) halt() {
 	tr.work.Wait()
 }
 
-// told is what the client of each submission was told so far.
+// told returns the outcome of each submission so far.
 func (tr *traffic) told() map[uuid.UUID]history.Outcome {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -148,7 +148,7 @@ func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
 	return key, spec
 }
 
-// submit asks one daemon after the other until one gives a verdict.
+// submit asks one daemon after the other until one accepts or refuses the run.
 func (tr *traffic) submit(ctx context.Context, i int, key uuid.UUID, spec runner.RunSpec) {
 	header := http.Header{runner.IdempotencyHeader: {key.String()}}
 	for try := i; ctx.Err() == nil; try++ {
@@ -190,10 +190,10 @@ func pass(ctx context.Context, d time.Duration) {
 type work struct {
 	mu     sync.Mutex
 	starts map[string]int // by lease
-	fill   int            // jobs of the run that fills all slots that run now
+	fill   int            // number of running slot-filling jobs
 }
 
-// filling is how many jobs of the run that fills all slots run now.
+// filling returns the number of running slot-filling jobs.
 func (w *work) filling() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

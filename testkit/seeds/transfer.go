@@ -1,4 +1,4 @@
-// Hand-overs: the leader is asked to give its office to another voter, and may be cut off while it does.
+// This file triggers leadership transfers, and may partition the leader during one.
 
 package seeds
 
@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// handOverPatience bounds the asking; the engine has bounds of its own.
-	handOverPatience = 5 * time.Second
-	// cutWithin is how soon after the asking the leader is cut off at the latest: a hand-over takes some round trips.
+	// transferTimeout is the timeout of the request. The engine has its own timeouts too.
+	transferTimeout = 5 * time.Second
+	// cutWithin is the longest delay between the request and the partition. A transfer takes a few round trips.
 	cutWithin = 8 * time.Millisecond
-	// atOnce is before the first round trip of a hand-over has ended.
+	// atOnce is shorter than the first round trip of a transfer.
 	atOnce = time.Millisecond
 )
 
@@ -30,7 +30,7 @@ func (n *nemesis) handOver(s Step) {
 	}
 	engine, answered := node.Coordination(), make(chan error, 1)
 	n.w.side.Go(func() {
-		ctx, cancel := context.WithTimeout(n.w.ctx, handOverPatience)
+		ctx, cancel := context.WithTimeout(n.w.ctx, transferTimeout)
 		defer cancel()
 		answered <- engine.StepDown(ctx, "the schedule has it")
 	})
@@ -55,9 +55,8 @@ func (n *nemesis) handOver(s Step) {
 	})
 }
 
-// handedOver is what the answer of a leader that was asked to hand over counts as;
-// amid: it was cut off before it answered. One that does not lead, is closed, or
-// whose disk hangs begins no hand-over.
+// handedOver returns the kinds to count for the result of a transfer. amid means that the leader was partitioned before
+// it responded. No transfer begins on a node that is not the leader, is closed, or has a hung disk.
 func handedOver(err error, amid bool) (kinds []Kind) {
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled} {
 		if errors.Is(err, none) {

@@ -1,4 +1,4 @@
-// What must be true of every seed: progress once the faults are over, and a history that no fault may have broken.
+// This file checks that the fleet recovers after the faults, and that its history breaks no invariant.
 
 package seeds
 
@@ -26,10 +26,10 @@ import (
 const (
 	roleBound = 90 * time.Second
 	workBound = 3 * time.Minute
-	fillFor   = 20 * time.Second // the jobs that show that no slot was left behind
+	fillFor   = 20 * time.Second // duration of the jobs that show that no slot has leaked
 )
 
-// Least traffic of a run, for each ten seconds of faults: less would prove nothing.
+// This is the minimum traffic per ten seconds of faults. Less would prove nothing.
 const (
 	leastRuns       = 3
 	leastLeases     = 4
@@ -38,10 +38,10 @@ const (
 	leastTakeover   = 1 // operations of the administrator
 )
 
-// What recover itself adds to the traffic.
+// This is the traffic that recover itself adds.
 const (
-	ownRuns   = daemons + 1    // one through each, and the one that fills all slots
-	ownLeases = agents * slots // of that one
+	ownRuns   = daemons + 1    // one through each daemon, and the one that fills all slots
+	ownLeases = agents * slots // leases of the run that fills all slots
 )
 
 // recover is the second phase: every fault is over, and the fleet must go on by itself.
@@ -62,9 +62,9 @@ func (w *world) recover() {
 	w.await("all hosts serve what is live", workBound, func() bool { return w.rollouts.Stop(w.ctx, w.super) })
 	w.await("the application is at rest", workBound, func() bool { return w.app.Stop(w.ctx, w.super) })
 	answered := make(chan struct{})
-	go func() { // ends with answered; a client asks until w.ctx ends
+	go func() { // clients retry until w.ctx is done, so this goroutine exits
 		for i := range daemons {
-			w.traffic.begin(w.ctx, w.ctx, i) // one more through each
+			w.traffic.begin(w.ctx, w.ctx, i) // one more run through each daemon
 		}
 		w.traffic.halt()
 		close(answered)
@@ -99,7 +99,7 @@ func (w *world) recover() {
 func (w *world) await(what string, bound time.Duration, ok func() bool) {
 	w.t.Helper()
 	begun := time.Now()
-	for ; !ok(); <-time.After(look) {
+	for ; !ok(); <-time.After(pollInterval) {
 		w.nemesis.attend()
 		if time.Since(begun) > bound {
 			require.FailNow(w.t, "it did not happen within "+bound.String()+": "+what)
@@ -131,8 +131,8 @@ func (w *world) open() (count int) {
 // query runs f on the harness's own connection.
 func (w *world) query(f func(context.Context, *pgx.Conn)) { f(context.Background(), w.super) }
 
-// judge stops the fleet, which checks the order of every trace, and then holds
-// everything that was recorded against everything that must be.
+// judge stops the fleet, which checks the order of every trace, and then checks the recorded history against all
+// invariants.
 func (w *world) judge() {
 	w.fleet.Stop()
 	tens := int(w.schedule.Length/(10*time.Second)) + 1
@@ -187,9 +187,9 @@ func (w *world) judge() {
 		w.schedule.Seed, len(w.traffic.runs), w.traffic.jobs, started, compared, taken)
 }
 
-// reached counts what the faults brought about.
+// reached counts the effects of the faults.
 func (w *world) reached(events []trace.Event, grants []linear.Grant) {
-	w.tally.Add(Takeover, -1) // the first is none
+	w.tally.Add(Takeover, -1) // the first grant is not a takeover
 	for _, e := range events {
 		switch {
 		case e.Kind == trace.Fenced && e.Role == fsm.SchedulerLeader:
@@ -205,8 +205,8 @@ func (w *world) reached(events []trace.Event, grants []linear.Grant) {
 	}
 }
 
-// unanswered counts the proposals of which no caller learned what they became. That a
-// process was replaced is nobody's proposal: its end is recorded without an answer.
+// unanswered counts the proposals whose outcome no caller learned. The end of an incarnation is also recorded without a
+// response, but is not a proposal.
 func unanswered(grants []linear.Grant) (n int) {
 	for _, g := range grants {
 		if g.Outcome == linear.Unknown && g.Kind != linear.Vacate {
@@ -233,13 +233,13 @@ func (w *world) judgeHistory(ctx context.Context, c *pgx.Conn, tens int) {
 	require.NoError(w.t, c.QueryRow(ctx, `SELECT count(*) FROM unnest($1::text[]) r(id) WHERE NOT EXISTS (SELECT FROM forge.runs WHERE id::text = r.id)`,
 		w.traffic.runs).Scan(&missing))
 	require.Zero(w.t, missing, "acknowledged runs are gone")
-	// Nothing but lost leases and ordered first failures stands in a job's way, and it has attempts enough for both.
+	// An attempt fails only by losing its lease or by a deliberate first failure, and jobs have enough attempts for
+	// both.
 	require.NoError(w.t, c.QueryRow(ctx, `SELECT count(*) FROM forge.jobs WHERE state <> 'succeeded'`).Scan(&bad))
 	require.Zero(w.t, bad, "jobs did not succeed")
 }
 
-// judgeLeases holds what PostgreSQL recorded of grants and leases, and what the
-// agents noted of leases, against the models.
+// judgeLeases checks the grants and leases recorded by PostgreSQL and the agents against the models.
 func (w *world) judgeLeases(ctx context.Context, c *pgx.Conn) {
 	grants, leases, err := linear.Recorded(ctx, c)
 	require.NoError(w.t, err)

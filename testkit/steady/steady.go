@@ -13,14 +13,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// Start sends requests through the CLI's client, which knows every daemon; each fifth submits a run.
-// finish stops them and waits for those in flight. It may be called more than once.
+// Start sends requests through the CLI's client, which knows every daemon; every fifth request submits a run. finish
+// stops them and waits for those in flight. It may be called more than once.
 func Start(f *fleet.Fleet) (finish func() (sent int, failed []error), err error) {
 	var endpoints []string
 	for _, n := range f.Nodes() {
 		endpoints = append(endpoints, n.Endpoint())
 	}
-	var clients []*client.Client // each begins with another daemon
+	var clients []*client.Client // each client tries a different daemon first
 	for i := range endpoints {
 		c, err := client.New(slices.Concat(endpoints[i:], endpoints[:i]))
 		if err != nil {

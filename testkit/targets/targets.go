@@ -1,4 +1,5 @@
-// Package targets is deployment traffic for a fleet in a bubble, and what must hold of deployment targets after any fault.
+// Package targets generates deployments for a fleet in a bubble, and checks the invariants of deployment targets
+// afterwards.
 package targets
 
 import (

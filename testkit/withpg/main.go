@@ -39,7 +39,7 @@ func main() {
 // run returns the exit status to end with: the command's own, 128+n when
 // signal n ended it, 1 for a failure of withpg itself.
 func run(args []string) (code int, err error) {
-	// Before the server exists, so that no signal can leave it behind.
+	// Catch signals before starting the server, so that none can leave it running.
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer signal.Stop(signals)

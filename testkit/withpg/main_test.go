@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The command that runs beside a server: its exit status, and the signals passed on.
+// This file tests that withpg passes on signals and the command's exit status.
 
 package main
 

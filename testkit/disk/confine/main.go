@@ -1,4 +1,4 @@
-// Command confine becomes the program that follows, with its file operations in the hands of whoever started it by disk.Start.
+// Command confine executes its arguments under the supervisor that started it with disk.Start.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Pebble as the certificate authority of a fleet in virtual time.
+// This file runs Pebble as the certificate authority of a fleet in virtual time.
 
 package application
 

@@ -1,4 +1,5 @@
-// Package application keeps a whole application changing on a fleet in virtual time, and says what must hold afterwards.
+// Package application keeps a whole application changing on a fleet in virtual time, and checks its invariants
+// afterwards.
 //
 // Each round stores a secret, adds a domain, deploys a release to staging, runs its task, and promotes the release
 // through the staging gate. The task fails in every other round, so the fleet has notifications to send.
@@ -50,7 +51,7 @@ type Traffic struct {
 	daemon   func(n int) *http.Client
 	hosts    []*hosttest.Host
 	asked    int // requests so far; each goes to the next daemon
-	rounds   int // that have ended; valid once done
+	rounds   int // finished rounds; valid once done
 	stopping atomic.Bool
 	done     atomic.Bool
 	work     sync.WaitGroup

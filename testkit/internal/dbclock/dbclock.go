@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Step is how far the database's clock lags behind at most; never ahead, so
-// that no lease ends in the database before it ends for its agent.
+// Step is the most by which the database's clock lags. It never runs ahead, so a lease cannot expire in the database
+// before it expires for its agent.
 const Step = 500 * time.Millisecond
 
 // clockSQL makes the sequence for coordination.clock(), which every session and
@@ -21,7 +21,7 @@ CREATE SEQUENCE public.harness_clock MINVALUE 0;
 SELECT setval('public.harness_clock', 0);
 GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;`
 
-// OffsetSQL returns the statement that sets the database's clock so far ahead of virtual time.
+// OffsetSQL returns the statement that sets the database's clock to virtual time plus ahead.
 func OffsetSQL(ahead time.Duration) string {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(ahead)
 	return fmt.Sprintf(`
@@ -49,7 +49,7 @@ func Start(ctx context.Context, dsn string) (*Clock, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	c := &Clock{begun: time.Now(), conn: conn, stop: cancel, done: make(chan error, 1)}
-	go func() { c.done <- c.run(ctx) }() // ends with Close
+	go func() { c.done <- c.run(ctx) }() // exits on Close
 	return c, nil
 }
 

@@ -142,7 +142,7 @@ func (s *Server) PushURL(as, repo string) string {
 
 // Try calls the API as a user. The status is 0 if there is no answer.
 func (s *Server) Try(as, method, path string, in Object) (status int, body []byte) {
-	text, _ := json.Marshal(in) // plain values
+	text, _ := json.Marshal(in) // plain values always encode
 	r, err := http.NewRequest(method, s.URL+"/api/v1"+path, bytes.NewReader(text))
 	require.NoError(s.t, err)
 	r.Header.Set("Content-Type", "application/json")
@@ -154,7 +154,7 @@ func (s *Server) Try(as, method, path string, in Object) (status int, body []byt
 		return 0, []byte(err.Error())
 	}
 	defer answer.Body.Close()
-	body, _ = io.ReadAll(answer.Body) // a part does not decode
+	body, _ = io.ReadAll(answer.Body) // a truncated body fails to decode later
 	return answer.StatusCode, body
 }
 

@@ -1,4 +1,4 @@
-// Gitea as an OpenID Connect provider: applications, groups, and a person who signs in.
+// This file sets up Gitea as an OpenID Connect provider, and signs users in.
 
 package giteatest
 
@@ -51,7 +51,7 @@ func (a *Application) store(method, id string, redirects []string) {
 	require.NoError(a.server.t, os.WriteFile(a.SecretFile, []byte(stored.Secret+"\n"), 0o600))
 }
 
-// Setting is api.oidc as config text, for fleet.Options.OIDC. groups is such as {"staff:developers": ["*"]}.
+// Setting is api.oidc as config text, for fleet.Options.OIDC. An example of groups is {"staff:developers": ["*"]}.
 func (a *Application) Setting(groups string) string {
 	return fmt.Sprintf("(issuer: %q, client_id: %q, client_secret: File(%q), groups: %s)", a.server.URL, a.ClientID, a.SecretFile, groups)
 }
@@ -60,7 +60,7 @@ func (a *Application) Setting(groups string) string {
 // organisation cannot have a user's name, such as Owner.
 func (s *Server) AddToGroup(user, group string) {
 	organisation, name, _ := strings.Cut(group, ":")
-	s.Try(Owner, http.MethodPost, "/orgs", Object{"username": organisation}) // refused if it exists; the search below would fail
+	s.Try(Owner, http.MethodPost, "/orgs", Object{"username": organisation}) // fails if it exists; the search below catches other failures
 	s.Try(Owner, http.MethodPost, "/orgs/"+organisation+"/teams", Object{"name": name, "permission": "read", "units": []string{"repo.code"}})
 	var teams struct{ Data []struct{ ID int64 } }
 	s.Call(Owner, http.MethodGet, "/orgs/"+organisation+"/teams/search?q="+name, nil, &teams)

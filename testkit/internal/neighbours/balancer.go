@@ -63,8 +63,8 @@ defaults
 	return config.String()
 }
 
-// Script returns a root's script that starts the balancer on a Debian machine with the package haproxy. If the balancer
-// runs already, it takes the new settings without dropping a connection.
+// Script returns a script, to be run as root, that starts the balancer on a Debian machine with the package haproxy. If
+// the balancer runs already, it takes the new settings without dropping a connection.
 func (b Balancer) Script() string {
 	return "cat >/etc/haproxy/haproxy.cfg <<'END'\n" + b.Config() + "END\nsystemctl reset-failed haproxy; systemctl reload-or-restart haproxy\n"
 }

@@ -45,8 +45,8 @@ printf 'root:x:0:0::/:/bin/sh\nwww:x:33:33::/tmp:/bin/sh\n' >etc/passwd
 tar -c .`
 }
 
-// BuildShop returns a root's script that builds the image localhost/shop:ci with Podman, from the archive that PackShop has
-// printed. The application then answers /up with version. All versions share their only layer.
+// BuildShop returns a script, to be run as root, that builds the image localhost/shop:ci with Podman, from the archive
+// that PackShop has printed. The application then answers /up with version. All versions share their only layer.
 func BuildShop(archive, version string) string {
 	return fmt.Sprintf(`podman image exists localhost/shop-base || podman import -q %s localhost/shop-base
 printf '%%s\n' 'FROM localhost/shop-base' 'USER 33:33' 'ENV PATH=/bin VERSION=%s START_MS=%d' |

@@ -1,6 +1,6 @@
 // Package pushes makes Git repositories and commits for tests, and keeps a stream of pushes going under faults.
 //
-// This file: a bare repository.
+// This file creates a bare repository.
 package pushes
 
 import (
@@ -24,7 +24,7 @@ type Repo struct {
 	commits int
 }
 
-// Files are the changes of a commit, by path. A content that Link, Executable or Submodule made is of that kind.
+// Files are the changes of a commit, by path. Use Link, Executable or Submodule for entries that are not plain files.
 type Files map[string]string
 
 // Link is a symbolic link's content.

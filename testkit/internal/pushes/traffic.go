@@ -1,4 +1,4 @@
-// A stream of pushes to one repository of a fleet, and what must hold of its builds afterwards.
+// This file keeps pushing to one repository of a fleet, and checks its builds afterwards.
 
 package pushes
 
@@ -23,7 +23,7 @@ import (
 type Traffic struct {
 	repo     *Repo
 	file     string
-	last     string // commit; valid once done
+	last     string // the last commit; valid once done
 	err      error  // valid once done
 	stopping atomic.Bool
 	done     atomic.Bool

@@ -1,4 +1,4 @@
-// Package rollouts deploys one service to simulated hosts over and over, and says what must hold afterwards.
+// Package rollouts deploys one service to simulated hosts over and over, and checks the results afterwards.
 package rollouts
 
 import (
@@ -51,7 +51,7 @@ func (d Daemon) ask(ctx context.Context, method, path string, in, out any) error
 	body, raw := in.([]byte)
 	if !raw {
 		media = "application/json"
-		body, _ = json.Marshal(in) // a request of the API
+		body, _ = json.Marshal(in) // API requests always encode
 	}
 	r, err := http.NewRequestWithContext(ctx, method, d.URL+path, bytes.NewReader(body))
 	if err != nil {

@@ -1,4 +1,4 @@
-// A runtime as a test sees it inside its namespaces.
+// This file controls a container runtime from inside a test's namespaces.
 
 package runtimes
 
@@ -25,7 +25,7 @@ const (
 	patience  = 2 * time.Minute
 )
 
-// Runtime is a runtime that answers. The agents and keepers that the test starts use it without flags.
+// Runtime is a running container runtime. The agents and keepers that the test starts use it without flags.
 type Runtime struct {
 	Kind
 	// Env has the variables that select this runtime's store. The first store needs none.

@@ -54,8 +54,9 @@ const kindVariable = "FORGEYARD_TEST_RUNTIME"
 //go:embed enter.sh
 var enterScript string
 
-// Each runs test as a parallel subtest for each of kinds; none means all three. It makes t parallel too. It must be all that its caller does,
-// because the caller runs again in each new process. test may call t.Setenv. make core uses only the first of the kinds.
+// Each runs test as a parallel subtest for each of kinds; none means all three. It makes t parallel too. The caller
+// must do nothing else, because the caller runs again in each new process. test may call t.Setenv. make core uses only
+// the first of the kinds.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if tier.Current() == tier.Core {
 		kinds = orAll(kinds)[:1]
