@@ -1,4 +1,4 @@
-// Every cause of a revocation: the same order each time, also for a loop that ignores its context.
+// This file tests that every cause of a revocation keeps the same order, even if a loop ignores its context.
 
 package actorchaos
 
@@ -59,10 +59,10 @@ func endings() []ending {
 	}
 }
 
-// Whatever ends an epoch, its guard is inactive before its context is cancelled,
-// and invalid before anything of its tree has ended; nothing was written since;
-// and the role works again under a higher epoch, by at most one command.
-func TestEveryCauseKeepsTheOrder(t *testing.T) {
+// Whatever ends an epoch, its guard is inactive before its context is cancelled, and invalid before any part of its
+// role instance stops. Nothing is written after that, and the role works again under a higher epoch, by at most one
+// command.
+func TestRevocationOrderHoldsForEveryCause(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, e := range endings() {
 		t.Run(e.name, func(t *testing.T) {
@@ -98,7 +98,7 @@ func (n *node) endBy(e ending, role fsm.Role) {
 }
 
 // A closing process gives its roles up in the same order.
-func TestClosingKeepsTheOrder(t *testing.T) {
+func TestRevocationOrderHoldsAtShutdown(t *testing.T) {
 	inBubble(t, chaosSeed(t), actors.Budget{}, func(t *testing.T, n *node) {
 		for _, w := range n.roles {
 			w.beDeaf()
@@ -121,8 +121,8 @@ func TestClosingKeepsTheOrder(t *testing.T) {
 	})
 }
 
-// requireDeaf: the deaf loop did go on for its whole time after the context had
-// ended, and every one of its writes was refused.
+// requireDeaf asserts that the loop which ignores cancellation ran for its full time, and that all its later writes
+// were refused.
 func (n *node) requireDeaf(role fsm.Role, epoch fsm.Epoch) {
 	n.t.Helper()
 	var cancelled, ended int64
@@ -139,7 +139,7 @@ func (n *node) requireDeaf(role fsm.Role, epoch fsm.Epoch) {
 	require.Len(n.t, kinds(n.trace.Of(role, epoch), trace.CheckRefused), 1, "the first refusal is traced, once")
 }
 
-// endedBy finds the first epoch from one on that ended by a cause.
+// endedBy returns the first epoch, starting at from, that ended with the given cause.
 func (n *node) endedBy(role fsm.Role, cause string, from fsm.Epoch) (fsm.Epoch, bool) {
 	for _, e := range n.trace.Events() {
 		if e.Role == role && e.Kind == trace.Inactive && e.Epoch >= from && e.Detail == cause {

@@ -1,4 +1,4 @@
-// The real DeploymentCoordinator and participants, killed at the stored phases of deployments.
+// This file tests the real DeploymentCoordinator and participants, killed at the stored phases of deployments.
 
 package actorchaos
 

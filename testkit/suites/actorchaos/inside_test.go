@@ -1,4 +1,5 @@
-// Panics in the middle of work, in a fleet of three: inside transactions, inside calls between daemons and inside fan-outs.
+// This file tests panics in the middle of work, in a fleet of three: inside transactions, inside calls between daemons
+// and inside fan-outs.
 
 package actorchaos
 
@@ -24,7 +25,7 @@ import (
 
 const injected = "an injected panic"
 
-// tripwire makes goroutines panic by their stack, when they read from PostgreSQL or read the clock.
+// tripwire makes goroutines panic if their stack matches, when they read from PostgreSQL or read the clock.
 type tripwire struct {
 	mu    sync.Mutex
 	armed []*regexp.Regexp
@@ -99,11 +100,11 @@ func (w *wires) equip(out *daemon.Outside) {
 // inFlight is on the stack while the answer to a transaction that has been sent is read.
 const inFlight = "pgx/v5.(*pipelineBatchResults).Close"
 
-func TestPanicsInsideWorkEndNoDaemon(t *testing.T) {
+func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 	sample.Long(t)
 	var w wires
 	withBusyFleet(t, 3, w.equip, func(d busyDaemon) {
-		t := d.t // the bubble's
+		t := d.t // the bubble's testing.T
 		victims := []struct{ row, function string }{
 			// A worker of each pool. This fleet has no forge to report to, so the suite of builds has that pool.
 			{"roles/SourceCoordinator/*/observe/", "(*observer).poll"},

@@ -1,4 +1,4 @@
-// Every kind of actor, killed by panic at random messages while roles come and go.
+// This file makes every kind of actor panic at random messages while roles are granted and revoked.
 
 package actorchaos
 
@@ -23,14 +23,14 @@ const suite = "actors"
 // victim is a kind of actor.
 type victim struct {
 	name   string
-	prefix string // of its path
-	depth  int    // parts of its path
-	// spacing keeps a kind whose spent budget ends the process within the budget.
+	prefix string // prefix of its path
+	depth  int    // number of segments in its path
+	// spacing is the pause between kills, for kinds whose exhausted restart budget would make the process exit.
 	spacing time.Duration
 	kill    func(*node, fsm.Role) bool
 }
 
-// victims are all kinds but the root, whose death is another test's.
+// victims lists all kinds except the root, which has its own test.
 func victims() []victim {
 	at := func(path func(*node, fsm.Role) string) func(*node, fsm.Role) bool {
 		return func(n *node, role fsm.Role) bool { return n.system.Crash(path(n, role)) == nil }
@@ -61,7 +61,7 @@ func (n *node) leaderPath() string {
 	return "leader/none"
 }
 
-// disturb makes messages flow: something happens to a role that has nothing to do with the victim.
+// disturb causes an unrelated event on a role, so that the actors receive messages.
 func (n *node) disturb(role fsm.Role) {
 	g := n.roles[role].held()
 	switch n.rng.IntN(6) {
@@ -108,7 +108,7 @@ func TestKillEveryKind(t *testing.T) {
 				require.Empty(t, n.exits.all(), "%v", n.exits.why)
 				killed = n.panics.count(v.prefix, v.depth)
 			})
-			counts.Add(v.name+" killed", killed) // all that inBubble checks has been checked
+			counts.Add(v.name+" killed", killed) // counted only after the checks of inBubble have passed
 		})
 	}
 }
@@ -137,7 +137,7 @@ func TestRootDies(t *testing.T) {
 
 // Without a watcher, a leader supervisor or their supervisor no role can be
 // controlled: beyond the budget the process ends, once.
-func TestSpentBudgetOfASupervisorEndsTheProcess(t *testing.T) {
+func TestProcessExitsWhenASupervisorExhaustsItsRestarts(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, path := range []string{"coordination", "watcher", "leader"} {
 		t.Run(path, func(t *testing.T) {
@@ -145,7 +145,7 @@ func TestSpentBudgetOfASupervisorEndsTheProcess(t *testing.T) {
 				n.allActive()
 				for tries := 0; len(n.exits.all()) == 0; tries++ {
 					require.Less(t, tries, 1000)
-					_ = n.system.Crash(path) // it may be between two lives
+					_ = n.system.Crash(path) // it may be restarting
 					n.random(30 * time.Millisecond)
 				}
 				n.random(time.Second)
@@ -156,9 +156,9 @@ func TestSpentBudgetOfASupervisorEndsTheProcess(t *testing.T) {
 	}
 }
 
-// Beyond its budget a role is given up, with the reason where operators look; the
-// other roles go on, and after a while it works again.
-func TestRoleBeyondItsBudgetIsGivenUp(t *testing.T) {
+// A role that exhausts its restart budget is released, and the status shows the reason. The other roles continue, and
+// the role recovers later.
+func TestRoleIsReleasedWhenItExhaustsItsRestarts(t *testing.T) {
 	seed := chaosSeed(t)
 	budgets := []actors.Budget{{}, {Restarts: 1, Window: 30 * time.Second}}
 	for _, v := range victims()[4:] {

@@ -1,4 +1,4 @@
-// The node under test: what it is made of, how it starts and ends, what can be done to it.
+// This file builds, starts and stops the node under test.
 
 package actorchaos
 
@@ -101,7 +101,7 @@ func (n *node) report() cluster.HealthReport {
 // stop ends the node like a daemon does: roles first.
 func (n *node) stop() {
 	n.t.Helper()
-	n.planner.hold(true) // without a memory it would give every released role straight back
+	n.planner.hold(true) // this planner has no backoff, so it would reassign every released role at once
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	require.NoError(n.t, n.service.Close(ctx))

@@ -1,4 +1,5 @@
-// The real ReleaseCoordinator under random kills of its supervisor and role actor, while clients promote.
+// This file tests the real ReleaseCoordinator under random kills of its supervisor and role actor, while clients
+// promote.
 
 package actorchaos
 

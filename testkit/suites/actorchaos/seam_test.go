@@ -1,4 +1,4 @@
-// Seams around the real parts: where faults come in that a standalone node does not have by itself.
+// This file wraps the real components to inject faults that a standalone node cannot have.
 
 package actorchaos
 
@@ -15,16 +15,16 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// backend is the standalone engine behind knobs.
+// backend is the standalone engine with injectable faults.
 type backend struct {
 	*local.Backend
 
 	mu          sync.Mutex
-	confirmed   time.Time // the last confirmation while contact is lost; zero: in contact
+	confirmed   time.Time // the last confirmation before contact was lost; zero while in contact
 	generations fsm.Generation
 }
 
-// lose takes contact away, as a node that is cut off has it.
+// lose simulates losing contact with the quorum.
 func (b *backend) lose() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -81,7 +81,7 @@ type trees struct {
 	refuse fsm.Role
 }
 
-// refuseNext makes the next tree of a role find no guard, so that it ends by itself.
+// refuseNext makes the next instance of a role find no guard, so that it ends by itself.
 func (t *trees) refuseNext(role fsm.Role) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,5 +119,5 @@ func (p *planner) Plan(view cluster.View, reports []cluster.NodeReport, now time
 	return cmds
 }
 
-// Settled is false: a plan that was held back must not wait for news.
+// Settled returns false, so that a withheld plan is retried without waiting for a change.
 func (p *planner) Settled(cluster.View, []cluster.NodeReport) bool { return false }

@@ -1,4 +1,5 @@
-// The real DeploymentCoordinator under random kills of its supervisor and role actor, while a service is deployed.
+// This file tests the real DeploymentCoordinator under random kills of its supervisor and role actor, while a service
+// is deployed.
 
 package actorchaos
 

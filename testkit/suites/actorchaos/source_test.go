@@ -1,4 +1,5 @@
-// The real SourceCoordinator under random kills of its supervisor and role actor, while commits are pushed.
+// This file tests the real SourceCoordinator under random kills of its supervisor and role actor, while commits are
+// pushed.
 
 package actorchaos
 

@@ -1,4 +1,4 @@
-// The whole tree of a real daemon under traffic: every goroutine has its row, and every row survives a panic.
+// This file tests the actor tree of a busy daemon: every goroutine belongs to a row, and every row survives a panic.
 
 package actorchaos
 
@@ -126,7 +126,7 @@ func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found 
 	return row, false
 }
 
-// await returns a matching row once one runs, with the tree of that moment. It passes over rows that do not run, since a
+// await returns a matching row once one runs, with the tree of that moment. It skips rows that do not run, since a
 // worker that has panicked after its last step stays in the tree for two minutes.
 func (d busyDaemon) await(pattern string) (row actors.ActorInfo, tree []actors.ActorInfo) {
 	d.t.Helper()
@@ -144,7 +144,7 @@ func runs(row actors.ActorInfo) bool {
 
 var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
 
-// victims lists the rows that stay, with * for an epoch, and one worker of each of several pools.
+// victims lists the permanent rows, with * for an epoch, and one worker of each of several pools.
 func (d busyDaemon) victims() (patterns []string) {
 	sampled := map[string]bool{}
 	for _, row := range d.node.Actors().Tree() {

@@ -1,4 +1,5 @@
-// A role that can be watched: it raises, reconciles and writes, and one of its loops ignores its context for a while.
+// This file implements an observable role that raises its fence, reconciles and writes. One of its loops, the deaf
+// loop, ignores cancellation for a while.
 
 package actorchaos
 
@@ -209,8 +210,8 @@ func (w *worker) refusals() int {
 	return w.refused
 }
 
-// requireSound: loops of two epochs never ran at a time, and no write of an old
-// epoch came after one of a newer.
+// requireSound asserts that loops of two epochs never ran at a time, and no write of an old epoch came after one of a
+// newer.
 func (w *worker) requireSound(t *testing.T) {
 	t.Helper()
 	w.mu.Lock()

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a cache saves and what a container costs, each beside the same work by hand.
+// This file measures what a cache saves and what a container costs, each beside the same work by hand.
 
 package agents
 

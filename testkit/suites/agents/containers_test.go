@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Jobs in containers: the same as plain jobs, kept from the agent and from each other, and never left behind.
+// This file tests that jobs in containers behave like plain jobs, are isolated from the agent and each other, and are
+// always cleaned up.
 
 package agents
 

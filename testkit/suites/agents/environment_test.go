@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a job's environment must not spoil: sockets below TMPDIR, and a log with short secrets.
+// This file tests that a job can create sockets below TMPDIR, and that short secrets do not garble its log.
 
 package agents
 

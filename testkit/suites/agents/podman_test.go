@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A Podman with storage of its own, and an image made of the machine's static busybox.
+// This file sets up a Podman with storage of its own, and an image made of the machine's static busybox.
 
 package agents
 
@@ -82,7 +82,7 @@ func (p podman) flags(more ...string) []string {
 	return append([]string{"--container-runtime", strings.Join(p, " "), "--container-args", runArgs}, more...)
 }
 
-// containers lists all of an agent's, running or not.
+// containers lists an agent's containers, running or not.
 func (p podman) containers(t testing.TB, a *agent) []string {
 	return strings.Fields(p.run(t, "ps", "--all", "--quiet", "--filter", "label=forgeyard.work="+filepath.Join(a.dir, "data", "work")))
 }

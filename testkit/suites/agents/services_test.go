@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The services of jobs, with real Podman: a PostgreSQL made of this machine's, and servers of busybox.
+// This file tests the services of jobs, with real Podman: a PostgreSQL made of this machine's, and servers of busybox.
 
 package agents
 

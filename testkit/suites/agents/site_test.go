@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of one daemon, agents that are started as an operator does, and the CLI.
+// This file sets up a fleet of one daemon, agents that are started as an operator does, and the CLI.
 
 package agents
 

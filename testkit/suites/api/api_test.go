@@ -1,4 +1,4 @@
-// The fleet that is asked, and the check that no route was left out.
+// This file starts the fleet and checks that every route was called.
 
 package api
 
@@ -27,7 +27,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// areas ask the routes, in this order. A new route needs a call in one of them, or an area of its own.
+// areas lists the functions that call the routes, in this order. A new route needs a call in one of them, or an area of
+// its own.
 var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
 
 // onlyRefused are the routes whose success needs more than this fleet has. Their refusal is validated.

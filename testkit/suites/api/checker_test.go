@@ -1,4 +1,4 @@
-// A transport that validates what passes through it, and notes which routes have answered.
+// This file implements a transport that validates what passes through it, and notes which routes have answered.
 
 package api
 
@@ -24,7 +24,7 @@ type checker struct {
 	doc    *openapi3.T
 	mux    *http.ServeMux            // finds a request's route as the daemon does
 	routes map[string]*routers.Route // by the mux's pattern
-	status map[string]int            // the lowest that a route has answered, by "METHOD path"
+	status map[string]int            // the lowest status that each route has returned, by "METHOD path"
 }
 
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)

@@ -1,4 +1,4 @@
-// The routes that explain and administer the cluster.
+// This file tests the routes that explain and administer the cluster.
 
 package api
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Runs the Example of the module in the folder consumer against real processes, and kills its daemon.
+// This file runs the Example of the module in the folder consumer against real processes, and kills its daemon.
 
 package api
 

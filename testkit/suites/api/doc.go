@@ -1,3 +1,3 @@
-// Package api asks every route through the typed client, and checks each request and answer against the OpenAPI
+// Package api calls every route through the typed client, and checks each request and answer against the OpenAPI
 // document.
 package api

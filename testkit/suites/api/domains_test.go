@@ -1,4 +1,4 @@
-// The routes of domains, and what they refuse.
+// This file tests the routes of domains, and what they refuse.
 
 package api
 

@@ -1,4 +1,4 @@
-// The routes of environments, rollouts and hosts.
+// This file tests the routes of environments, rollouts and hosts.
 
 package api
 

@@ -1,5 +1,6 @@
-// Limited permissions against real data: every request of a route with a scope is made by an outsider, who must be
-// refused or see nothing, and then by an insider, whose answer the areas get.
+// This file tests scoped permissions against real data. Each request to a scoped route is first made with an
+// out-of-scope token (the outsider), which must be refused or see nothing. It is then repeated with an in-scope token
+// (the insider), whose response the caller gets.
 
 package api
 
@@ -57,7 +58,7 @@ type scoped struct {
 
 func (w *world) scoped(c *checker, next http.RoundTripper) scoped {
 	return scoped{c, next,
-		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next}, // the beginnings of the insider's names
+		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next}, // prefixes of the insider's scopes
 		bearer{w.token("insider", limitedTo("acme/shop", "app/*", "shop/production")...), next},
 	}
 }

@@ -1,4 +1,4 @@
-// The routes of stored secrets, their keys and trusted agents.
+// This file tests the routes of stored secrets, their keys and trusted agents.
 
 package api
 

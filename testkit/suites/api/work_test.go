@@ -1,4 +1,4 @@
-// The routes of runs, agents, releases, builds and deployments.
+// This file tests the routes of runs, agents, releases, builds and deployments.
 
 package api
 

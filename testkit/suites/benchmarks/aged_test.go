@@ -1,6 +1,7 @@
 //go:build e2e
 
-// What three years of history cost: the pages that everyday work reads, and the time and memory of cleaning.
+// This file measures what three years of history cost: the pages that everyday work reads, and the time and memory of
+// cleaning.
 
 package benchmarks
 

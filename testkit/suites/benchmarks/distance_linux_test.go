@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A long-distance line for TCP and UDP alike, which needs no netem in the kernel.
+// This file simulates a long-distance link for TCP and UDP without the kernel's netem.
 
 package benchmarks
 

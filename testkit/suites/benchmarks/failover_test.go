@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Failover: from the fault to the first fenced lease of the new epoch, with the time of each step.
+// This file measures a failover from the fault to the first fenced lease of the new epoch, with the time of each step.
 
 package benchmarks
 
@@ -26,10 +26,10 @@ import (
 
 const (
 	trials = 7
-	// Between two early elections there is a rest of ten seconds.
+	// Early elections are at least ten seconds apart.
 	earlyTrials = 13
 	earlyRest   = early.Rest + 300*time.Millisecond
-	// settle lets every voter find its leader and hear an echo, without which there is no early election.
+	// settle lets every voter find its leader and get a reply to a probe, without which there is no early election.
 	settle = 1500 * time.Millisecond
 	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
 	undisturbed = 250 * time.Millisecond
@@ -67,9 +67,8 @@ func startFleetWith(b *testing.B, o fleet.Options) *fleet.Fleet {
 	return f
 }
 
-// BenchmarkFailoverKill ends the scheduler's owner, which leads, with kill -9. The
-// relay between the daemons swallows what the kernel says of a dead process's port,
-// so the elections wait for the timers. Every agent is linked to that daemon.
+// BenchmarkFailoverKill ends the scheduler's owner, which leads, with kill -9. The relay between the daemons drops the
+// ICMP errors from a dead process's port, so the elections wait for the timers. Every agent is linked to that daemon.
 func BenchmarkFailoverKill(b *testing.B) {
 	failovers(b, startFleet(b), kind{trials: trials, queued: jobsPerTrial, crowded: true}, killed, resumed)
 }
@@ -84,9 +83,9 @@ func killed(_ *fleet.Fleet, n *fleet.Node) error { return n.Kill() }
 
 func resumed(ctx context.Context, _ *fleet.Fleet, n *fleet.Node) error { return n.Resume(ctx) }
 
-// BenchmarkFailoverEarly is the same with networks of the daemons' own, where a dead
-// process's port refuses: elections are early. PostgreSQL syncs, as in production. The
-// work arrives with the fault: starting jobs would take the processors from what is measured.
+// BenchmarkFailoverEarly is the same with network namespaces, where a dead process's port refuses packets, so elections
+// are early. PostgreSQL syncs, as in production. The work arrives with the fault: starting jobs would take the
+// processors from what is measured.
 func BenchmarkFailoverEarly(b *testing.B) {
 	if !fleet.Privileged() {
 		b.Skip("not privileged: a relay between the daemons swallows refusals, so the elections wait for the timers")
@@ -100,7 +99,7 @@ func BenchmarkFailoverEarly(b *testing.B) {
 		campaigns += strings.Count(string(text), "campaigning early")
 		for line := range strings.SplitSeq(string(text), "\n") {
 			if strings.Contains(line, "a silent leader has a successor") && !strings.Contains(line, string(early.Behind)) {
-				b.Log(n.Name, line) // why the timers were waited for
+				b.Log(n.Name, line) // explains why the election was not early
 			}
 		}
 	}
@@ -117,7 +116,7 @@ func BenchmarkFailoverCut(b *testing.B) {
 		})
 }
 
-// kind is how the trials of a benchmark are made.
+// kind configures the trials of a benchmark.
 type kind struct {
 	trials   int
 	rest     time.Duration // from one fault to the next

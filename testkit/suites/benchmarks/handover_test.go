@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Planned hand-over: how long the roles are not active when an operator transfers leadership.
+// This file measures how long the roles are not active when an operator transfers leadership.
 
 package benchmarks
 

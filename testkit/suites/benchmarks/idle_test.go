@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What an idle daemon costs.
+// This file measures what an idle daemon costs.
 
 package benchmarks
 
@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	idleAfter = 4 * time.Second  // the start is over by then
+	idleAfter = 4 * time.Second  // startup has finished by then
 	idleFor   = 15 * time.Second // how long CPU time is counted
 )
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What 1,000 connected agents cost one daemon.
+// This file measures what 1,000 connected agents cost one daemon.
 
 package benchmarks
 

@@ -1,6 +1,7 @@
 //go:build e2e && linux
 
-// Nomad under the same work as the fleet: idle, one job at a time, many short jobs, and a killed leader.
+// This file measures Nomad under the same work as the fleet: idle, one job at a time, many short jobs, and a killed
+// leader.
 
 package benchmarks
 

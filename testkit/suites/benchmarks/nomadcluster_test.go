@@ -1,6 +1,7 @@
 //go:build e2e && linux
 
-// A Nomad cluster of three servers and two clients, in a network namespace that has only a loopback interface.
+// This file sets up a Nomad cluster of three servers and two clients, in a network namespace that has only a loopback
+// interface.
 
 package benchmarks
 

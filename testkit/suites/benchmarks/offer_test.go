@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The agent's share of the time from a submission to a job's start.
+// This file measures the agent's share of the time from a submission to a job's start.
 
 package benchmarks
 
@@ -26,8 +26,8 @@ type givenLink struct{ runner.Uplink }
 
 func (g givenLink) Dial(context.Context, string) (runner.Uplink, error) { return g.Uplink, nil }
 
-// BenchmarkOfferToRunning plays the daemon of one agent with real supervisors, over a link in memory. It takes
-// the time from each offer to its answer, and from the order to start to the job's own first look at the clock.
+// BenchmarkOfferToRunning acts as the daemon of one agent with real supervisors, over a link in memory. It measures the
+// time from each offer to its answer, and from the order to start to the job's own first reading of the clock.
 func BenchmarkOfferToRunning(b *testing.B) {
 	up, daemon := runnertest.Pipe(nil)
 	processes := runner.NewPrestarted(runner.Process{Supervisor: []string{os.Args[0], runner.SuperviseAtInit}})

@@ -1,6 +1,6 @@
 //go:build e2e && linux
 
-// Pauses of the leader and slow disks, with the same steps for a fleet and for Nomad.
+// This file measures pauses of the leader and slow disks, with the same steps for a fleet and for Nomad.
 
 package benchmarks
 
@@ -22,7 +22,8 @@ import (
 
 const (
 	slowDiskTrials = 3
-	// slowBefore is how long the disks are slow before the leader dies. It also covers the rest between two early elections.
+	// slowBefore is how long the disks are slow before the leader dies. It also covers the minimum interval between two
+	// early elections.
 	slowBefore = 10 * time.Second
 )
 
@@ -42,7 +43,7 @@ func BenchmarkRough(b *testing.B) {
 	rough(b, daemons{startFleetWith(b, fleet.Options{Unrelayed: true, Fsync: true})})
 }
 
-// rough has the pauses last, because they leave a fleet patient for some minutes.
+// rough runs the pauses last, because they lengthen a fleet's timeouts for some minutes.
 func rough(b *testing.B, s servers) {
 	for _, fsync := range []time.Duration{10, 50, 150, 500} {
 		b.Run(fmt.Sprintf("Fsync%d", fsync), func(b *testing.B) {

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a person waits for a command on an agent, beside a command that only reads.
+// This file compares the latency of running a command on an agent with that of a read-only command.
 
 package benchmarks
 

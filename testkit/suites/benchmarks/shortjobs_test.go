@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Short real jobs, each with a supervisor, a shell, directories and a stored log: how many a second, and how soon one starts.
+// This file measures the throughput and start latency of short real jobs, each with a supervisor, a shell, directories
+// and a stored log.
 
 package benchmarks
 
@@ -121,7 +122,7 @@ func BenchmarkFirstCommand(b *testing.B) {
 	}, func() { <-time.After(quietFor) })
 }
 
-// reportFirstCommands measures from the start of each submission to the job's own look at the clock.
+// reportFirstCommands measures from the start of each submission to the job's own reading of the clock.
 func reportFirstCommands(b *testing.B, n int, submit func(i int, script string), awaitQuiet func()) {
 	clock := newClockFile(b)
 	var took []float64

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// From the submission of a job to its first step, on a fleet that has nothing else to do.
+// This file measures the time from the submission of a job to its first step, on a fleet that has nothing else to do.
 
 package benchmarks
 
@@ -22,8 +22,9 @@ import (
 // submissions are made one after the other, each once the one before has ended, to every daemon in turn.
 const submissions = 300
 
-// BenchmarkSubmitToStarted takes the moments of each job after the client began to send it, on a durable PostgreSQL:
-// its insertion, the daemon's answer, its lease, the acceptance, the start that the agent noted, and the job's own first look at the clock.
+// BenchmarkSubmitToStarted times the stages of each job from the start of its submission, on a durable PostgreSQL: its
+// insertion, the daemon's answer, its lease, the acceptance, the start that the agent noted, and the job's own first
+// reading of the clock.
 func BenchmarkSubmitToStarted(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Fsync: true})
 	for range b.N {

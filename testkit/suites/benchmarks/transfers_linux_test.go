@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Files to a distant host and from a distant agent, beside curl over the same line.
+// This file compares file transfers to a distant host and from a distant agent with curl over the same link.
 
 package benchmarks
 

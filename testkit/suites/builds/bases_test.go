@@ -1,4 +1,4 @@
-// A source that is a base and its changes gives each job exactly the commit's tree.
+// This file tests that a source that is a base and its changes gives each job exactly the commit's tree.
 
 package builds
 
@@ -37,7 +37,7 @@ type grove struct {
 	libHeads []string
 	history  []string
 	seen     map[string][]string    // by commit; under the world's lock
-	bulk     map[string]fs.FileInfo // likewise
+	bulk     map[string]fs.FileInfo // by commit; under the world's lock
 	kinds    map[string]int
 }
 
@@ -279,7 +279,7 @@ func seededTrees(t *testing.T, commits int) {
 		g.act(failed, "rerun")
 		g.requireTree(failed.Commit)
 
-		for g.count(`SELECT count(*) FROM forge.statuses WHERE sent <> version`) > 60 { // GitHub gets one a second
+		for g.count(`SELECT count(*) FROM forge.statuses WHERE sent <> version`) > 60 { // statuses are sent to GitHub at one per second
 			<-time.After(10 * time.Second)
 		}
 	})
@@ -334,7 +334,8 @@ func TestBasesOutlastRetentionAndTheirOwner(t *testing.T) {
 		g.requireTree(g.push(trunk, pushes.Files{"bulk": pushes.Deleted, "fewer": strings.Repeat("x", 280<<10)}))
 		require.Equal(t, 2, g.bases())
 
-		// With the most labels possible an agent does not say that it keeps bases, as one of an earlier release.
+		// An agent with the maximum number of labels cannot announce that it keeps bases, so it looks like one of an
+		// earlier release.
 		labels := []string{"late"}
 		for len(labels) < 32 {
 			labels = append(labels, fmt.Sprint("label-", len(labels)))

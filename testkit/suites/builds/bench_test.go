@@ -1,6 +1,7 @@
 //go:build e2e
 
-// How long a push takes to a job and a job to its status, and what idle repositories cost. All against a real Gitea.
+// This file measures how long a push takes to a job and a job to its status, and what idle repositories cost. All
+// against a real Gitea.
 
 package builds
 

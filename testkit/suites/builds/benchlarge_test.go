@@ -1,6 +1,7 @@
 //go:build e2e
 
-// What a push costs in a large repository, among many refs, and beside many running builds. All against a real Gitea.
+// This file measures what a push costs in a large repository, among many refs, and beside many running builds. All
+// against a real Gitea.
 
 package builds
 

@@ -1,4 +1,4 @@
-// A database whose clock was wrong for a moment.
+// This file tests a database whose clock was wrong for a moment.
 
 package builds
 

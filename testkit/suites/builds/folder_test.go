@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A forge that is a local folder.
+// This file tests a forge that is a local folder.
 
 package builds
 

@@ -1,4 +1,4 @@
-// Webhooks that are lost or repeated, and a forge that is down, slow, paging and rate-limiting.
+// This file tests webhooks that are lost or repeated, and a forge that is down, slow, paging and rate-limiting.
 
 package builds
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A team's day against a real Gitea, with real processes and the CLI.
+// This file tests a team's daily workflow against a real Gitea, with real processes and the CLI.
 
 package builds
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Staging, then production, with a real Gitea and real hosts.
+// This file tests deployment to staging and then production, with a real Gitea and real hosts.
 
 package builds
 
@@ -24,7 +24,7 @@ func TestFailedStagingIsRedAtGitea(t *testing.T) {
 	t.Parallel()
 	messages := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // a cut one fails the comparison
+		body, _ := io.ReadAll(r.Body) // a truncated body fails the comparison
 		messages <- string(body)
 	}))
 	defer chat.Close()

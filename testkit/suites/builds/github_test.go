@@ -1,4 +1,4 @@
-// A mock of the parts of GitHub's REST API that builds use, after its published description.
+// This file implements a mock of the parts of GitHub's REST API that builds use, after its published description.
 
 package builds
 
@@ -48,7 +48,7 @@ type gitHub struct {
 	hooks        []map[string]any
 	down         bool
 	limitedUntil time.Time
-	whileLimited int            // requests
+	whileLimited int            // requests received while rate-limited
 	delay        time.Duration  // of the next status, which takes effect even if its sender has given up
 	hidden       int            // a pull request that the list skips
 	id           int            // of every repository
@@ -207,7 +207,7 @@ func (g *gitHub) status(commit, context string) (s commitStatus) {
 	return s
 }
 
-// pending lists the statuses that are.
+// pending lists the statuses that are still pending.
 func (g *gitHub) pending() (found []string) {
 	g.with(func() {
 		for commit, statuses := range g.statuses {

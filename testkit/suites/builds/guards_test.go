@@ -1,4 +1,4 @@
-// Rights that end, a name that changes hands, and what GitHub and other systems have taught people to expect.
+// This file tests revoked rights, reused repository names, and that triggers behave as on GitHub and other systems.
 
 package builds
 
@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestRightThatIsTakenAwayServesNoPlannedBuild(t *testing.T) {
+func TestPlannedBuildCannotUseARevokedRight(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		waits := w.push(trunk, pushes.Files{buildFile: greedy}) // no agent has secrets
@@ -64,7 +64,7 @@ func TestAnotherRepositoryOfTheSameNameGetsNoRights(t *testing.T) {
 	})
 }
 
-func TestTriggersMeanWhatTheyMeanElsewhere(t *testing.T) {
+func TestTriggersBehaveAsInOtherCISystems(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)

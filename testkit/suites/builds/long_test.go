@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The long seeded series, and a base's source on the agents of a release that knows no bases.
+// This file has the long seeded tests, and tests agents of a release that does not support bases.
 
 package builds
 

@@ -1,4 +1,4 @@
-// A release is built on a trusted agent, and a build says so when it is not.
+// This file tests that a release is built on a trusted agent, and a build says so when it is not.
 
 package builds
 

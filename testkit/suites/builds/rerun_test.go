@@ -1,4 +1,4 @@
-// Reruns of some jobs of a build, conditions, and concurrency groups of builds.
+// This file tests reruns of some jobs of a build, conditions, and concurrency groups of builds.
 
 package builds
 

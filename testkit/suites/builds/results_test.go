@@ -1,4 +1,4 @@
-// Results that reach people: the statuses of environments, the gate, and notifications.
+// This file tests the statuses of environments, the gate, and notifications.
 
 package builds
 
@@ -144,7 +144,7 @@ func (s *staged) ship(run string) (commit string) {
 	return s.push(trunk, pushes.Files{buildFile: stagedRelease, "service.yaml": run + "\nhealth: {http: /up, within: 3s, steady: 200ms}\ndrain: 1s\n# after " + s.head})
 }
 
-// promotionOf waits until the commit's promotion to production is in a state, and says something.
+// promotionOf waits until the commit's promotion to production is in a state, and its reason contains says.
 func (s *staged) promotionOf(commit string, state release.State, says string) (p release.Promotion) {
 	s.t.Helper()
 	id := s.reaches(commit, model.Succeeded).Releases[1].Promotion
@@ -257,7 +257,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 	})
 }
 
-func TestGoingBackOnStagingShutsTheGate(t *testing.T) {
+func TestRollbackOnStagingClosesTheGate(t *testing.T) {
 	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		first := s.ship(healthy)

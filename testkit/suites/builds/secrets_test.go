@@ -1,4 +1,5 @@
-// Stored secrets of repositories: who gets them, where they never appear, and what becomes of them without their key.
+// This file tests stored secrets of repositories: who gets them, where they never appear, and what becomes of them
+// without their key.
 
 package builds
 
@@ -157,7 +158,7 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Empty(t, w.startsOf(waiting), "an agent that cannot fetch secrets has run it")
 		released.Stop()
 
-		// The coordinator would cancel the build. Here it takes the rights for checked, as if the job had been quicker.
+		// The coordinator would cancel the build. Mark the rights as checked, as if the job had been quicker.
 		_, err := w.sql.Exec(t.Context(), `SET LOCAL session_replication_role = replica;
 UPDATE forge.repositories SET rights = rights || '{"secrets": [{"refs": "default-branch", "names": ["KEY"]}]}';
 UPDATE forge.builds SET checked_rights = (SELECT md5(rights::text || default_branch) FROM forge.repositories)`)
@@ -215,7 +216,7 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 	})
 }
 
-func TestKeysAreMissedAndRotated(t *testing.T) {
+func TestMissingKeysAndKeyRotation(t *testing.T) {
 	sample.Costly(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		_, err := w.set(shop, map[string]string{"TOKEN": token})
@@ -228,7 +229,7 @@ func TestKeysAreMissedAndRotated(t *testing.T) {
 		w.trust("vault", true)
 		w.printingAgent("vault")
 
-		// The database is all that has come back, and the daemon has a key of a new installation.
+		// Only the database was restored, and the daemon has the key of a new installation.
 		w.writeKeys(next)
 		require.Regexp(t, "FY-SECRET-020.*"+ids[0], strings.ReplaceAll(w.answer("/v1/cluster/doctor"), "\n", ""))
 		plan, err := w.api.PlanDatabaseRecovery(t.Context(), 0)

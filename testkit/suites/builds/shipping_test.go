@@ -1,4 +1,5 @@
-// A green build ships its own commit: caches, filters of paths, entries of release, tags and groups.
+// This file tests that a green build ships its own commit: caches, filters of paths, entries of release, tags and
+// groups.
 
 package builds
 

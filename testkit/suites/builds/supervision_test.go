@@ -1,4 +1,4 @@
-// A build's worker that panics, and the fence of what other subsystems write for a build.
+// This file tests a build's worker that panics, and the fence of what other subsystems write for a build.
 
 package builds
 

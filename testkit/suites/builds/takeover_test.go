@@ -1,4 +1,4 @@
-// The SourceCoordinator is killed, cut off or paused between each two steps of the flow.
+// This file kills, partitions or pauses the SourceCoordinator between every two steps of a build.
 
 package builds
 
@@ -40,8 +40,8 @@ func TestOwnerLostAtEachStep(t *testing.T) {
 	}
 }
 
-// loseOwner lets begin lead the owner to a step, and takes the role away there. The old owner goes on at once, unless
-// it is paused: then only after meanwhile.
+// loseOwner calls begin, and takes the role from its owner when that reaches step. The old owner continues at once, or
+// after meanwhile has returned if it is paused.
 func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func()) {
 	for _, n := range w.Nodes {
 		n.Await("all are healthy", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 && s.Roles.Active == 3 })
@@ -68,7 +68,7 @@ func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func(
 		close(trap.resume)
 	}
 	w.Heal()
-	if fault != "killed" && owner.Ended() != "" { // a role that does not end in time ends its process
+	if fault != "killed" && owner.Ended() != "" { // the process exits if a role does not stop in time
 		owner.Kill()
 	}
 	if !owner.Running() {

@@ -1,4 +1,5 @@
-// Rights live on the repository's row: no file gets a secret, a release, a submodule or an agent by asking.
+// This file tests that only a repository's stored rights, and never its build file, grant secrets, releases, submodules
+// and agents.
 
 package builds
 

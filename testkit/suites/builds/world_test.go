@@ -1,4 +1,4 @@
-// A fleet in virtual time with a forge, real repositories and agents that note what their jobs see.
+// This file sets up a fleet in virtual time with a forge, real repositories and agents that note what their jobs see.
 
 package builds
 

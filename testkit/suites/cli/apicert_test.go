@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The API over TLS: a certificate with host names for ordinary clients, and the revocation of an admin.
+// This file tests the API over TLS: a certificate with host names for ordinary clients, and the revocation of an admin.
 
 package cli
 

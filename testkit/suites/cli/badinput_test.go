@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Bad input: every start that must be refused, with its code, its exit status and the files it must leave alone.
+// This file tests invalid starts. Each must fail with the right code and exit status, and change no files.
 
 package cli
 
@@ -110,7 +110,7 @@ func certified(change func(*testing.T, *site)) func(*testing.T, *site) []string 
 	}
 }
 
-// occupied takes an address of the site away.
+// occupied binds one of the site's addresses.
 func occupied(network string, addr func(*site) string) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		if network == "tcp" {
@@ -126,7 +126,7 @@ func occupied(network string, addr func(*site) string) func(*testing.T, *site) [
 	}
 }
 
-// bolt spoils the log store's file.
+// bolt corrupts the log store's file.
 func bolt(change func([]byte) []byte) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		path := filepath.Join(s.Data, "raft", "raft.db")
@@ -138,7 +138,7 @@ func bolt(change func([]byte) []byte) func(*testing.T, *site) []string {
 	}
 }
 
-// database gives the site a database that one statement has spoiled.
+// database gives the site a database that one statement has damaged.
 func database(sql string) func(*testing.T, *site) []string {
 	return func(t *testing.T, s *site) []string {
 		db := pgtest.New(t)
@@ -221,7 +221,7 @@ func TestBadAgentStarts(t *testing.T) {
 	}
 }
 
-// A data directory serves one process, whatever else the second one has of its own.
+// A second process cannot use a data directory, even if it shares nothing else with the first.
 func TestDataDirectoryInUse(t *testing.T) {
 	veteran := seasoned(t)
 	first := veteran.start(t).leads()

@@ -1,4 +1,4 @@
-// Running the binary once, to its end.
+// This file runs the binary to completion.
 
 package cli
 
@@ -94,7 +94,7 @@ func command(t testing.TB, exe string, env []string, args ...string) outcome {
 	return outcome{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// eventually waits for a fact.
+// eventually waits until ok returns true.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	require.Eventually(t, ok, commandBound, 20*time.Millisecond, what)

@@ -1,4 +1,5 @@
-// `forgeyard dev` as a newcomer meets it: started, every suggested line tried, ended; and killed.
+// This file has helpers that start `forgeyard dev`, run the commands that it suggests, and check that it leaves nothing
+// behind.
 
 package cli
 
@@ -25,7 +26,7 @@ type dev struct {
 	t         *testing.T
 	exe, temp string
 	out       string // file of its output
-	dir       string // the fleet's
+	dir       string // the fleet's directory
 }
 
 // startDev starts a fleet on free ports and waits for its banner.
@@ -58,7 +59,7 @@ func (d *dev) pointer() string {
 	return found[0]
 }
 
-// suggested are the banner's lines, without what they are for.
+// suggested returns the commands in the banner, without their descriptions.
 func (d *dev) suggested() (lines []string) {
 	_, rest, ok := strings.Cut(d.output(), "Try next:\n")
 	require.True(d.t, ok)

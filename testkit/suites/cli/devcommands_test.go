@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The commands of forgeyard dev on a running fleet, and its end at any moment.
+// This file tests the commands of forgeyard dev, and stopping it at any moment.
 
 package cli
 
@@ -68,7 +68,7 @@ func TestDev(t *testing.T) {
 	require.Contains(t, d.output(), "stopped; removed "+d.dir)
 }
 
-// TestDevInterruptedWhileStarting leaves as little behind as one that was ready.
+// A fleet that is interrupted while it starts must clean up like one that was ready.
 func TestDevInterruptedWhileStarting(t *testing.T) {
 	exe, temp, logs := product(t), scratch(t), scratch(t)
 	out := filepath.Join(logs, "out")

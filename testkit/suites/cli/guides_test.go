@@ -1,6 +1,7 @@
 //go:build e2e
 
-// The commands of the guides run word for word on `forgeyard dev`, beside the files that the guides show.
+// This file tests that the commands of the guides run word for word on `forgeyard dev`, beside the files that the
+// guides show.
 
 package cli
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Commands that hang before their work begins, and are told to end.
+// This file sends signals to commands that hang during startup.
 
 package cli
 
@@ -23,19 +23,19 @@ import (
 // stopsWithin is how long a daemon or an agent may take to end, beyond what it says.
 const stopsWithin = 20 * time.Second
 
-// hang is a command that reads a pipe to which nobody writes, as it would a file system
-// that does not answer, and is told to end by as many signals.
+// hang is a test case in which a command blocks on a pipe, as it would on an unresponsive file system, and then gets
+// signals.
 type hang struct {
 	name    string
 	args    func(t *testing.T, s *site, pipe string) []string
 	signals int
-	after   time.Duration // that it ends, once told
-	code    int           // -1: by the signal
+	after   time.Duration // expected time from the signal to the exit
+	code    int           // -1 if the signal kills it
 	says    string
 }
 
-// Processes end in time at the first signal and say where they hang, and at the next one
-// at once; all other commands end at the first.
+// After one signal, long-running processes exit within their timeout and report where they hang. A second signal stops
+// them at once. All other commands exit at the first.
 var hangs = []hang{
 	{"daemon's configuration", func(_ *testing.T, _ *site, pipe string) []string {
 		return []string{"daemon", "--config", pipe}
@@ -99,7 +99,7 @@ func TestSignalsEndWhatHangs(t *testing.T) {
 		p, err := fleet.StartProcess(c.name, exe, c.args(t, s, pipe), nil, s.dir, out)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, p.Kill()) })
-		eventually(t, c.name+" is read", func() bool { // its other end cannot be opened before
+		eventually(t, c.name+" is read", func() bool { // the write end cannot be opened until there is a reader
 			silent, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 			if err == nil {
 				t.Cleanup(func() { require.NoError(t, silent.Close()) })
@@ -110,7 +110,7 @@ func TestSignalsEndWhatHangs(t *testing.T) {
 		ended.Go(func() {
 			for range c.signals {
 				assert.NoError(t, p.Signal(syscall.SIGTERM), c.name)
-				<-time.After(500 * time.Millisecond) // a signal that waits is one with the next
+				<-time.After(500 * time.Millisecond) // a pending signal would be merged with the next
 			}
 			assert.Equal(t, c.code, p.ExitCode(), c.name)
 			took, text := time.Since(told), contents(t, out)

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Join tokens that must not work, with real daemons; and commands that are too large.
+// This file tests that real daemons refuse invalid join tokens and oversized commands.
 
 package cli
 

@@ -1,4 +1,4 @@
-// What a command may leave behind: files and processes.
+// This file finds the files and processes that a command leaves behind.
 
 package cli
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Peers that must not get in: wrong certificates on both sockets of a daemon, and messages that are none.
+// This file tests that a daemon rejects wrong certificates on both sockets, and malformed messages.
 
 package cli
 
@@ -111,8 +111,8 @@ func TestWrongCertificates(t *testing.T) {
 	d.healthy()
 }
 
-// TestMalformedFrames sends what no build sends, with a certificate that may
-// connect. Each costs its stream, a wrong family the connection; the daemon goes on.
+// TestMalformedFrames sends what no build sends, with a certificate that may connect. The daemon closes the stream, or
+// the connection for a wrong family, and keeps running.
 func TestMalformedFrames(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	who := pki.Node(d.ca.Cluster(), cluster.NewNodeID())
@@ -173,8 +173,7 @@ func TestMalformedFrames(t *testing.T) {
 	d.healthy()
 }
 
-// TestOversizeProposal holds a member's certificate and asks to commit what is
-// larger than any command, and what is no command: nothing reaches the log.
+// TestOversizeProposal uses a member's certificate to propose oversized and invalid commands. None may reach the log.
 func TestOversizeProposal(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	who := pki.Node(d.ca.Cluster(), d.id)

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A peer that keeps no rules: QUIC by hand, with whatever certificate it is given.
+// This file implements a raw QUIC peer that can violate the protocol and present any certificate.
 
 package cli
 
@@ -102,8 +102,8 @@ func (c *raw) ask(b []byte) (payload []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The daemon may answer and stop listening before this side has ended its
-	// half. Then its answer says more than the failed end.
+	// The daemon may respond and stop reading before this side has closed the stream. The response then matters more
+	// than the write error.
 	_, sendErr := s.Write(b)
 	sendErr = errors.Join(sendErr, s.Close())
 	if err := s.SetReadDeadline(time.Now().Add(rawBound)); err != nil {
@@ -129,7 +129,7 @@ func (c *raw) call(family transport.Family, method string, body any) (status byt
 	return answer[0], fields
 }
 
-// reason is with what the daemon ended a stream or connection; false when it did not.
+// reason returns the code with which the daemon closed a stream or connection, and whether it did.
 func reason(err error) (transport.Code, bool) {
 	var stream *quic.StreamError
 	var conn *quic.ApplicationError

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The shell blocks of README.md run word for word beside the example that `make run` starts.
+// This file tests that the shell blocks of README.md run word for word beside the example that `make run` starts.
 
 package cli
 

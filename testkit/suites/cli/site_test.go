@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A site: one daemon's configuration, certificates and data, made as an operator would.
+// This file creates one daemon's configuration, certificates and data, as an operator would.
 
 package cli
 

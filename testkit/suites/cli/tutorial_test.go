@@ -1,4 +1,4 @@
-// The commands of docs/tutorial.md run word for word in one shell, and print what the page shows.
+// This file tests that the commands of docs/tutorial.md run word for word in one shell, and print what the page shows.
 
 package cli
 

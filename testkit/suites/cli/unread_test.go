@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Processes whose log nobody reads.
+// This file tests processes whose log nobody reads.
 
 package cli
 
@@ -30,7 +30,7 @@ func unread(t *testing.T, file string) {
 	require.True(t, errors.Is(err, syscall.EAGAIN), "%v", err)
 }
 
-// A log that nobody reads stops neither a daemon's work nor its end.
+// A blocked log must not keep a daemon from working or exiting.
 func TestDaemonWhoseLogNobodyReads(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, product(t))

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// How quickly the console answers and follows the fleet.
+// This file measures how quickly the console answers and follows the fleet.
 
 package console
 
@@ -54,7 +54,8 @@ func BenchmarkConsole(b *testing.B) {
 	api, home := s.Nodes()[2].Endpoint(), s.Nodes()[2].Endpoint()+"/console/" // a follower
 	report(b, "overview", loadPage(b, home+"fleet", 500))
 
-	// From the answer of the transfer, which comes when the new leader's roles are active, would flatter: count from its start.
+	// Measure from the start of the transfer. Its response comes only when the new leader's roles are active, which
+	// would understate the delay.
 	browser := newBrowser(b)
 	browser.open(home + "fleet")
 	var took []time.Duration

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The console in a browser: every page, its actions, and what it shows when daemons die.
+// This file tests the console in a browser: every page, its actions, and what it shows when daemons die.
 
 package console
 
@@ -94,7 +94,7 @@ func TestConsole(t *testing.T) {
 		b.open(home + page[0])
 		b.await("main", page[1])
 		b.noMarkup()
-		if page[0] != "" && page[0] != "releases" { // the journey inspects these, with more on them
+		if page[0] != "" && page[0] != "releases" { // TestJourney inspects these pages with more content
 			b.inspect("healthy-" + name(page[0]))
 		}
 	}

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet, its command line, and a browser.
+// This file sets up a fleet, its command line, and a browser.
 
 package console
 

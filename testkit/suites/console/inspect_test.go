@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Looking at a page: its accessibility, whether it fits a phone, and screenshots.
+// This file checks a page's accessibility and its layout on a phone, and takes screenshots.
 
 package console
 

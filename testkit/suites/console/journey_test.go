@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A developer's journey in a browser: from a failed commit status at Gitea to a release on three hosts.
+// This file tests a developer's journey in a browser: from a failed commit status at Gitea to a release on three hosts.
 
 package console
 

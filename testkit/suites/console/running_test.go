@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A developer's day with a running service, in a browser: its settings, its log, its traffic, and a deployment that crashes.
+// This file tests a developer's day with a running service, in a browser: its settings, its log, its traffic, and a
+// deployment that crashes.
 
 package console
 

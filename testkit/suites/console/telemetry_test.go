@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What leaves a real fleet for monitoring: metrics and spans.
+// This file tests the metrics and spans that a real fleet exports.
 
 package console
 

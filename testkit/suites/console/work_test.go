@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The rest of a developer's pages, on the fleet of the journey.
+// This file tests the rest of a developer's pages, on the fleet of the journey.
 
 package console
 
@@ -56,7 +56,7 @@ func (m *team) releaseByHand(b *browser) {
 	b.await("#rollout .title", "live")
 	m.serves("main.1-")
 
-	// An answer to a question that is out of date does nothing.
+	// Confirming an outdated prompt does nothing.
 	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`) // the version that was rolled back is not preselected
 	b.click(`form[action$="/deploy"] button`)
 	b.await("form.card", "Deploy main.3-")

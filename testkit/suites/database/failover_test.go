@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Failover, restore and move of the database, under load.
+// This file tests failover, restore and move of the database, under load.
 
 package database
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet under load, and the operator's command line for it.
+// This file sets up a fleet under load, and the operator's command line for it.
 
 package database
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// postgres.app through a stock PgBouncer.
+// This file tests postgres.app through a stock PgBouncer.
 
 package database
 

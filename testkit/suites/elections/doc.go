@@ -1,8 +1,6 @@
-// Package elections watches fleets of real processes with early election on,
-// under faults that must cost no term and no epoch of a role, or no more than
-// the crashes that they contain. `make chaos` runs it.
+// Package elections tests early election on fleets of real processes. Faults must cause no new term or role epoch,
+// beyond one for each crash of the leader. `make chaos` runs it.
 //
-// Terms, epochs, leaders and campaigns are all that these fleets are held against:
-// nothing looks at what they did to rows and jobs, so their time does not count
-// as that of scenarios whose fleets are judged as a whole (record.Suite.Broken).
+// It checks only terms, epochs, leaders and campaigns, and not rows or jobs. Its running time therefore does not count
+// towards that of fully checked fleets (record.Suite.Broken).
 package elections

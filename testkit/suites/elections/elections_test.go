@@ -1,6 +1,6 @@
 //go:build chaos
 
-// Each fault for a while on a fleet of its own: terms and epochs are counted before and after.
+// This file applies each fault to its own fleet, and compares terms and epochs before and after.
 
 package elections
 
@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	suite = "elections" // of the record
+	suite = "elections" // name in the record of chaos runs
 	role  = fsm.SchedulerLeader
-	bound = 90 * time.Second // of one step
+	bound = 90 * time.Second // timeout of one step
 	// atOnce is how soon a restarted leader holds its port again.
 	atOnce = 50 * time.Millisecond
 	// campaigned is what a daemon logs when it campaigns early, timedOut when its timers end.
@@ -39,15 +39,15 @@ const (
 	established = "leadership established"
 )
 
-// cost is what a time of faults may cost: deaths of the leader, each one term
-// and one epoch of the role; and of how many of them the leader was back at once.
+// cost counts the leader's deaths, each of which may use one term and one role epoch, and how many of them were instant
+// restarts.
 type cost struct{ deaths, atOnce int }
 
 // line is one fault. It runs until ctx ends and returns what that may have cost.
 type line struct {
 	name     string
 	late     bool // refusals do not arrive: elections wait for the timers
-	needsNet bool // the fault is one of the daemons' own networks
+	needsNet bool // the fault needs network namespaces
 	fault    func(ctx context.Context, t *testing.T, f *fleet.Fleet) cost
 }
 
@@ -62,10 +62,10 @@ func lines() []line {
 	}
 }
 
-// TestChaosElections runs lines side by side, as many as -test.parallel says: what they ask for is no speed.
+// TestChaosElections runs the faults in parallel, up to -test.parallel, because they do not measure speed.
 func TestChaosElections(t *testing.T) {
 	counts := record.Begin(t, suite)
-	var starts sync.Mutex // a fleet's start is the work of many, what follows is not
+	var starts sync.Mutex // starting a fleet is CPU-intensive, but running it is not
 	for _, l := range lines() {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
@@ -117,9 +117,9 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 		require.EqualValues(t, allowed.deaths, terms, "terms")
 	}
 
-	// A mechanism that is dead passes everything above: a leader's death must still be answered, and at once.
-	// A kernel refuses one host six datagrams and then one a second. What QUIC still sends to the dead port
-	// may use them up before a busy node asks: then it is the timers' turn, and the next death's.
+	// The checks above also pass if early election never triggers, so kill the leader and expect an early election. The
+	// kernel limits ICMP errors per host to a burst of six and then one per second. QUIC traffic to the dead port may
+	// use them up before a busy node probes it. That election then waits for the timers, and the test kills again.
 	deaths, early := allowed.deaths, false
 	for try := 0; try < 8 && !early; try++ {
 		pass(t.Context(), 12*time.Second)
@@ -142,7 +142,7 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 	}
 }
 
-// splits is how many of so many elections by timers may split their votes.
+// splits returns how many split votes are tolerated in that number of timer-driven elections.
 func splits(elections int) int { return 1 + elections/4 }
 
 func start(t *testing.T) *fleet.Fleet {
@@ -236,7 +236,7 @@ func leader(t *testing.T, f *fleet.Fleet) *fleet.Node {
 	return n
 }
 
-// kill ends the leader with SIGKILL, returns how long another one took, and starts it again.
+// kill ends the leader with SIGKILL, returns how long the election took, and starts it again.
 func kill(t *testing.T, f *fleet.Fleet) time.Duration {
 	ctx, cancel := context.WithTimeout(t.Context(), bound)
 	defer cancel()
@@ -252,8 +252,7 @@ func kill(t *testing.T, f *fleet.Fleet) time.Duration {
 	return took
 }
 
-// refuseProbes begins and ends to refuse, over and over: the echo that a refusal
-// needs is always a moment old when it begins.
+// refuseProbes switches refusals on and off repeatedly, because a refusal counts only shortly after a successful probe.
 func refuseProbes(ctx context.Context, t *testing.T, f *fleet.Fleet) cost {
 	for on := true; pass(ctx, 3*time.Second); on = !on {
 		require.NoError(t, f.RefuseProbes(leader(t, f), on))
@@ -379,7 +378,7 @@ func burn(ctx context.Context, t *testing.T, _ *fleet.Fleet) cost {
 	return cost{}
 }
 
-// processor reads how long the cores were idle, and how long there was, in ticks.
+// processor returns the idle and total CPU time, in ticks.
 func processor(t *testing.T) (idle, all uint64) {
 	text, err := os.ReadFile("/proc/stat")
 	require.NoError(t, err)
@@ -387,7 +386,7 @@ func processor(t *testing.T) (idle, all uint64) {
 	for i, field := range strings.Fields(line)[1:9] {
 		n, err := strconv.ParseUint(field, 10, 64)
 		require.NoError(t, err)
-		if all += n; i == 3 || i == 4 { // idle, and idle but for the disk
+		if all += n; i == 3 || i == 4 { // idle and iowait
 			idle += n
 		}
 	}

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Daemons that cannot reach each other.
+// This file tests daemons that cannot reach each other.
 
 package faults
 

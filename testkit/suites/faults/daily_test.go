@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A team's daily work from the CLI, on real processes: matrices, conditions, reruns and concurrency groups.
+// This file tests a team's daily work from the CLI, on real processes: matrices, conditions, reruns and concurrency
+// groups.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The embedding guide and example, each built as a module of its own: their role fails over between processes.
+// This file builds the embedding guide and example as separate modules, and tests that their role fails over.
 
 package faults
 
@@ -79,7 +79,7 @@ func TestProgramOfTheEmbeddingGuide(t *testing.T) {
 	}
 	passes(nil)
 	if os.Geteuid() == 0 {
-		const nobody = 65534 // who has no build cache, and so gets the binary
+		const nobody = 65534 // this user has no build cache, and so gets the binary
 		passes(&syscall.Credential{Uid: nobody, Gid: nobody}, "FORGEYARD_EMBEDDER_BIN="+binary, "HOME="+dir)
 	}
 }
@@ -122,7 +122,8 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	require.NoError(t, second.Call(ctx, http.MethodGet, "/v1/cluster/status", nil, &status))
 	require.True(t, slices.ContainsFunc(status.RoleRows, func(r health.RoleRow) bool { return r.Role == fsm.FirstCustomRole && r.RoleName == "Counter" }))
 	cli := func(args ...string) string {
-		out, _ := exec.CommandContext(ctx, binary, append(args, "--endpoint", "unix://"+filepath.Join(second.DataDir(), "admin.sock"))...).CombinedOutput() // a degraded fleet is no exit 0
+		// the exit status is nonzero for a degraded fleet
+		out, _ := exec.CommandContext(ctx, binary, append(args, "--endpoint", "unix://"+filepath.Join(second.DataDir(), "admin.sock"))...).CombinedOutput()
 		return string(out)
 	}
 	require.Regexp(t, `(?m)^Counter +`+second.Name, cli("cluster", "roles"))

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This build beside daemons of the first release, which know neither new job fields nor feature versions.
+// This file tests this build beside daemons of the first release, which know neither new job fields nor feature
+// versions.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// SIGHUP ends none of a fleet's processes.
+// This file tests that all of a fleet's processes survive SIGHUP.
 
 package faults
 

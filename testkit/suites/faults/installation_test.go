@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet that starts on a released build, and whose binary a test replaces.
+// This file sets up a fleet that starts on a released build, and whose binary a test replaces.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Daemons that end under load: by kill -9, and by SIGTERM while the artifact store hangs.
+// This file stops daemons under load: with SIGKILL, and with SIGTERM while the artifact store hangs.
 
 package faults
 

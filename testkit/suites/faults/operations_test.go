@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Changes to a fleet of real processes, made with the CLI.
+// This file tests changes to a fleet of real processes, made with the CLI.
 
 package faults
 
@@ -34,7 +34,7 @@ func TestGrowAndShrinkWithProcesses(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Nodes: 1, Agents: 1, Env: []string{fleet.CheapJobs}})
 	o, stop := operatorOf(t, w.Fleet), w.Traffic(t)
-	// interrupted starts a command, strikes the leader meanwhile, and then repeats the command.
+	// interrupted starts a command, injects a fault into the leader meanwhile, and then repeats the command.
 	interrupted := func(kill bool, args ...string) {
 		leader, first := o.leader(), make(chan struct{})
 		go func() { defer close(first); o.try(args...) }()

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// An operator of a process fleet: runs the CLI against it, and a client that sends steady requests.
+// This file runs the CLI and a steady client against a fleet of processes.
 
 package faults
 

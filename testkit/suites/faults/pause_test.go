@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Processes that sleep and wake, actors that crash inside processes that live, and processes whose disk fails.
+// This file tests paused processes, actor panics and failing disks.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The job plane of one fleet: a pipeline, bytes, queues, agents, and what operators do, while daemons die.
+// This file tests a pipeline, the artifact store, queues, agents and operator commands while daemons are killed.
 
 package faults
 
@@ -12,10 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// TestJobPlane is one fleet for all, for its start costs more than most of what
-// is done to it. The client of the events listens all the time; an agent is cut
-// off while the pipeline runs on the others. No time is asserted here, so that it
-// may run beside TestLostAgents, which mostly waits.
+// TestJobPlane shares one fleet, because starting it takes longer than most scenarios. The client of the events listens
+// all the time; an agent is cut off while the pipeline runs on the others. No time is asserted here, so that it may run
+// beside TestLostAgents, which mostly waits.
 func TestJobPlane(t *testing.T) {
 	t.Parallel()
 	const agents, slots = 3, 3

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// PostgreSQL that is away, for one daemon or for all.
+// This file tests PostgreSQL outages for one daemon and for all.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Fleets of the released commits are upgraded by the steps of docs/upgrades.md.
+// This file upgrades fleets of released commits by the steps of docs/upgrades.md.
 
 package faults
 

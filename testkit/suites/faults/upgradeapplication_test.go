@@ -1,7 +1,7 @@
 //go:build e2e
 
-// A fleet of an earlier release is upgraded while it has a container with a stored secret, a domain, a task, and a
-// promotion that waits at its gate. It also has a tcp service with a volume, whose image a job has pushed.
+// This file upgrades a fleet of an earlier release while it has a container with a stored secret, a domain, a task, and
+// a promotion that waits at its gate. It also has a tcp service with a volume, whose image a job has pushed.
 
 package faults
 

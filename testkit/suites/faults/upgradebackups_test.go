@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of an earlier release is upgraded while it has a home and snapshots.
+// This file upgrades a fleet of an earlier release while it has a home and snapshots.
 
 package faults
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet that mixes this build with the last release goes on under pauses and slow disks.
+// This file tests that a fleet that mixes this build with the last release goes on under pauses and slow disks.
 
 package faults
 

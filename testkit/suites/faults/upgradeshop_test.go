@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a team has on a fleet during its upgrade: a repository with builds, a live service, and a service token.
+// This file sets up the workload for an upgrade: a repository with builds, a live service, and a service token.
 
 package faults
 

@@ -1,4 +1,4 @@
-// The guide "Three machines, of which any may fail", with Debian's Patroni and etcd.
+// This file follows the guide "Three machines, of which any may fail", with Debian's Patroni and etcd.
 
 //go:build hosts
 

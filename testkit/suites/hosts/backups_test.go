@@ -1,4 +1,5 @@
-// The guide "Backups and lost hosts": an application and its PostgreSQL, in containers, come back on another host.
+// This file follows the guide "Backups and lost hosts": an application and its PostgreSQL, in containers, come back on
+// another host.
 
 //go:build hosts
 

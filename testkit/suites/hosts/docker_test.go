@@ -1,4 +1,4 @@
-// Agents and hosts use Docker's engine under the units that the installer writes.
+// This file tests that agents and hosts use Docker's engine under the units that the installer writes.
 
 //go:build hosts
 

@@ -1,4 +1,5 @@
-// Containers on Debian 13's own kernel, whose AppArmor this machine's kernel may lack. QEMU boots that kernel.
+// This file tests containers on Debian 13's own kernel, whose AppArmor this machine's kernel may lack. QEMU boots that
+// kernel.
 
 //go:build hosts
 

@@ -1,4 +1,4 @@
-// The lab: hosts that lab.sh boots, PostgreSQL with TLS beside them, and an operator's shell.
+// This file sets up the lab: hosts that lab.sh boots, PostgreSQL with TLS beside them, and an operator's shell.
 
 //go:build hosts
 

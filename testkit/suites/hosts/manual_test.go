@@ -1,4 +1,4 @@
-// The life of a fleet by the manual, from the first install to the uninstall.
+// This file tests the life of a fleet by the manual, from the first install to the uninstall.
 
 //go:build hosts
 
@@ -85,7 +85,8 @@ func changeSetting(l *lab) {
 	l.await(healthy)
 }
 
-// agentSecrets also shows that a copy goes when the flag does, as one that an earlier release has made.
+// agentSecrets also checks that removing the flag deletes the copy of the secrets, such as one that an earlier release
+// has made.
 func agentSecrets(l *lab) {
 	const find = "grep -rl a-secret-value /etc/forgeyard-agent /var/lib/forgeyard-agent /opt/forgeyard/installed || true"
 	l.run("cp fleet/fleet.yaml plain.yaml; mkdir -p fleet/files/agent/secrets; echo a-secret-value >fleet/files/agent/secrets/TOKEN; forgeyard fleet apply")
@@ -97,7 +98,7 @@ forgeyard fleet apply; forgeyard run exec --secret TOKEN -- sh -c 'test -n "$TOK
 	require.Empty(l.t, l.root(agent, find))
 }
 
-// secure asks the service by its name.
+// secure requests the service over HTTPS by its domain.
 const secure = "curl -sSf -m 5 --cacert localhost.crt --connect-to ::10.0.0.31: https://shop.localhost/up"
 
 // addDomain gives the service the name that secure asks for.
@@ -114,7 +115,7 @@ trap 'touch stop; wait; sort load | uniq -c; cat errors' EXIT
 `
 
 func upgrade(l *lab) {
-	// Bytes behind a binary change its digest, and nothing else.
+	// Bytes appended to a binary change its digest, and nothing else.
 	l.run(`mkdir new; { cat /usr/local/bin/forgeyard; echo new; } >new/forgeyard
 printf '#!/bin/sh\n[ "$1" != daemon ] || { echo "this image is broken" >&2; exit 1; }\n' >broken`)
 	want := strings.Fields(l.run("sha256sum new/forgeyard"))[0]

@@ -1,4 +1,4 @@
-// What surrounds one server: DNS, a certificate authority, a chat and a heartbeat monitor.
+// This file runs the external services around one server: DNS, a certificate authority, a chat and a heartbeat monitor.
 
 //go:build hosts
 

@@ -1,4 +1,5 @@
-// Stored secrets on real hosts: one build machine for main and for pull requests, and a service that boots without the fleet.
+// This file tests stored secrets on real hosts: one build machine for main and for pull requests, and a service that
+// boots without the fleet.
 
 //go:build hosts
 

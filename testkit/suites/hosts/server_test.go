@@ -1,5 +1,5 @@
-// The guides "One server in production" and "Deploy from your own CI": from an empty server to HTTPS, through two losses of that
-// server, and on to a second host.
+// This file follows the guides "One server in production" and "Deploy from your own CI": from an empty server to HTTPS,
+// through two losses of that server, and on to a second host.
 
 //go:build hosts
 
@@ -103,8 +103,9 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.addSecondHost()
 }
 
-// newOneServer prepares the first server. The lab has no way out, so the guide's packages are installed already, and its
-// addresses and the image of PostgreSQL are replaced by the lab's. replacements has further pairs of texts, which take precedence.
+// newOneServer prepares the first server. The lab has no internet access, so the guide's packages are installed
+// already, and its addresses and the image of PostgreSQL are replaced by the lab's. replacements has further pairs of
+// texts, which take precedence.
 func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.boot(outside)
 	l.startOutside()

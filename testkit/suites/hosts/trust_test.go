@@ -1,4 +1,4 @@
-// The boundaries between branches and releases, and between environments, on hosts that init installs.
+// This file tests the boundaries between branches and releases, and between environments, on hosts that init installs.
 
 //go:build hosts
 

@@ -1,4 +1,4 @@
-// Fleets that an earlier release has installed are upgraded by the manual.
+// This file follows the manual to upgrade fleets that an earlier release has installed.
 
 //go:build hosts
 

@@ -1,4 +1,4 @@
-// Visitors who place orders steadily.
+// This file simulates visitors who place orders steadily.
 
 //go:build hosts
 

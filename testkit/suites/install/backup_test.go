@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The fleet's own backup, and restores from nothing but the recovery file.
+// This file tests the fleet's own backup, and restores from nothing but the recovery file.
 
 package install
 

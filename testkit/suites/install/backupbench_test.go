@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The fleet's backup and restore, beside pg_dump, pg_restore and restic by hand.
+// This file measures the fleet's backup and restore, beside pg_dump, pg_restore and restic by hand.
 
 package install
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A site whose fleet backs itself up with the real restic and pg_dump, and the faults that the tests apply to it.
+// This file sets up a site whose fleet backs itself up with the real restic and pg_dump, and the faults that the tests
+// apply to it.
 
 package install
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Drills and restores of a fleet whose artifact store is, or becomes, a bucket.
+// This file tests drills and restores of a fleet whose artifact store is, or becomes, a bucket.
 
 package install
 

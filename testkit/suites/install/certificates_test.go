@@ -1,6 +1,7 @@
 //go:build e2e
 
-// The certificates of an installed fleet over the years: their lifetime, their renewal, and an authority that has expired.
+// This file tests the certificates of an installed fleet over the years: their lifetime, their renewal, and an
+// authority that has expired.
 
 package install
 

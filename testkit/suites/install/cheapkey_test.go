@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A key file that restic opens at once. restic tunes its own to cost half a second of CPU in each of a test's many calls, and has no option for less.
+// This file writes a key file that restic opens at once. restic tunes its own to cost half a second of CPU in each of a
+// test's many calls, and has no option for less.
 
 package install
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The page about hosts: init --deploy-host, and standalone --host.
+// This file follows the page about hosts: init --deploy-host, and standalone --host.
 
 package install
 

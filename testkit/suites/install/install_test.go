@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The install page, word for word but for the addresses.
+// This file runs the install page verbatim, except for the addresses.
 
 package install
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// init against a server that refuses password hashes, as Neon does.
+// This file tests init against a server that refuses password hashes, as Neon does.
 
 package install
 

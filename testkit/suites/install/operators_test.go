@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Ordinary life around a fleet's folder and its backup: colleagues, new keys, new addresses, providers, and the last release.
+// This file tests a fleet's folder and backup with several operators, new keys, new addresses, managed databases, and
+// the last release.
 
 package install
 

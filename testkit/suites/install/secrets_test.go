@@ -1,4 +1,5 @@
-// Stored secrets on an installed fleet: a folder without a key, an interrupted rotation, and an old copy of the folder.
+// This file tests stored secrets on an installed fleet: a folder without a key, an interrupted rotation, and an old
+// copy of the folder.
 
 //go:build e2e
 

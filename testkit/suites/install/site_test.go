@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A site to install on: PostgreSQL with passwords, and hosts that are directories and loopback addresses.
+// This file sets up a site to install on: PostgreSQL with passwords, and hosts that are directories and loopback
+// addresses.
 
 package install
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A fleet on a managed plan that allows few connections, and whose schema public belongs to the provider.
+// This file tests a fleet on a managed plan that allows few connections, and whose schema public belongs to the
+// provider.
 
 package install
 

@@ -1,4 +1,4 @@
-// The command line accepts every command that a finding or a notification can advise.
+// This file tests that the command line accepts every command that a finding or a notification can advise.
 
 package manual
 

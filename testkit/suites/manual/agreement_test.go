@@ -1,4 +1,5 @@
-// The schemas agree with the parsers: on the manual's examples, on each loose spelling, and on unknown fields.
+// This file tests that the schemas agree with the parsers: on the manual's examples, on each loose spelling, and on
+// unknown fields.
 
 package manual
 

@@ -1,4 +1,5 @@
-// Every command that the manual shows exists with its flags, also those that no test can run, such as a GitHub fleet's.
+// This file checks that every command that the manual shows exists with its flags, including those that no test can
+// run, such as a GitHub fleet's.
 
 package manual
 

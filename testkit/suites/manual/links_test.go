@@ -1,4 +1,4 @@
-// Every relative link of README.md and docs/ leads to a file, and every anchor to a heading.
+// This file tests that every relative link of README.md and docs/ leads to a file, and every anchor to a heading.
 
 package manual
 

@@ -1,5 +1,5 @@
-// The list of metrics, read from the source, because a running daemon serves some only after their first event.
-// TestTutorial compares the list with what real daemons serve.
+// This file reads the list of metrics from the source, because a running daemon serves some only after their first
+// event. TestTutorial compares the list with what real daemons serve.
 
 package manual
 

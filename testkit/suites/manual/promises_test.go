@@ -1,4 +1,4 @@
-// The tests that contributing.md names for the README's promises are part of make test.
+// This file tests that the tests that contributing.md names for the README's promises are part of make test.
 
 package manual
 

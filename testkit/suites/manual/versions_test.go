@@ -1,4 +1,4 @@
-// The manual names releases by their version numbers, and only one table has their commits.
+// This file tests that the manual names releases by their version numbers, and only one table has their commits.
 
 package manual
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Copies of a data directory: one that is restored, and one that runs beside its original.
+// This file tests copies of a data directory: one that is restored, and one that runs beside its original.
 
 package recovery
 

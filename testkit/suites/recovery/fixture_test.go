@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet with work for all three coordinators, and an operator who follows the manual.
+// This file sets up a fleet with work for all three coordinators, and an operator who follows the manual.
 
 package recovery
 

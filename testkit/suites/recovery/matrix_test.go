@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Raft, PostgreSQL and the artifact store are lost in turn, under all three coordinators.
+// This file destroys Raft's data, PostgreSQL and the artifact store in turn, while all three coordinators have work.
 
 package recovery
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Voters are destroyed, and the cluster is recovered from a survivor, from a snapshot and from PostgreSQL alone.
+// This file destroys voters, and recovers the cluster from a survivor, from a snapshot and from PostgreSQL alone.
 
 package recovery
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A second site from a dump, the same dump twice, a share that is not mounted, and a node that is cut off.
+// This file tests a second site from a dump, the same dump twice, a share that is not mounted, and a node that is cut
+// off.
 
 package recovery
 

@@ -1,4 +1,5 @@
-// A service is never downgraded or started again by accident, and no old version serves unreported.
+// This file tests that a service is never downgraded or started again by accident, and no old version serves
+// unreported.
 
 package services
 

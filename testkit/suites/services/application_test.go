@@ -1,6 +1,7 @@
 //go:build e2e
 
-// The files and commands of docs/application.md on three hosts with Podman, and what else can happen to its containers.
+// This file runs the files and commands of docs/application.md on three hosts with Podman, and what else can happen to
+// its containers.
 
 package services
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Pebble, its DNS and a relay in front of it, all on loopback. The relay counts, holds and refuses requests.
+// This file sets up Pebble, its DNS and a relay in front of it, all on loopback. The relay counts, holds and refuses
+// requests.
 
 package services
 

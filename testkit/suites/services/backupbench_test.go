@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A backup, a move and a restore of 2 GB, beside the same work with restic by hand.
+// This file measures a backup, a move and a restore of 2 GB, beside the same work with restic by hand.
 
 package services
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Backups with the real restic, in both supported versions, to a real MinIO: their failures, their locks, and their rights.
+// This file tests backups with the real restic, in both supported versions, to a real MinIO: their failures, their
+// locks, and their rights.
 
 package services
 

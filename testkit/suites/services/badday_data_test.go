@@ -1,5 +1,5 @@
-// A seeded property test of a database's home: labels that move, rollbacks, stops, reused names, restores of Forgeyard's own
-// database and faults of the hosts, several at once.
+// This file has a seeded property test of a database's home: labels that move, rollbacks, stops, reused names, restores
+// of Forgeyard's own database and faults of the hosts, several at once.
 
 package services
 
@@ -21,12 +21,13 @@ import (
 
 var crashingDatabase = strings.Replace(dumping, "[serve]", "[serve, exit-at-start]", 1)
 
-// dataDay draws what happens. Nothing in it asks to start on other data, so no acknowledged write may ever be missing.
+// dataDay generates random events. None of them requests a start on other data, so no acknowledged write may ever be
+// missing.
 type dataDay struct {
 	*world
 	*rand.Rand
 	settings    func(*model.Settings)
-	restoreRows func() // of Forgeyard's database, to the last backup
+	restoreRows func() // restores Forgeyard's database to the last backup
 }
 
 func TestDatabaseServiceLosesNoRowUnderRandomFaults(t *testing.T) {

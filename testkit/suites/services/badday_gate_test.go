@@ -1,5 +1,5 @@
-// The property test of badday_test.go with a gate, a secret, a certificate, a task and restores of the database.
-// The world's environment plays staging here, and the environment behind its gate plays production.
+// This file extends the property test of badday_test.go with a gate, a secret, a certificate, a task and restores of
+// the database. The world's environment plays staging here, and the environment behind its gate plays production.
 
 package services
 

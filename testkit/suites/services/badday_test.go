@@ -1,4 +1,4 @@
-// A seeded property test of the planner and the keepers together: several faults and requests at once.
+// This file has a seeded property test of the planner and the keepers together: several faults and requests at once.
 
 package services
 
@@ -50,7 +50,7 @@ func (w *world) push(service string) (version string) {
 	return version
 }
 
-// within reports whether ok comes to hold in time.
+// within reports whether ok returns true within limit.
 func within(limit time.Duration, ok func() bool) bool {
 	for begun := time.Now(); !ok(); <-time.After(500 * time.Millisecond) {
 		if time.Since(begun) > limit {
@@ -77,7 +77,7 @@ func (w *world) watchBefores() (stop func()) {
 	return func() { cancel(); watching.Wait() }
 }
 
-// day draws what happens, and knows what must hold.
+// day generates random events and tracks the expected outcome.
 type day struct {
 	*world
 	*rand.Rand

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// How long a rollout, a switch, an abort and a push take with real processes, and a rollout to 300 simulated hosts.
+// This file measures how long a rollout, a switch, an abort and a push take with real processes, and a rollout to 300
+// simulated hosts.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a rollout costs beside many environments in which nothing happens.
+// This file measures what a rollout costs beside many environments in which nothing happens.
 
 package services
 

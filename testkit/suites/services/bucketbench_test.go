@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Shipping to a distant bucket beside rclone, reading a log from it, and the requests of an idle fleet.
+// This file measures shipping to a distant bucket beside rclone, reading a log from it, and the requests of an idle
+// fleet.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Whether a burst of builds and rollouts delays the scheduler.
+// This file measures whether a burst of builds and rollouts delays the scheduler.
 
 package services
 

@@ -1,4 +1,4 @@
-// Candidates that fail, and what operators do about a rollout.
+// This file tests failing candidates, and the operator's actions on a rollout.
 
 package services
 
@@ -48,7 +48,7 @@ func TestBadCandidatesLoseNoRequest(t *testing.T) {
 	})
 }
 
-// load sends so many requests that a share of errors means something.
+// load sends enough requests for the error rate to be significant.
 func load(hosts ...*hosttest.Host) (failed int) {
 	for _, h := range hosts {
 		for range 25 {

@@ -1,4 +1,4 @@
-// Certificates in virtual time: whose they are, and how long their keys are kept.
+// This file tests, in virtual time, who owns a certificate and how long its key is kept.
 
 package services
 

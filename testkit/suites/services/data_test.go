@@ -1,4 +1,4 @@
-// A database on simulated hosts, and a client that remembers which of its writes were acknowledged.
+// This file sets up a database on simulated hosts, and a client that remembers which of its writes were acknowledged.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The files and commands of docs/database.md, with a real PostgreSQL in a container.
+// This file runs the files and commands of docs/database.md, with a real PostgreSQL in a container.
 
 package services
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// HTTPS through the proxy beside Caddy and nginx, and the time from `env set` to a certificate on three hosts.
+// This file measures HTTPS through the proxy beside Caddy and nginx, and the time from `env set` to a certificate on
+// three hosts.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Domains on three real hosts, with certificates that Pebble validates.
+// This file tests domains on three real hosts, with certificates that Pebble validates.
 
 package services
 

@@ -1,4 +1,5 @@
-// What a team sees when a backup is in doubt, when a server is killed in a move, and when two databases share a host.
+// This file tests what a team sees when a backup is in doubt, when a server is killed in a move, and when two databases
+// share a host.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The status and the log name the true cause of what goes wrong in a container.
+// This file tests that the status and the log name the true cause of what goes wrong in a container.
 
 package services
 

@@ -1,4 +1,4 @@
-// The coordinator, a host's link or PostgreSQL fails in each phase of a rollout.
+// This file makes the coordinator, a host's link or PostgreSQL fail in each phase of a rollout.
 
 package services
 
@@ -112,7 +112,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 		resume()
 	}
 	w.Heal()
-	if fault != "killed" && owner.Ended() != "" { // a role that does not end in time ends its process
+	if fault != "killed" && owner.Ended() != "" { // the process exits if a role does not stop in time
 		owner.Kill()
 	}
 	if !owner.Running() {

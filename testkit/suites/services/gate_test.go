@@ -1,4 +1,4 @@
-// The gate of a channel, with hosts that are cut off and versions that fail late.
+// This file tests the gate of a channel, with hosts that are cut off and versions that fail late.
 
 package services
 

@@ -1,4 +1,4 @@
-// The watch, with its default settings, of versions whose requests wait.
+// This file tests that the default watch detects a version whose requests hang.
 
 package services
 

@@ -1,4 +1,5 @@
-// Backups and restores while another copy of the fleet uses the repository, and after the fleet's database was restored.
+// This file tests backups and restores while another copy of the fleet uses the repository, and after the fleet's
+// database was restored.
 
 package services
 
@@ -92,7 +93,7 @@ func TestHomeThatHasDeployedSinceTheFleetsBackupIsBackedUp(t *testing.T) {
 	})
 }
 
-func TestDoubtEndsWhenTheSizeIsBack(t *testing.T) {
+func TestShrunkBackupIsTrustedAgainWhenItsSizeRecovers(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

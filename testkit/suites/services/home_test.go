@@ -1,4 +1,5 @@
-// The home of a database: labels, restores of the fleet's own database, lost disks, and commands in a stopped environment.
+// This file tests the home of a database: labels, restores of the fleet's own database, lost disks, and commands in a
+// stopped environment.
 
 package services
 

@@ -1,4 +1,4 @@
-// Hosts that reboot, return, join and leave, and a database that has lost what they run.
+// This file tests hosts that reboot, return, join and leave, and a database that has lost what they run.
 
 package services
 

@@ -1,4 +1,4 @@
-// Names that are used again, and stops: neither changes what a gate, a rollback or `follow` knows about a release.
+// This file tests that neither reused names nor stops change what a gate, a rollback or `follow` knows about a release.
 
 package services
 

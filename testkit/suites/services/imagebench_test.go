@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What a new version of a large image costs when one small layer has changed.
+// This file measures what a new version of a large image costs when one small layer has changed.
 
 package services
 

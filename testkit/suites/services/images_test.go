@@ -1,6 +1,7 @@
 //go:build e2e
 
-// An image behaves as it does under `docker run`, keeps its volumes, and gains no rights on its host.
+// This file tests that an image behaves as it does under `docker run`, keeps its volumes, and gains no rights on its
+// host.
 
 package services
 

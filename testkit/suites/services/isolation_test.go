@@ -1,4 +1,4 @@
-// An environment fails alone, and the failure is reported with the environment's name.
+// This file tests that an environment fails alone, and the failure is reported with the environment's name.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Searching the logs of three real hosts through the CLI.
+// This file tests searching the logs of three real hosts through the CLI.
 
 package services
 

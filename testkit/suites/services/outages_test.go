@@ -1,4 +1,5 @@
-// What doctor and the notifications say of a full disk, of an environment without a host, and of a restart.
+// This file tests what doctor and the notifications say of a full disk, of an environment without a host, and of a
+// restart.
 
 package services
 

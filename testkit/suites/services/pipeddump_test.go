@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A real PostgreSQL whose piped dump begins to fail.
+// This file tests a real PostgreSQL whose piped dump begins to fail.
 
 package services
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// A Podman with storage of its own, a registry on loopback, and an image made of the machine's static busybox.
+// This file sets up a Podman with storage of its own, a registry on loopback, and an image made of the machine's static
+// busybox.
 
 package services
 

@@ -1,4 +1,4 @@
-// Several processes, tasks and a registry's image in one rollout.
+// This file tests several processes, tasks and a registry's image in one rollout.
 
 package services
 
@@ -159,7 +159,7 @@ func (w *world) taskHost() (h *hosttest.Host) {
 	return h
 }
 
-// requireEachDueTimeOnce holds the rows of a task that is due every minute against what the hosts have started.
+// requireEachDueTimeOnce checks the rows of a task that is due every minute against what the hosts have started.
 func (w *world) requireEachDueTimeOnce() {
 	w.t.Helper()
 	started := 0

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Jobs that push images to their agent, with the real clients.
+// This file tests jobs that push images to their agent, with the real clients.
 
 package services
 
@@ -203,7 +203,7 @@ func TestPushedImagesAreKeptApartAndCollected(t *testing.T) {
 // prune deletes a run's outputs, as its retention does after a month.
 func (m *team) prune(run string) { m.sudo(`DELETE FROM forge.artifacts WHERE run_id = $1`, run) }
 
-// sudo changes the database past its fences.
+// sudo changes the database, bypassing its fences.
 func (m *team) sudo(sql string, args ...any) {
 	conn, err := pgx.Connect(m.t.Context(), m.DSN("postgres"))
 	require.NoError(m.t, err)

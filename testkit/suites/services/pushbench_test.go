@@ -1,6 +1,7 @@
 //go:build e2e
 
-// From git push to the first answer of a large image in which one small layer has changed, beside doing that by hand.
+// This file measures the time from git push to the first response of a large image with one changed layer, and compares
+// it with the manual steps.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Pushes by clients that need no container runtime, and the repair of a damaged layer.
+// This file tests pushes by clients that need no container runtime, and the repair of a damaged layer.
 
 package services
 

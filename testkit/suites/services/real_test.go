@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A sample of the faults with real processes, under keep-alive requests, slow responses and WebSockets.
+// This file tests a sample of the faults with real processes, under keep-alive requests, slow responses and WebSockets.
 
 package services
 

@@ -1,4 +1,4 @@
-// The side jobs of services report their errors to the tree.
+// This file tests that the background loops of services report their errors in the actor tree.
 
 package services
 

@@ -1,4 +1,4 @@
-// Backups, restores and moves on simulated hosts, with a fault in each of their steps.
+// This file tests backups, restores and moves on simulated hosts, with a fault in each of their steps.
 
 package services
 

@@ -1,4 +1,4 @@
-// What is deleted without anybody asking.
+// This file tests what retention deletes automatically.
 
 package services
 

@@ -1,4 +1,4 @@
-// The four rules for a bad day, and "never two at once", each with the accidents that once broke it.
+// This file has regression tests for the four rules for a bad day, and for "never two at once".
 
 package services
 
@@ -120,7 +120,7 @@ func TestBeforeNeverRunsTwiceAtOnce(t *testing.T) {
 	})
 }
 
-func TestFollowIsAWantedState(t *testing.T) {
+func TestFollowConvergesOnTheChannelsVersion(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Follow = "shop/stabel" })

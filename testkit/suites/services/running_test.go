@@ -1,4 +1,5 @@
-// What a team learns of a service after its watch: notifications of failures, the last hour's requests, and restarts.
+// This file tests what a team learns of a service after its watch: notifications of failures, the last hour's requests,
+// and restarts.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Jobs and services in containers, with Podman as root, rootless Podman and Docker.
+// This file tests jobs and services in containers, with Podman as root, rootless Podman and Docker.
 
 package services
 

@@ -1,4 +1,4 @@
-// Rollbacks, restores and fetches of secrets while something else is wrong already.
+// This file tests rollbacks, restores and fetches of secrets while something else is wrong already.
 
 package services
 
@@ -141,7 +141,7 @@ func TestHostFetchesSecretsFromADaemonThatHasTheKey(t *testing.T) {
 	})
 }
 
-func TestMetricsOfADeletedEnvironmentGo(t *testing.T) {
+func TestMetricsOfADeletedEnvironmentAreRemoved(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		counted := func() bool {

@@ -1,4 +1,4 @@
-// Stored secrets of an environment: which versions each instance runs with, and who gets them.
+// This file tests stored secrets of an environment: which versions each instance runs with, and who gets them.
 
 package services
 

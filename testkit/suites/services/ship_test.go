@@ -1,4 +1,5 @@
-// forgeyard ship tells the truth: when a version fails, the leader dies, the command is killed, or two run at once.
+// This file tests that forgeyard ship reports the true outcome when a version fails, the leader dies, the command is
+// killed, or two run at once.
 
 package services
 
@@ -35,7 +36,7 @@ type pipeline struct {
 	// answered sees each request after its daemon has answered. If it returns an error, the answer is lost.
 	answered func(r *http.Request) error
 	uploaded int64
-	columns  int // of the terminal; 0: there is none
+	columns  int // width of the terminal, or 0 without one
 	environ  []string
 	piped    string     // standard input without a terminal
 	typed    string     // what a person types at a terminal; "" means that there is none
@@ -264,7 +265,7 @@ func TestShipThatIsKilledAndRepeatedMakesOneRollout(t *testing.T) {
 	})
 }
 
-func TestShipOutlastsTheLeader(t *testing.T) {
+func TestShipSurvivesLosingTheLeader(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		for i, s := range append(slices.Clone(shipSteps), step{http.MethodPost, "/promote", 1, false}) {

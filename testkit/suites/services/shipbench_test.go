@@ -1,6 +1,6 @@
 //go:build e2e
 
-// What forgeyard ship costs beside a registry.
+// This file measures what forgeyard ship costs beside a registry.
 
 package services
 
@@ -144,7 +144,7 @@ func copySlowly(to, from net.Conn, limit *ratelimit.Limiter, count *atomic.Int64
 		due  time.Time
 	}
 	packets := make(chan packet, 32)
-	go func() { // ends with from
+	go func() { // exits when from is closed
 		defer close(packets)
 		for {
 			data := make([]byte, lineChunk)

@@ -1,4 +1,4 @@
-// forgeyard ship in CI jobs that are repeated or late, and without a deployment.
+// This file tests forgeyard ship in CI jobs that are repeated or late, and without a deployment.
 
 package services
 

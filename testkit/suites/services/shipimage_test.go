@@ -1,6 +1,6 @@
 //go:build e2e
 
-// forgeyard ship with real images, and the jobs of its guide.
+// This file tests forgeyard ship with real images, and the jobs of its guide.
 
 package services
 

@@ -1,4 +1,4 @@
-// forgeyard ship with one image in many formats, with damaged images, and with old layers in the store.
+// This file tests forgeyard ship with one image in many formats, with damaged images, and with old layers in the store.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// How long a rollout takes a minute after the leader's way to PostgreSQL has become slow.
+// This file measures a rollout one minute after the leader's connection to PostgreSQL has become slow.
 
 package services
 

@@ -1,4 +1,4 @@
-// What a certificate may do on a host's stream.
+// This file tests what a certificate may do on a host's stream.
 
 package services
 

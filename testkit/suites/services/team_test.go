@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet of real processes with three hosts, used through the CLI. The test binary is the service.
+// This file sets up a fleet of real processes with three hosts, used through the CLI. The test binary is the service.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Large amounts of data through env exec, as a database's dump and its restore have them.
+// This file sends large amounts of data through env exec, as a database dump or restore does.
 
 package services
 

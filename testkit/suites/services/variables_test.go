@@ -1,4 +1,5 @@
-// forgeyard env var changes only what it names, and never leaves a value in place that has broken the service.
+// This file tests that forgeyard env var changes only what it names, and never leaves a value in place that has broken
+// the service.
 
 package services
 

@@ -1,4 +1,4 @@
-// cluster whatif predicts what the loss of each machine then does.
+// This file tests that cluster whatif predicts what the loss of each machine then does.
 
 package services
 

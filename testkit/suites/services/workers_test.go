@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The commands of docs/workers.md, word for word.
+// This file runs the commands of docs/workers.md, word for word.
 
 package services
 

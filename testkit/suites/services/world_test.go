@@ -1,4 +1,4 @@
-// A fleet in virtual time with three simulated hosts, and a visitor who keeps asking each of them.
+// This file sets up a fleet in virtual time with three simulated hosts, and a visitor who keeps asking each of them.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet that signs people in at Gitea, with its command line and a browser.
+// This file sets up a fleet that signs people in at Gitea, with its command line and a browser.
 
 package signin
 

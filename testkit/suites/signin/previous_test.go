@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The previous release knows no limited permissions, and must not take one for the plain permission.
+// This file tests that a release without scoped permissions does not treat one as unrestricted.
 
 package signin
 

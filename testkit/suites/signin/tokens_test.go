@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Service tokens: made on one daemon, good on all, without PostgreSQL and without that daemon, until they are revoked.
+// This file tests that a service token works on every daemon until it is revoked, even without PostgreSQL or the daemon
+// that created it.
 
 package signin
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Each failure of the fleet, and its end, reaches a webhook.
+// This file tests that each failure of the fleet, and each recovery, is reported to a webhook.
 
 package unattended
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet with a webhook, a receiver that hangs, and a monitor of its heartbeat.
+// This file sets up a fleet with a webhook, a receiver that hangs, and a monitor of its heartbeat.
 
 package unattended
 
@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// promised is how soon a receiver hears of a failure, and of its end.
+// promised is how soon a receiver is notified of a failure, and of its end.
 const promised = 3 * time.Minute
 
 type watched struct {

@@ -1,4 +1,4 @@
-// Another module's use of the client. TestAnotherModuleFollowsALogAcrossAFailover gives it a fleet.
+// This file uses the client from another module. TestAnotherModuleFollowsALogAcrossAFailover gives it a fleet.
 
 package consumer
 
