@@ -101,7 +101,7 @@ func (r recorded) removed(node string) {
 	require.NoError(r, AddRemoved(r.Context(), r.conn, node))
 }
 
-// did plants a row in hist. By default it is attributed to node-b under epoch 6.
+// did plants a row in hist.
 func (r recorded) did(kind string, generation, epoch int64, node, subject string, attempt int, state string) {
 	r.Helper()
 	r.exec(`INSERT INTO hist (kind, role, generation, epoch, node, inc, subject, attempt, state) VALUES ($1, 'role-1', $2, $3, $4, 'process', $5, $6, $7)`,

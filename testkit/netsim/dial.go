@@ -27,7 +27,7 @@ func (n *Network) Dial(from, to string) net.Conn {
 	return &dialled{packetConn: n.Listen(from).(*packetConn), to: parse(to)}
 }
 
-// firstEphemeralPort is the first ephemeral port.
+// firstEphemeralPort is the lowest port that DialAs assigns.
 const firstEphemeralPort = 49152
 
 // DialAs is Dial for the process that listens at an address: whatever cuts that

@@ -90,7 +90,7 @@ func TestSchedule(t *testing.T) {
 	for _, kind := range Kinds() {
 		require.NotZero(t, drawn[kind], "%s in none of the fixed seeds", kind)
 	}
-	commonEffects := map[Kind]int{}
+	timesDrawn := map[Kind]int{}
 	for seed := range uint64(400) {
 		s := Draw(seed, fullFaultPhase)
 		for i, step := range s.Steps {
@@ -98,10 +98,10 @@ func TestSchedule(t *testing.T) {
 			require.True(t, i == 0 || s.Steps[i-1].At <= step.At)
 		}
 		for kind := range s.Drawn() {
-			commonEffects[kind]++
+			timesDrawn[kind]++
 		}
 	}
 	for _, kind := range Kinds() {
-		require.InDelta(t, 200, commonEffects[kind], 60, kind)
+		require.InDelta(t, 200, timesDrawn[kind], 60, kind)
 	}
 }
