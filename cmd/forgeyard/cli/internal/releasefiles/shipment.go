@@ -184,8 +184,10 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		return err
 	}
 	if from.Pull {
-		if from.From, err = pull(ctx, source, from.From); err != nil {
-			return cmp.Or(ctx.Err(), err)
+		if from.From, err = pull(ctx, source, from.From); ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			return err
 		}
 	}
 	if source != "" {
