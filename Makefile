@@ -105,8 +105,8 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" -tags e2e -p 2 $(TESTFLAGS)
 
 # Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.
-ci: ## what continuous integration runs: test, core, lint, costly, race and demo
-	@RELEASES=last .ci/tiers test core+lint+racebuild costly race demo
+ci: ## what continuous integration runs: test, core, lint, race, demo and costly
+	@RELEASES=last .ci/tiers test core+lint+racebuild race demo costly
 
 nightly: ## every test except those of hosttest and chaos: test, e2e, lint, race, demo and a soak of 20 minutes
 	@SOAK_MINUTES=20 .ci/tiers test e2e+lint+racebuild race demo soak
