@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"os"
 	"path"
 	"path/filepath"
 	"strings"
@@ -81,14 +82,19 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	r := recipe.CI{System: system}
 	c := &cobra.Command{
 		Use: string(system) + " ENV", Short: "Write a job of " + title + " that ships each push",
-		Long:    "Write a job of " + title + " that builds the repository's Dockerfile, downloads the CLI from the fleet, and runs forgeyard ship.",
+		Long: "Write a job of " + title + " that waits for the repository's tests, builds its Dockerfile, " +
+			"downloads the CLI from the fleet, and runs forgeyard ship.",
 		Example: "  forgeyard recipe " + string(system) + " shop/production --server server.example.org",
 	}
 	flags := c.Flags()
 	flags.StringSliceVar(&r.Servers, "server", nil, "`name` of a daemon's machine; repeat it or use commas")
 	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
 	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
+	flags.StringVar((*string)(&r.Architecture), "arch", string(recipe.AMD64), "the server's `processor`: amd64 or arm64")
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
+		if system == recipe.GitLab {
+			r.Pipeline, _ = os.ReadFile(recipe.GitLabFile) // Without that file, the job gets a stage that GitLab has by default.
+		}
 		folder, _ := a.ChooseFolder("") // In doubt, the text shows the default folder as an example.
 		r.Environment, r.Authority = environment, render.Path(filepath.Join(folder, "pki", "api-ca.crt"))
 		return r

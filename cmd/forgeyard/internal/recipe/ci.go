@@ -23,6 +23,21 @@ const (
 	GitLab CISystem = "gitlab"
 )
 
+// Architecture is the kind of a server's processor, under Go's name for it.
+type Architecture string
+
+// The architectures for which Forgeyard is built.
+const (
+	AMD64 Architecture = "amd64"
+	ARM64 Architecture = "arm64"
+)
+
+// runnerSettings has the line of a job that selects a hosted runner of each architecture.
+var runnerSettings = map[CISystem]map[Architecture]string{
+	GitHub: {AMD64: "runs-on: ubuntu-latest", ARM64: "runs-on: ubuntu-24.04-arm"},
+	GitLab: {AMD64: "tags: [saas-linux-small-amd64]", ARM64: "tags: [saas-linux-small-arm64]"},
+}
+
 // plainWord needs no quotes in a shell, and is no pattern.
 var plainWord = regexp.MustCompile(`^[\w.][\w./-]*$`)
 
@@ -38,6 +53,10 @@ type CI struct {
 	Settings string
 	// Authority is the path of the fleet's api-ca.crt, quoted for a shell.
 	Authority string
+	// Architecture is that of the servers. The job runs on the same one, because it builds their image and runs their program.
+	Architecture Architecture
+	// Pipeline is the content of the repository's own GitLabFile, or nil.
+	Pipeline []byte
 }
 
 // Check returns an error that names the flag of the first invalid field.
@@ -49,6 +68,8 @@ func (c CI) Check() error {
 		return fmt.Errorf("--branch: %.80q is not the name of one branch", c.Branch)
 	case !plainWord.MatchString(c.Settings) && c.Settings != "":
 		return fmt.Errorf("--settings: %.80q is not a relative path of letters, digits, dots and hyphens", c.Settings)
+	case c.Architecture != AMD64 && c.Architecture != ARM64:
+		return fmt.Errorf("--arch: %.80q is neither amd64 (x86_64) nor arm64 (aarch64)", c.Architecture)
 	}
 	for _, server := range c.Servers {
 		if pki.CheckHost(server) != nil || strings.HasPrefix(server, "*") {
@@ -70,7 +91,17 @@ func (c CI) Endpoints() string {
 // Image returns the local name of the image that the job builds.
 func (c CI) Image() string { return path.Dir(c.Environment) + ":ci" }
 
-// downloadCLI takes the program from the first daemon that answers.
+// Runner returns the line of the job that selects its runner.
+func (c CI) Runner() string { return runnerSettings[c.System][c.Architecture] }
+
+func (c CI) otherArchitecture() Architecture {
+	if c.Architecture == ARM64 {
+		return AMD64
+	}
+	return ARM64
+}
+
+// downloadCLI takes the program from the first daemon that answers. It is a format for the other architecture and its runner.
 const downloadCLI = `# The CLI comes from the fleet, so the versions match.
 echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt
 for url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
@@ -78,12 +109,15 @@ for url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
     -o forgeyard "$url/v1/cli?arch=$(uname -m)" && break
   grep -s '^{"error"' forgeyard || true; rm -f forgeyard
 done
+[ -e forgeyard ] || { echo 'No daemon has sent the CLI. If the server is %s, the job ship needs %s'; exit 1; }
 chmod +x forgeyard
 `
 
 // Script returns what both jobs run after the build.
 func (c CI) Script() string {
-	script := downloadCLI + "./forgeyard ship " + c.Environment + " --image " + c.Image() + " --ca ca.crt --timeout 20m"
+	other := c.otherArchitecture()
+	script := fmt.Sprintf(downloadCLI, other, runnerSettings[c.System][other])
+	script += "./forgeyard ship " + c.Environment + " --image " + c.Image() + " --ca ca.crt --timeout 20m"
 	if c.Settings != "" {
 		script += " --settings " + c.Settings
 	}
@@ -96,12 +130,12 @@ func (c CI) Files(fs.FS) ([]File, error) {
 	if err != nil {
 		return nil, err
 	}
-	files[0].Path = map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: ".gitlab-ci.yml"}[c.System]
+	files[0].Path = map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: GitLabFile}[c.System]
 	return files, nil
 }
 
 // Next implements Recipe.
-func (c CI) Next(string) []Step {
+func (c CI) Next(dir string) []Step {
 	name := path.Dir(c.Environment) + "-ci"
 	token := "forgeyard token create " + name + " --ship " + c.Environment + " --ttl 365d"
 	if c.Settings != "" {
@@ -111,8 +145,20 @@ func (c CI) Next(string) []Step {
 	if c.System == GitLab {
 		secret, variable = "the masked and protected variable", "the variable"
 	}
-	return []Step{
+	var steps []Step
+	if dir == "." && c.pipelineLacksJob() {
+		steps = append(steps, Step{
+			GitLabFile + " is your own, and has no job ship. Repeat this command with --dir /tmp/job, and then append the job",
+			[]string{"{ echo; cat /tmp/job/" + GitLabFile + "; } >>" + GitLabFile},
+		})
+	}
+	return append(steps, []Step{
+		{
+			fmt.Sprintf("The job is for a server of %s. If this prints %s on the server, delete the job and repeat this command with --arch %s",
+				c.Architecture, map[Architecture]string{AMD64: "x86_64", ARM64: "aarch64"}[c.otherArchitecture()], c.otherArchitecture()),
+			[]string{"uname -m"},
+		},
 		{"On the server, create a token, and store it as " + secret + " FORGEYARD_TOKEN", []string{token}},
 		{"Store this output as " + variable + " FORGEYARD_CA_BASE64, and then commit the job", []string{"base64 -w0 " + c.Authority}},
-	}
+	}...)
 }

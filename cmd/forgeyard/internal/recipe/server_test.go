@@ -98,7 +98,8 @@ func TestPostgresFilesAreValidAndKeepTheirPassword(t *testing.T) {
 
 func TestJobsAreYAMLWithAValidScript(t *testing.T) {
 	for system, file := range map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: ".gitlab-ci.yml"} {
-		c, dir := CI{System: system, Environment: "shop/live", Servers: []string{"a.example.org", "fd00::1"}, Branch: "1.0", Settings: "live.yaml"}, t.TempDir()
+		c, dir := plainJob(system), t.TempDir()
+		c.Servers, c.Branch, c.Settings = []string{"a.example.org", "fd00::1"}, "1.0", "live.yaml"
 		require.NoError(t, c.Check())
 		require.Equal(t, []string{file}, write(t, dir, c)[Written])
 		var doc yaml.Node
@@ -116,6 +117,7 @@ func TestJobsAreYAMLWithAValidScript(t *testing.T) {
 func TestServerRecipesRefuseBadInput(t *testing.T) {
 	app := func(change func(*App)) error { a := plainApp(); change(&a); return a.Check() }
 	postgres := func(change func(*Postgres)) error { p := plainPostgres(); change(&p); return p.Check() }
+	job := func(change func(*CI)) error { c := plainJob(GitHub); change(&c); return c.Check() }
 	for want, err := range map[string]error{
 		"is not PROJECT/NAME":     app(func(a *App) { a.Environment = "shop" }),
 		"a second service.yaml":   app(func(a *App) { a.Environment = "shop/service" }),
@@ -130,10 +132,11 @@ func TestServerRecipesRefuseBadInput(t *testing.T) {
 		"environment of its own":  postgres(func(p *Postgres) { p.Application = p.Environment }),
 		"--backups: give":         postgres(func(p *Postgres) { p.Repository = "s3://backups" }),
 		"listen":                  postgres(func(p *Postgres) { p.Port = 0 }),
-		"--server: name":          CI{System: GitLab, Environment: "a/b"}.Check(),
-		"without a scheme":        CI{System: GitLab, Environment: "a/b", Servers: []string{"https://a.example.org"}}.Check(),
-		"the name of one branch":  CI{System: GitHub, Environment: "a/b", Servers: []string{"a.example.org"}}.Check(),
-		"is not a relative path ": CI{System: GitLab, Environment: "a/b", Servers: []string{"a.example.org"}, Settings: "a b"}.Check(),
+		"--server: name":          job(func(c *CI) { c.Servers = nil }),
+		"without a scheme":        job(func(c *CI) { c.Servers = []string{"https://a.example.org"} }),
+		"the name of one branch":  job(func(c *CI) { c.Branch = "" }),
+		"is not a relative path ": job(func(c *CI) { c.Settings = "a b" }),
+		"nor arm64 (aarch64)":     job(func(c *CI) { c.Architecture = "aarch64" }),
 	} {
 		assert.ErrorContains(t, err, want)
 	}

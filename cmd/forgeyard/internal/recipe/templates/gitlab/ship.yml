@@ -1,6 +1,10 @@
 # Builds the image of each push to {{or .Branch "the default branch"}}, and ships it to {{.Environment}}.
 # The project needs the variables FORGEYARD_TOKEN and FORGEYARD_CA_BASE64, both masked and protected.
 ship:
+  stage: {{.Stage}}   # It starts when the earlier stages have passed, so keep your tests in one of those.
+{{- if eq .Architecture "arm64"}}
+  {{.Runner}}   # The runner needs the server's processor. Outside gitlab.com, name a runner of your own.
+{{- end}}
   image: docker:28
   services: [docker:28-dind]
   rules:

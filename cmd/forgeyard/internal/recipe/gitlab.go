@@ -1,0 +1,48 @@
+// This file fits the job of GitLab CI into a pipeline that the repository has already.
+
+package recipe
+
+import (
+	"bytes"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// GitLabFile is the file that describes a repository's pipeline.
+const GitLabFile = ".gitlab-ci.yml"
+
+// Stage returns a stage of the repository's pipeline that follows its tests.
+//
+// The stage .post exists in every pipeline and comes last, but GitLab does not run a pipeline that has jobs only there. So it is
+// used only if the repository's own list of stages has no suitable one.
+func (c CI) Stage() string {
+	const deploy, last = "deploy", ".post"
+	list := c.pipelineValue("stages")
+	if list == nil {
+		return deploy
+	}
+	var stages []string
+	if list.Decode(&stages) == nil && slices.Index(stages, deploy) > slices.Index(stages, "test") {
+		return deploy
+	}
+	return last
+}
+
+func (c CI) pipelineLacksJob() bool { return c.Pipeline != nil && c.pipelineValue("ship") == nil }
+
+// pipelineValue returns the value of a top-level key of the pipeline, or nil if the key is missing or the file is not YAML.
+func (c CI) pipelineValue(key string) *yaml.Node {
+	// A pipeline with inputs has two documents.
+	for decoder := yaml.NewDecoder(bytes.NewReader(c.Pipeline)); ; {
+		var document yaml.Node
+		if decoder.Decode(&document) != nil {
+			return nil
+		}
+		for pair := range slices.Chunk(document.Content[0].Content, 2) {
+			if len(pair) == 2 && pair[0].Value == key {
+				return pair[1]
+			}
+		}
+	}
+}
