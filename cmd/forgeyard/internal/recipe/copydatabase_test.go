@@ -91,6 +91,7 @@ func TestCopyKeepsThePasswordOutOfArguments(t *testing.T) {
 	f := newCopyFixture(t)
 	f.refuses("standard input must be", "")
 	f.refuses("write @ as %40", f.url("se@cret"))
+	f.refuses("write % as %25", f.url("se%cret"))
 	f.refuses("give the URL on standard input", "", f.url("secret"))
 
 	f.copies(f.url(`s%40e:c\nr$et%25`) + "\r\n")

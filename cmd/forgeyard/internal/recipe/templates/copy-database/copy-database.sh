@@ -36,6 +36,7 @@ url=${url%$'\r'}
 pattern='^(postgres(ql)?://[^:@/]+):([^@/]+)@([^@]+)$'
 [[ $url =~ $pattern ]] || fail "standard input must be postgres://USER:PASSWORD@HOST/DATABASE; in the password, write @ as %40 and / as %2F"
 target="${BASH_REMATCH[1]}@${BASH_REMATCH[4]}" password=${BASH_REMATCH[3]}
+[[ ${password//%[0-9A-Fa-f][0-9A-Fa-f]/} != *%* ]] || fail "in the URL's password, write % as %25"
 password=${password//\\/%5C}
 printf -v password %b "${password//%/\\x}"
 

@@ -14,6 +14,32 @@ fail() {
 	exit 1
 }
 
+# url_escape TEXT prints the text with a percent sequence for each character that could have a meaning in a URL.
+url_escape() {
+	local LC_ALL=C i character
+	for ((i = 0; i < ${#1}; i++)); do
+		character=${1:i:1}
+		case $character in
+		[A-Za-z0-9._~-]) printf %s "$character" ;;
+		*) printf %%%02X "'$character" ;;
+		esac
+	done
+}
+
+# read_password prints the password without what an editor may have added. Drivers disagree about characters outside ASCII.
+read_password() {
+	local LC_ALL=C text
+	text=$(tr '\0' '\1' <"$here/secrets/password")
+	text=${text#$'\xef\xbb\xbf'}
+	while [[ $text == *[$'\r\n'] ]]; do text=${text%?}; done
+	[[ -n $text && $text != *[![:print:]]* ]] ||
+		fail "$here/secrets/password must be one line of ASCII letters, digits and punctuation; nothing was changed"
+	printf %s "$text"
+}
+
+password=''
+[ ! -e "$here/secrets/password" ] || password=$(read_password)
+command -v forgeyard >/dev/null || fail "the program forgeyard is not in PATH; nothing was changed"
 [ -z "$keys" ] || [ -r "$keys" ] || fail "$keys cannot be read; nothing was changed"
 forgeyard env status $application >/dev/null || fail "create $application first, with forgeyard ship or forgeyard env set; nothing was changed"
 
@@ -26,9 +52,11 @@ if [ -z "$keys" ] && grep -q '^backup:' "$here/environment.yaml" && ! grep -qx s
 fi
 
 # PostgreSQL keeps the password of its first start. That secret is stored last, so an interrupted run stores both again.
-if ! grep -qx secret/POSTGRES_PASSWORD <<<"$stored"; then
-	password=$(cat "$here/secrets/password")
-	forgeyard secret set DATABASE_URL --env $application <<<"postgres://postgres:$password@db:{{.Port}}/postgres"
+if grep -qx secret/POSTGRES_PASSWORD <<<"$stored"; then
+	echo "$database has a password already, so $here/secrets/password is not used"
+else
+	[ -n "$password" ] || fail "$here/secrets/password is missing; repeat forgeyard recipe postgres, which writes a new one"
+	forgeyard secret set DATABASE_URL --env $application <<<"postgres://postgres:$(url_escape "$password")@db:{{.Port}}/postgres"
 	forgeyard secret set POSTGRES_PASSWORD --env $database <<<"$password"
 fi
 
