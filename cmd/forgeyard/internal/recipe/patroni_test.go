@@ -82,7 +82,7 @@ func TestPatroniWritesValidFiles(t *testing.T) {
 			require.NoError(t, err)
 			_, err = servicefile.ReadService(name, bytes.NewReader(content), func(s model.Service) error { return s.Validate(nil, settings) })
 			assert.NoError(t, err)
-		case "install.sh", "setup.sh", "check-certificate.sh", "env":
+		case "install.sh", "setup.sh", "check.sh", "passwords.sh", "check-certificate.sh", "env":
 			out, err := exec.Command("bash", "-n", filepath.Join(dir, name)).CombinedOutput()
 			assert.NoError(t, err, "%s", out)
 		}

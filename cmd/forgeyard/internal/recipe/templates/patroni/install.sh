@@ -18,11 +18,24 @@ fail() {
 	exit 1
 }
 
-# set_up ADDRESS MODE runs machine/setup.sh there. The secrets travel through standard input, and the authority's key stays here.
+# run_on ADDRESS SCRIPT MODE runs a script of the folder machine there. The secrets travel through standard input, and the authority's key stays here.
+run_on() {
+	tar -c machine proxy/ca.crt secrets/server.pem secrets/passwords.env |
+		ssh "$1" "dir=\$(mktemp -d) && trap 'rm -r \$dir' EXIT && tar -x -C \$dir && sudo bash \$dir/machine/$2 $1 $3"
+}
+
+# check MODE ADDRESS... refuses to go on unless the recipe fits all these machines.
+check() {
+	local address
+	for address in "${@:2}"; do
+		run_on "$address" check.sh "$1" || fail "$address cannot be set up; nothing was changed on any machine"
+	done
+}
+
+# set_up ADDRESS MODE installs or updates one machine.
 set_up() {
 	echo "== $1"
-	tar -c machine proxy/ca.crt secrets/server.pem secrets/passwords.env |
-		ssh "$1" "dir=\$(mktemp -d) && trap 'rm -r \$dir' EXIT && tar -x -C \$dir && sudo bash \$dir/machine/setup.sh $1 $2"
+	run_on "$1" setup.sh "$2"
 }
 
 # etcd_member ADDRESS ARGUMENT... runs etcdctl member there.
@@ -42,6 +55,7 @@ replace() {
 	[[ " ${addresses[*]} " == *" $new "* ]] || fail "$new is not one of ${addresses[*]}; give the new machine the address of the lost one"
 	state=$(state_of "$new")
 	[ "$state" = empty ] || fail "$new has etcd's data in /var/lib/etcd/{{.Name}}, so it is not a new machine; nothing was changed"
+	check existing "$new"
 
 	for other in "${addresses[@]}"; do
 		if [ "$other" != "$new" ] && members=$(etcd_member "$other" list); then
@@ -67,9 +81,12 @@ await_standbys() {
 }
 
 [ -r secrets/server.pem ] && [ -r secrets/passwords.env ] || fail "the folder secrets is incomplete; restore it from your password manager"
+. machine/passwords.sh
+read_passwords secrets/passwords.env || fail "nothing was changed"
 
 case "${1:-} $#" in
 "new 1")
+	check new "${addresses[@]}"
 	# Setting a machine up restarts its PostgreSQL, so a repeated command leaves a cluster that has a primary alone.
 	members=$(ssh -n "${addresses[0]}" sudo timeout 30 patronictl -c /etc/patroni/config.yml list 2>/dev/null) || true
 	for address in "${addresses[@]}"; do
@@ -83,6 +100,7 @@ case "${1:-} $#" in
 	echo "The new standby now copies the databases. Follow it there with: sudo patronictl -c /etc/patroni/config.yml list"
 	;;
 "update 1")
+	check update "${addresses[@]}"
 	for address in "${addresses[@]}"; do set_up "$address" update; done
 	;;
 *)

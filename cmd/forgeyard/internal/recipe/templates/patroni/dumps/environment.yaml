@@ -1,4 +1,4 @@
-# Where the dumps run. Each of these hosts needs restic and pg_dump.
+# Where the dumps run. Each of these hosts needs restic 0.17 and pg_dump 17, or later versions.
 
 name: dumps/production
 hosts: [{{range $i, $l := .Labels}}{{if $i}}, {{end}}{{printf "%q" $l}}{{end}}]

@@ -3,9 +3,9 @@
 #
 # install.sh runs this script as root on one machine with Debian 13. "new" and "existing" say whether etcd's cluster exists.
 set -euo pipefail
-cd "$(dirname "$0")"
-address=$1 mode=$2
-. ../secrets/passwords.env
+
+# This changes into the folder of the scripts, and sets address, mode, major and the passwords.
+. "$(dirname "$0")/check.sh"
 
 # fill FILE prints a file with this machine's values in place of the words between @ signs.
 fill() {
@@ -21,7 +21,7 @@ fill() {
 
 install_packages() {
 	local had_haproxy=$(command -v haproxy || true)
-	DEBIAN_FRONTEND=noninteractive apt-get install -y -q postgresql locales patroni python3-etcd etcd-server etcd-client haproxy openssl
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -q "postgresql-$major" locales patroni python3-etcd etcd-server etcd-client haproxy openssl
 	# Forgeyard runs HAProxy as the environment patroni/production, so the package's own service is not needed.
 	[ -n "$had_haproxy" ] || systemctl disable --now haproxy
 
