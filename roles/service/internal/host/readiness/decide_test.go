@@ -108,7 +108,12 @@ type modelHost struct {
 
 type modelFleet []*modelHost
 
-func (h *modelHost) out() bool { return h.proxy.(*lastAnswer).Readiness != routes.Ready }
+// out reports whether the host fails the balancer's checks. It takes the mutex, because the monitor's timer changes the answer.
+func (h *modelHost) out() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.proxy.(*lastAnswer).Readiness != routes.Ready
+}
 
 func (h *modelHost) copies() map[string]wire.CopyState {
 	published, _ := h.Published()
@@ -240,7 +245,11 @@ func (h *modelHost) reboot() {
 	}
 }
 
-func (h *modelHost) serves() bool { return !h.facts.Stopping && h.facts.servesACopy() }
+func (h *modelHost) serves() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !h.facts.Stopping && h.facts.servesACopy()
+}
 
 // A host is ready as soon as the reports have been exchanged, or after wire.PeersTTL if no daemon can be reached.
 func TestSomeHostIsReadyWheneverOneServes(t *testing.T) {
