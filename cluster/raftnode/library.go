@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // library is the running instance of hashicorp/raft. It translates between the library's types and ours, makes its
@@ -25,7 +26,7 @@ type library struct {
 	// blocks when the channel is full, so it must be read for as long as the node runs.
 	transitions chan bool
 	// calls tracks the goroutines that are waiting for one of the library's futures.
-	calls callGroup
+	calls tasks.Group
 	// stopped is closed when the library has shut down.
 	stopped chan struct{}
 	// refusals times how long the library has been refusing entries because of a leadership transfer.
@@ -137,7 +138,7 @@ func (l *library) suffrage() Suffrage { return suffrageOf(l.raft.GetConfiguratio
 // have no deadline, and they never resolve while the disk hangs.
 func (l *library) await(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
-	if !l.calls.start(func() { done <- f() }) {
+	if !l.calls.Go(func() { done <- f() }) {
 		return cluster.ErrEngineClosed
 	}
 	select {
@@ -276,7 +277,7 @@ func (l *library) snapshot(ctx context.Context) error {
 
 // drain refuses new calls and gives those in progress some time to finish. Call it before shutdown, after which the
 // library never resolves the futures that it has queued.
-func (l *library) drain() { l.calls.drain(drainBound) }
+func (l *library) drain() { l.calls.WaitAtMost(drainBound) }
 
 // shutdown stops the library. It blocks for as long as the disk hangs.
 func (l *library) shutdown() error {

@@ -137,7 +137,7 @@ func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) 
 	if d > maxStep {
 		// Submit a barrier to see whether entries are still refused. An idle leader proposes nothing, so it would
 		// otherwise never learn that the transfer is over.
-		l.calls.start(func() { _ = l.barrier() })
+		l.calls.Go(func() { _ = l.barrier() })
 	}
 	return d
 }

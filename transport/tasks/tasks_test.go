@@ -5,6 +5,7 @@ package tasks_test
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/forgeyard/forgeyard/transport/tasks"
 	"github.com/stretchr/testify/require"
@@ -39,5 +40,18 @@ func TestGroup(t *testing.T) {
 		require.False(t, ended(), "one task has not ended")
 		g.End()
 		require.True(t, ended())
+	})
+}
+
+func TestWaitAtMostLeavesAHungTaskBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g tasks.Group
+		g.Go(func() { <-time.After(3 * time.Second) })
+		began := time.Now()
+		g.WaitAtMost(2 * time.Second)
+		require.Equal(t, 2*time.Second, time.Since(began))
+		require.False(t, g.Begin())
+		g.WaitAtMost(time.Minute)
+		require.Equal(t, 3*time.Second, time.Since(began))
 	})
 }

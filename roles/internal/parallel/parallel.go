@@ -11,6 +11,7 @@ import (
 const Requests = 32
 
 // Group runs functions concurrently, and cancels the others when one fails. A panic is passed on to the caller of Wait.
+// An errgroup would let the panic end the daemon, instead of the supervised worker that called Wait.
 type Group struct {
 	ctx      context.Context
 	fail     context.CancelCauseFunc
