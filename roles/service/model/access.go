@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -80,22 +81,7 @@ func checkRanges(entries []string) error {
 	if err != nil {
 		return err
 	}
-	return checkPrefixLengths(ranges)
-}
-
-func checkPrefixLengths(ranges []netip.Prefix) error {
-	const shortestPlausible = 8
-	for _, r := range ranges {
-		if r.Bits() >= shortestPlausible || r == r.Masked() {
-			continue
-		}
-		admitted := "a large part of the internet"
-		if r.Bits() == 0 {
-			admitted = "everybody"
-		}
-		return fmt.Errorf("%s would admit %s; write %s for this one address, or %s if you mean that range", r, admitted, r.Addr(), r.Masked())
-	}
-	return nil
+	return userinput.CheckPrefixLengths(ranges)
 }
 
 // ParseRanges reads a list of up to 256 IP addresses and CIDR ranges.
@@ -105,7 +91,7 @@ func ParseRanges(entries []string) (ranges []netip.Prefix, err error) {
 		return nil, fmt.Errorf("the list has more than %d entries; combine them into CIDR ranges", most)
 	}
 	for _, entry := range entries {
-		prefix, err := parseRange(entry)
+		prefix, err := userinput.ParseRange(entry)
 		if err != nil {
 			return nil, err
 		}

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
 // ReadyPath is the path at which a host tells a load balancer whether to send it requests. It answers 200 or 503.
@@ -49,7 +51,7 @@ func (b Balancers) TrustedRanges() (ranges []netip.Prefix, err error) {
 		if entry == "none" || entry == "private" {
 			continue
 		}
-		prefix, err := parseRange(entry)
+		prefix, err := userinput.ParseRange(entry)
 		if err != nil {
 			return nil, err
 		}
@@ -61,7 +63,7 @@ func (b Balancers) TrustedRanges() (ranges []netip.Prefix, err error) {
 // ProxyProtocolRanges returns the entries of ProxyProtocol, or an error for an invalid one.
 func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
 	for _, entry := range b.ProxyProtocol {
-		prefix, err := parseRange(entry)
+		prefix, err := userinput.ParseRange(entry)
 		if err != nil {
 			return nil, err
 		}
@@ -77,28 +79,12 @@ func (b Balancers) ProxyProtocolRanges() (ranges []netip.Prefix, err error) {
 // an operator's input, because a keeper must go on accepting the settings that it has. It ignores a list that is invalid.
 func (b Balancers) CheckPrefixLengths() error {
 	trusted, _ := b.TrustedRanges()
-	if err := checkPrefixLengths(trusted); err != nil {
+	if err := userinput.CheckPrefixLengths(trusted); err != nil {
 		return fmt.Errorf("trusted_proxies: %w", err)
 	}
 	senders, _ := b.ProxyProtocolRanges()
-	if err := checkPrefixLengths(senders); err != nil {
+	if err := userinput.CheckPrefixLengths(senders); err != nil {
 		return fmt.Errorf("proxy_protocol: %w", err)
 	}
 	return nil
-}
-
-// parseRange reads an IP address or a CIDR range. It converts IPv4 addresses in IPv6 notation, as the proxy does for peers.
-func parseRange(entry string) (netip.Prefix, error) {
-	prefix, err := netip.ParsePrefix(entry)
-	if address, notAddress := netip.ParseAddr(entry); notAddress == nil {
-		prefix, err = netip.PrefixFrom(address, address.BitLen()), nil
-	}
-	if err != nil {
-		return prefix, fmt.Errorf("%.80q is neither an IP address nor a CIDR range", entry)
-	}
-	const mappedBits = 96
-	if prefix.Addr().Is4In6() && prefix.Bits() >= mappedBits {
-		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()-mappedBits)
-	}
-	return prefix, nil
 }
