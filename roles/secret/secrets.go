@@ -26,8 +26,13 @@ import (
 // maxAtOnce limits the secrets of one request.
 const maxAtOnce = 500
 
-// usedByBackup is the entry of UsedBy for a secret that restic gets.
-const usedByBackup = "the backup"
+// These are entries of UsedBy.
+const (
+	usedByBackup   = "the backup" // restic gets the secret
+	usedByVariable = "env var"    // env var set passes the secret to the service
+)
+
+var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006", Message: "the secret is a variable of a service"}
 
 func checkScope(s model.Scope) (vault.Scope, error) {
 	switch {
@@ -72,7 +77,7 @@ func withoutQuotes(err error) error {
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
        CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
-       CASE WHEN v.variables->s.name ? 'secret' THEN ARRAY['env var'] END ||
+       CASE WHEN v.variables->s.name ? 'secret' THEN ARRAY['` + usedByVariable + `'] END ||
        CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END ||
        CASE WHEN e.settings->'access'->>'password_secret' = s.name THEN ARRAY['` + model.UsedByAccess + `'] END,
        live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
@@ -226,6 +231,26 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is named by %s; what runs keeps its value, and the next start fails without it", name, users))
 		}
 	}
+	if err := checkNotPassed(doc.Secrets); err != nil {
+		return 0, doc, err
+	}
 	_, err = s.Vault.Remove(r.Context(), scope, in.Names)
 	return http.StatusOK, doc, err
+}
+
+// checkNotPassed refuses to remove a secret that env var set passes to a service. No file names that variable, so every later
+// deployment would fail for a reason that its author cannot see. The secrets belong to one scope.
+func checkNotPassed(secrets []model.Secret) error {
+	var passed []string
+	for _, x := range secrets {
+		if slices.Contains(x.UsedBy, usedByVariable) {
+			passed = append(passed, x.Name)
+		}
+	}
+	if len(passed) == 0 {
+		return nil
+	}
+	environment := secrets[0].Environment
+	return errPassed.Because("env var set passes %s to %s, so its next deployment would fail; nothing was removed", strings.Join(passed, ", "), environment).
+		Hinted("repeat the command after: forgeyard env var unset %s %s", environment, strings.Join(passed, " "))
 }

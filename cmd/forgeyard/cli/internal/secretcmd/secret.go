@@ -99,7 +99,8 @@ func (a *app) removeCommand() *cobra.Command {
 	var absent uint
 	c := scopeFlags(&cobra.Command{
 		Use: "remove NAME…", Short: "Remove secrets", Args: shell.Args(1, -1, "NAME…"),
-		Long:    "Remove secrets. A service that runs keeps its values, and a rollback returns to those that its revision had.",
+		Long: "Remove secrets. A service that runs keeps its values, and a rollback returns to those that its revision had. " +
+			"A secret that env var set passes to a service needs env var unset first.",
 		Example: "  forgeyard secret remove NPM_TOKEN --repo acme/shop",
 		RunE: func(c *cobra.Command, names []string) error {
 			if err := requireScope(in.Scope); err != nil {

@@ -62,11 +62,12 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
 	}
 	var revision model.Revision
+	var overlay record.Overlay
 	if back != nil {
 		revision = *back
 	} else {
 		revision, err = a.Releases.Revision(r.Context(), p.Settings, plan.Version)
-		revision, _ = p.Variables.Over(revision)
+		revision, overlay = p.Variables.Over(revision)
 	}
 	if fault := (*access.Fault)(nil); errors.As(err, &fault) && fault.Code == model.ErrServiceFile.Code {
 		plan.Problems = append(plan.Problems, fault.Message)
@@ -79,6 +80,9 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	if err == nil && back == nil {
 		var misfits, missing []string
 		missing, plan.Notes = a.missingSecrets(r.Context(), p, revision, present)
+		if advice := overlay.RemovedSecretsAdvice(p.Name, revision.Stored); advice != "" && len(missing) > 0 {
+			missing = append(missing, advice)
+		}
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)

@@ -105,6 +105,9 @@ type failure struct {
 }
 
 func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
+	if advice := r.Overlay.RemovedSecretsAdvice(r.Environment, r.Revision.Stored); advice != "" && r.Progress.Phase == model.Stage {
+		f.reason += "; " + advice // The hosts check secrets in that phase, and do not know who has named them.
+	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
 	p.enter(r, model.Revert)
 }

@@ -3,8 +3,10 @@
 package record
 
 import (
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -92,6 +94,22 @@ func (o Overlay) Remove(r model.Revision) model.Revision {
 	}
 	r.Env, r.Service.Secrets = o.FileEnv, o.FileSecrets
 	return r.Seal()
+}
+
+// RemovedSecretsAdvice says what to do about the secrets that only `env var` names and that have no stored version, or returns
+// "" if there are none. A rollback can bring such a variable back after its secret was removed.
+func (o Overlay) RemovedSecretsAdvice(environment string, stored model.StoredSecrets) string {
+	var removed []string
+	for _, name := range slices.Sorted(maps.Keys(o.Variables)) {
+		if o.Variables[name].Secret && stored.Versions[name] == 0 && !slices.Contains(o.FileSecrets, name) {
+			removed = append(removed, name)
+		}
+	}
+	if len(removed) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("env var set still passes the removed secret %s; if the service no longer needs that, run: forgeyard env var unset %s %s",
+		strings.Join(removed, ", "), environment, strings.Join(removed, " "))
 }
 
 // VariablesPending reports whether a deployment would have other variables than the live rollout, which must exist.

@@ -1,0 +1,43 @@
+// This file follows the advice that commands print about variables and secrets.
+
+package services
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func TestRemovedSecretLeavesNoVariableBehind(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		admin := w.piping("the-api-key")
+		follow := func(out string) {
+			advice := regexp.MustCompile(`env var unset .*`).FindString(out)
+			require.NotEmpty(t, advice, out)
+			admin.exits(0, "live", strings.Fields(advice)...)
+		}
+		remove := []string{"secret", "remove", "API_KEY", "--env", production}
+		w.deploy()
+		admin.exits(0, "live", envVar("set", "--secret", "API_KEY")...)
+		refusal := admin.exits(1, "FY-SECRET-006", remove...)
+		admin.exits(0, passed, w.shipping(good)...)
+		w.haveVariable("API_KEY", "the-api-key")
+		follow(refusal)
+		admin.exits(0, "removed API_KEY", remove...)
+
+		t.Log("a rollback brings the variable back without its stored secret")
+		admin.exits(0, "live", "env", "rollback", production, "--wait")
+		w.haveVariable("API_KEY", "the-api-key")
+		admin.exits(1, "env var unset", "env", "plan", production, w.release(good))
+		job := w.shipping(good)
+		follow(admin.exits(1, "has no secret API_KEY", job...))
+		admin.exits(0, passed, job...)
+		w.haveVariable("API_KEY", "")
+	})
+}
