@@ -3,6 +3,8 @@
 package services
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -39,5 +41,27 @@ func TestRemovedSecretLeavesNoVariableBehind(t *testing.T) {
 		follow(admin.exits(1, "has no secret API_KEY", job...))
 		admin.exits(0, passed, job...)
 		w.haveVariable("API_KEY", "")
+	})
+}
+
+func TestAccessGuideNeverPassesThePasswordOn(t *testing.T) {
+	sample.Long(t)
+	page, err := os.ReadFile("../../../docs/access.md")
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "staging.yaml")
+	// The advice recognizes the guide's own name for the password, so a reader's name is used here.
+	adapted := strings.NewReplacer("SITE_PASSWORD", "DOOR", "staging.yaml", file).Replace(string(page))
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```.*?```sh\n(.*?)```").FindStringSubmatch(adapted)
+	require.NoError(t, os.WriteFile(file, []byte(blocks[1]), 0o600))
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		admin := w.piping("the-site-password")
+		for line := range strings.Lines(blocks[2]) {
+			require.NotContains(t, admin.exits(0, "", strings.Fields(line)[1:]...), "--stored-secret")
+		}
+		require.Regexp(t, `DOOR .* the access rule`, admin.exits(0, "DOOR", "secret", "list"))
+
+		out := admin.exits(0, "password_secret: SITE_PASSWORD", "secret", "set", "SITE_PASSWORD", "--env", production)
+		require.NotContains(t, out, "--stored-secret")
 	})
 }

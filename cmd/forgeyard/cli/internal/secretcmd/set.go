@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -232,7 +231,9 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		}
 	}})
 	a.warn(change.Warnings)
-	a.noteUnused(s.scope.Environment, change.Secrets)
+	for _, note := range notesOnUnused(s.scope.Environment, change.Secrets) {
+		a.Note("%s", note)
+	}
 	if err == nil {
 		err = a.awaitPassword(c.Context(), change, s.absent)
 	}
@@ -248,32 +249,6 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		a.Note("nothing was restarted: no running service of %s waits for this", s.scope.Environment)
 	}
 	return err
-}
-
-// storageKey matches the names of credentials that may belong to either a backup or the application.
-var storageKey = regexp.MustCompile(`^(AWS|B2|AZURE|OS|ST)_`)
-
-// noteUnused says which secrets of an environment no process will get. A backup's keys are often stored before the settings
-// name them, so it leaves out the names that are evidently for one, and its command passes none that might be.
-func (a *app) noteUnused(environment string, secrets []model.Secret) {
-	var unused []string
-	for _, x := range secrets {
-		if len(x.UsedBy) == 0 && !strings.HasPrefix(x.Name, "RESTIC_") && !strings.HasPrefix(x.Name, "BACKUP_") {
-			unused = append(unused, x.Name)
-		}
-	}
-	if environment == "" || len(unused) == 0 {
-		return
-	}
-	a.Note("no process will get %s, unless the next release's service.yaml has the name under secrets", strings.Join(unused, ", "))
-	advised := slices.DeleteFunc(slices.Clone(unused), storageKey.MatchString)
-	if len(advised) > 0 {
-		a.Note("to pass what is meant for the application: forgeyard env var set %s --stored-secret %s", environment, strings.Join(advised, ","))
-	}
-	if len(advised) < len(unused) {
-		a.Note("a backup's keys belong under backup.secrets; to pass a storage key of the application itself: forgeyard env var set %s --stored-secret NAME",
-			environment)
-	}
 }
 
 // awaitPassword waits for the hosts if one of the secrets is the password of a site.

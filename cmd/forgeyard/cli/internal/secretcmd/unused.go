@@ -1,0 +1,46 @@
+// This file advises the user about secrets that no process will get.
+
+package secretcmd
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+)
+
+// A backup's keys and a site's password are often stored before the settings name them, so only their names identify them.
+var (
+	backupKey    = regexp.MustCompile(`^(RESTIC|BACKUP)_`)
+	storageKey   = regexp.MustCompile(`^(AWS|B2|AZURE|OS|ST)_`)
+	sitePassword = regexp.MustCompile(`(?i)(^|_)(SITE|ACCESS|STAGING|PREVIEW|VISITOR|BASIC_?AUTH|HTTP_?AUTH)_?(PASSWORD|PASSWD|PASS|PW)$`)
+)
+
+// notesOnUnused says which secrets of an environment no process will get. It leaves out those that are evidently for a backup,
+// and its command passes none that might be for a backup or an access rule.
+func notesOnUnused(environment string, secrets []model.Secret) []string {
+	var unused []string
+	for _, x := range secrets {
+		if len(x.UsedBy) == 0 && !backupKey.MatchString(x.Name) {
+			unused = append(unused, x.Name)
+		}
+	}
+	if environment == "" || len(unused) == 0 {
+		return nil
+	}
+	notes := []string{fmt.Sprintf("no process will get %s, unless the next release's service.yaml has the name under secrets", strings.Join(unused, ", "))}
+	pass := "forgeyard env var set " + environment + " --stored-secret "
+	doubtful := func(name string) bool { return storageKey.MatchString(name) || sitePassword.MatchString(name) }
+	if advised := slices.DeleteFunc(slices.Clone(unused), doubtful); len(advised) > 0 {
+		notes = append(notes, "to pass what is meant for the application: "+pass+strings.Join(advised, ","))
+	}
+	if slices.ContainsFunc(unused, storageKey.MatchString) {
+		notes = append(notes, "a backup's keys belong under backup.secrets; to pass a storage key of the application itself: "+pass+"NAME")
+	}
+	if i := slices.IndexFunc(unused, sitePassword.MatchString); i >= 0 {
+		notes = append(notes, fmt.Sprintf("a site's password protects nothing until the environment's file has: access: {password_secret: %s}", unused[i]))
+	}
+	return notes
+}
