@@ -15,17 +15,14 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// generatedMarker is a file of each release whose service.yaml was generated.
-const generatedMarker = "service.generated"
-
 // HasGeneratedService reports whether a release was shipped without a service's file.
 func HasGeneratedService(r model.Release) bool {
-	return slices.ContainsFunc(r.Files, func(f model.File) bool { return f.Name == generatedMarker })
+	return slices.ContainsFunc(r.Files, func(f model.File) bool { return f.Name == service.GeneratedMarker })
 }
 
 func (s *Shipment) markGenerated() {
-	s.remove(generatedMarker)
-	s.Files = append(s.Files, inMemory(generatedMarker, []byte("forgeyard ship has generated the service.yaml of this release.\n")))
+	s.remove(service.GeneratedMarker)
+	s.Files = append(s.Files, inMemory(service.GeneratedMarker, []byte("forgeyard ship has generated the service.yaml of this release.\n")))
 	s.sort()
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // KeptImage is the image of the live release.
@@ -25,7 +26,7 @@ func (s *Shipment) keepFiles(kept KeptImage) {
 		s.ImageFolder, s.imageID = kept.Release.Image.Folder, &kept.Release.Image.ID
 	}
 	for _, f := range kept.Release.Files {
-		if strings.HasPrefix(f.Name, folder+"/") || keepOthers && f.Name != generatedMarker {
+		if strings.HasPrefix(f.Name, folder+"/") || keepOthers && f.Name != service.GeneratedMarker {
 			s.Files = append(s.Files, File{File: f})
 			s.To.markSent(f.Digest)
 		}

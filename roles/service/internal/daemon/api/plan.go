@@ -67,7 +67,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		revision = *back
 	} else {
 		revision, err = a.Releases.Revision(r.Context(), p.Settings, plan.Version)
-		revision, overlay = p.Variables.Over(revision)
+		revision, overlay = p.Complete(revision)
 	}
 	if fault := (*access.Fault)(nil); errors.As(err, &fault) && fault.Code == model.ErrServiceFile.Code {
 		plan.Problems = append(plan.Problems, fault.Message)

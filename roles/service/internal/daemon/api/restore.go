@@ -156,7 +156,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		err = access.ErrDenied.Because("starting another version also needs the permission %s", access.EnvDeploy)
 	case version != "":
 		revision, err = a.Releases.Revision(ctx, p.Settings, version)
-		revision, request.Overlay = p.Variables.Over(revision)
+		revision, request.Overlay = p.Complete(revision)
 		request.Revision, request.Selector = &revision, p.Settings.Hosts
 	case p.Served == nil:
 		err = model.ErrState.Because("%s has never run, so a version must be named", p.Name).

@@ -139,10 +139,32 @@ func (r Request) Queue(b *pgx.Batch) {
 		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange)
 }
 
+// Complete adds to a revision that was made of the files alone what the environment itself contributes.
+func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay) {
+	if e.dropsHealthCheck(revision) {
+		revision.Service.Health.FrontPage = new(true)
+		revision = revision.Seal()
+	}
+	return e.Variables.Over(revision)
+}
+
+// dropsHealthCheck reports whether a generated service.yaml would replace a checked site by one that counts any answer as
+// healthy. The CLI of 0.9.0 generates such a file. The live command may not exist in the new image, so only the check of the
+// front page can take its place.
+func (e *Environment) dropsHealthCheck(next model.Revision) bool {
+	generated := slices.ContainsFunc(next.Files, func(f model.File) bool { return f.Name == model.GeneratedMarker })
+	health := next.Service.Health
+	if !generated || e.Served == nil || health.HTTP != "" || health.Command != nil || health.FrontPage != nil {
+		return false
+	}
+	live := e.Served.Revision.Service.Health
+	return live.ChecksFrontPage() || live.Command != nil && len(e.Settings.Domains) > 0
+}
+
 // DeployRequest returns the request that deploys a revision with the environment's settings and variables. If it is live
 // already, its processes stay. If it was live until a stop, it keeps its image, although the image's tag may have moved.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
-	revision, overlay := e.Variables.Over(revision)
+	revision, overlay := e.Complete(revision)
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
 		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest // a stop has no instance
