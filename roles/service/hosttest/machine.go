@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -109,6 +110,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	}
 	if c.Image != nil {
 		c.Env["IMAGE_DIGEST"] = c.Image.Digest
+	}
+	if folder := p.program["declares"]; folder != "" && c.Warn != nil {
+		wire.WarnOfUnkeptVolumes(c.Service, map[string]struct{}{folder: {}}, c.Warn)
 	}
 	_, _ = fmt.Fprintf(c.Output, "%s: started %s\n", strings.Join(c.Argv, " "), p.version)
 	if name := p.program["print"]; name != "" {

@@ -182,6 +182,8 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
+	// Unkept is the warning about a VOLUME of the image whose files are lost when the host replaces its containers.
+	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a present host is in its planned stop.
 	Stopping bool `json:"stopping,omitempty"`
 	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker

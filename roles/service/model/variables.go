@@ -27,6 +27,8 @@ type VariableRequest struct {
 	Unset         []string          `json:"unset,omitempty"`
 	Absent        *int              `json:"absent,omitempty"`    // how many disconnected hosts may be left out; overrides the environment's policy
 	EndWatch      bool              `json:"end_watch,omitempty"` // whether to proceed although the previous rollout is still being watched
+	// DiscardUnkept allows a restart that deletes the files in a VOLUME of the image which the service does not keep.
+	DiscardUnkept bool `json:"discard_unkept,omitempty"`
 }
 
 // SecretNames returns the sorted names of the secrets that the request passes to the service.

@@ -5,10 +5,27 @@ package model
 import (
 	"fmt"
 	"io/fs"
+	"net/http"
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
 )
+
+// ErrUnkept refuses a restart that would delete what the service has written to a VOLUME of its image.
+var ErrUnkept = &access.Fault{
+	Status: http.StatusConflict, Code: "FY-SVC-018", Message: "a restart would delete files of the service",
+	Hint: "nothing was changed; to delete those files, repeat the request with discard_unkept",
+}
+
+// UnkeptLoss describes what replacing an environment's containers would delete, and how to save it first. warning is the
+// result of Service.UnkeptVolumes.
+func UnkeptLoss(environment, warning string) string {
+	return fmt.Sprintf("this replaces the containers of %s, and so deletes files: %s. Adding a volume replaces the containers too, so first save the files "+
+		"on the host, with podman or docker: for c in $(podman ps -qf label=forgeyard.environment=%[1]s); do podman cp $c:FOLDER saved-$c; done",
+		environment, warning)
+}
 
 // overlap reports whether two clean paths are equal, or one is inside the other.
 func overlap(a, b string) bool {
@@ -54,14 +71,28 @@ func (s Service) InVolume(file string) bool {
 	return slices.ContainsFunc(names(s.Volumes), func(name string) bool { return isBelow(file, path.Clean(s.Volumes[name])) })
 }
 
-// UnkeptVolumes returns a warning if an image declares a VOLUME that the service does not keep, and otherwise "".
-func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
-	var lost []string
+// unkept returns the folders among an image's VOLUME entries that the service does not keep.
+func (s Service) unkept(declared map[string]struct{}) (lost []string) {
 	for _, folder := range names(declared) {
 		if at := path.Clean("/" + folder); !s.InVolume(at) {
 			lost = append(lost, at)
 		}
 	}
+	return lost
+}
+
+// LosesData reports whether an image declares a VOLUME that the service does not keep, apart from the usual folders of
+// temporary files, caches and logs.
+func (s Service) LosesData(declared map[string]struct{}) bool {
+	scratch := []string{"/tmp", "/run", "/var/tmp", "/var/run", "/var/cache", "/var/log"}
+	return slices.ContainsFunc(s.unkept(declared), func(at string) bool {
+		return !slices.ContainsFunc(scratch, func(folder string) bool { return isBelow(at, folder) })
+	})
+}
+
+// UnkeptVolumes returns a warning if an image declares a VOLUME that the service does not keep, and otherwise "".
+func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
+	lost := s.unkept(declared)
 	if len(lost) == 0 {
 		return ""
 	}

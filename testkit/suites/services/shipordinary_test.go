@@ -7,6 +7,7 @@ package services
 import (
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,12 +46,9 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 
 		t.Log("the advised commands add a volume without the image")
 		_, advice, _ := strings.Cut(out, "of this version: ")
-		s.sh(advice)
+		s.keepDataByTheGuide(advice)
 		require.Contains(t, s.fails(advice), "was not written")
-		s.sh("grep 'port: 3000' service.yaml; echo 'volumes: {data: /data}' >>service.yaml")
-		out = s.sh(ship + "--keep-image")
-		require.Regexp(t, `uploaded \d+ B`, out)
-		require.NotContains(t, out, "VOLUME")
+		s.sh("grep 'port: 3000' service.yaml")
 		require.Contains(t, s.sh(ship+"--keep-image"), "exists already")
 
 		t.Log("a file without a port and a check keeps both, so a broken image does not go live")
@@ -75,6 +73,23 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 		require.Regexp(t, `uploaded [\d.]+ [KM]iB`, out)
 		require.Contains(t, s.fails(ship+"--pull --image "+pushed+"0"), "cannot be pulled")
 	}, runtimes.Podman, runtimes.Docker)
+}
+
+// keepDataByTheGuide moves a file from the unkept VOLUME /data into a volume. writeService is the command that ship has advised.
+func (s *shipShop) keepDataByTheGuide(writeService string) {
+	t := s.t
+	s.host.Sh(t, "$RUNTIME exec $($RUNTIME ps -qf label=forgeyard.process=run) sh -c 'echo precious >/data/file'")
+	refusal := s.fails("forgeyard env var set " + production + " MODE=new")
+	_, lines := guide(t, "variables.md")
+	lines = lines[slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, "podman cp") }):]
+	require.Contains(t, strings.ReplaceAll(refusal, "FOLDER", "/data"), lines[0])
+	require.Contains(t, lines[1], strings.TrimSpace(writeService))
+	s.host.Sh(t, "cd "+s.dir+"; "+strings.ReplaceAll(lines[0], "podman", "$RUNTIME"))
+	out := s.sh(strings.Join(lines[1:], "\n"))
+	require.Regexp(t, `uploaded \d+ B`, out)
+	require.NotContains(t, out, "VOLUME")
+	s.sh("forgeyard env var set " + production + " MODE=new")
+	require.Contains(t, s.sh("forgeyard env exec "+production+" -- cat /data/file"), "precious")
 }
 
 // failingPrograms fail deep in their stack, with a secret in the message.

@@ -5,6 +5,8 @@ package wire
 import (
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Warning is something that an operator should know. Programs decide by its code, and only people read its text.
@@ -27,6 +29,7 @@ const (
 	WarnUnwritable    WarningCode = "unwritable-volume"
 	WarnUnconverted   WarningCode = "unconverted-files"
 	WarnUnkeptVolume  WarningCode = "unkept-volume"
+	WarnUnkeptScratch WarningCode = "unkept-scratch" // the unkept volumes hold only temporary files
 	WarnForcedStop    WarningCode = "forced-stop"
 	WarnDeactivate    WarningCode = "deactivate-failed"
 	WarnBackupStop    WarningCode = "stopped-for-backup"
@@ -34,14 +37,25 @@ const (
 	WarnRefusedHeader WarningCode = "refused-proxy-header"
 )
 
-// The texts of three warnings begin with these prefixes, because daemons and keepers of 0.9.0 or older know no codes.
+// The texts of four warnings begin with these prefixes, because daemons and keepers of 0.9.0 or older know no codes.
 const (
 	Blocked    = "a firewall may be in the way"
 	SharedUser = "it runs with the same user id"
 	FewUsers   = "the host is running out of user ids for environments"
+	unkept     = "the image declares VOLUME"
 )
 
-var uncodedPrefixes = map[WarningCode]string{WarnBlocked: Blocked, WarnSharedUser: SharedUser, WarnFewUsers: FewUsers}
+var uncodedPrefixes = map[WarningCode]string{WarnBlocked: Blocked, WarnSharedUser: SharedUser, WarnFewUsers: FewUsers, WarnUnkeptVolume: unkept}
+
+// WarnOfUnkeptVolumes calls warn if an image declares a VOLUME that the service does not keep.
+func WarnOfUnkeptVolumes(s model.Service, declared map[string]struct{}, warn func(WarningCode, string)) {
+	switch text := s.UnkeptVolumes(declared); {
+	case s.LosesData(declared):
+		warn(WarnUnkeptVolume, text)
+	case text != "":
+		warn(WarnUnkeptScratch, text)
+	}
+}
 
 // Repeats reports whether w says the same as an earlier warning, possibly with other numbers.
 func (w Warning) Repeats(earlier Warning) bool {

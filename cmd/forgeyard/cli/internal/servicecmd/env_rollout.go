@@ -34,7 +34,7 @@ const absentUsage = "so many absent hosts may be left out; they catch up when th
 
 // rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
-	var wait, watched bool
+	var wait, watched, yes bool
 	var key string
 	var absent int
 	c.RunE = withEnv(func(c *cobra.Command, name string, version []string) error {
@@ -46,6 +46,9 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		}
 		if c.Flags().Changed("absent") {
 			in.Absent = &absent
+		}
+		if err := a.confirmRollout(c.Context(), name, action, in.Version, yes); err != nil {
+			return err
 		}
 		r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
 			return c.RequestRollout(ctx, key, name, action, *in)
@@ -65,6 +68,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 	if action == model.Deploy || action == model.Restart {
 		c.Flags().IntVar(&absent, "absent", 0, absentUsage)
+		c.Flags().BoolVarP(&yes, "yes", "y", false, discardUsage)
 		c.Flags().BoolVar(&watched, "wait-for-watch", false, "like --wait, but also wait for the end of the watch, and exit with 1 if it fails")
 	}
 	return c

@@ -42,6 +42,7 @@ type variableChanger struct {
 func (v *variableChanger) flags(c *cobra.Command) *cobra.Command {
 	c.Flags().UintVar(&v.absent, "absent", 0, absentUsage)
 	c.Flags().BoolVar(&v.watched, "wait-for-watch", false, "also wait for the end of the watch, and exit with 1 if it fails")
+	c.Flags().BoolVarP(&v.in.DiscardUnkept, "yes", "y", false, discardUsage)
 	c.Flags().BoolVar(&v.in.EndWatch, "end-watch", false, "do not wait for the previous rollout's watch; that rollout is then never rolled back automatically")
 	return c
 }
@@ -124,6 +125,13 @@ func (v *variableChanger) change(c *cobra.Command, name string) error {
 		v.in.Absent = new(int(v.absent))
 	}
 	change, err := v.request(c, name)
+	if refusal, refused := errors.AsType[*client.Error](err); refused && refusal.Problem.Code == model.ErrUnkept.Code {
+		if err := v.Confirm(c.Context(), false, refusal.Problem.Message, discardQuestion); err != nil {
+			return err
+		}
+		v.in.DiscardUnkept = true
+		change, err = v.request(c, name)
+	}
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,9 @@ import (
 // stays valid.
 func Restart(invocation *shell.App, c *cobra.Command, environment string) error {
 	a := &app{invocation}
+	if err := a.confirmRollout(c.Context(), environment, model.Restart, "", false); err != nil {
+		return err
+	}
 	r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
 		return c.RequestRollout(ctx, "", environment, model.Restart, model.RolloutRequest{})
 	})

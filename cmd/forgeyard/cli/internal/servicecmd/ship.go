@@ -33,7 +33,7 @@ type shipper struct {
 	version          string
 	commit           *release.Commit // nil if it is not known
 	noDeploy         bool
-	keepImage        bool
+	keepImage, yes   bool
 	absent           *int
 	domains          []string                     // the values of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
@@ -128,6 +128,7 @@ func (a *app) shipCommand() *cobra.Command {
 	f.StringVar(&commit, "commit", "", "the full `hash` of the commit that was built, or "+noCommit+" (default $CI_COMMIT_SHA or $GITHUB_SHA)")
 	f.BoolVar(&s.noDeploy, "no-deploy", false, "only create the release, for example before env restore")
 	f.IntVar(&absent, "absent", 0, absentUsage)
+	f.BoolVarP(&s.yes, "yes", "y", false, discardUsage)
 	shell.CompleteFlag(c, "from", origins)
 	return c
 }
@@ -153,6 +154,9 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 		return shell.Usagef("set port in service.yaml instead", "--port is only for an --image that has always been shipped without a service.yaml")
 	}
 	created, err := s.release(ctx, sources, wanted.Settings)
+	if err == nil && existing != nil {
+		err = s.confirmLoss(ctx, *existing, wanted.Settings)
+	}
 	if err == nil && (existing == nil || s.fromFile != nil) {
 		err = s.applySettings(ctx, wanted)
 	}

@@ -172,6 +172,9 @@ func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	if err != nil {
 		return model.Rollout{}, err
 	}
+	if err := e.refuseLoss(ctx, live); err != nil {
+		return model.Rollout{}, err
+	}
 	revision, overlay := p.Live.Overlay.Variables.With(e.in).Over(p.Live.Overlay.Remove(live))
 	change := record.VariableChange{
 		Names: e.in.Names(), Base: p.Live.ID, Before: p.Variables, After: p.Variables.With(e.in),
@@ -192,6 +195,23 @@ func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	}
 	e.api.Bus.Notify(events.Rollouts)
 	return e.api.rollout(ctx, request.ID)
+}
+
+// refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request accepts that. Only the
+// hosts know a registry's image, and they report nothing about the named processes of a service, so both sources are needed.
+func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) error {
+	if e.in.DiscardUnkept {
+		return nil
+	}
+	for _, h := range e.place.hostStatuses(nil) {
+		if h.Unkept != "" {
+			return model.ErrUnkept.Because("%s", model.UnkeptLoss(e.place.Name, h.Unkept))
+		}
+	}
+	if declared := e.api.Releases.ImageVolumes(ctx, live); live.Service.HasProcess() && live.Service.LosesData(declared) {
+		return model.ErrUnkept.Because("%s", model.UnkeptLoss(e.place.Name, live.Service.UnkeptVolumes(declared)))
+	}
+	return nil
 }
 
 // commit stores the proposed secrets and whatever fill adds, unless the environment has changed since it was read.

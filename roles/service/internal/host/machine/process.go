@@ -87,8 +87,8 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 				"its containers cannot change the files that it wrote without an image; to convert them, stop the environment and run on the host: "+
 					"forgeyard host user "+c.Folder.Environment()+" --namespace")
 		}
-		if image, err := m.describe(ctx, *c.Image); err == nil && c.Service.UnkeptVolumes(image.Config.Volumes) != "" { // start reports an error
-			c.Warn(wire.WarnUnkeptVolume, c.Service.UnkeptVolumes(image.Config.Volumes))
+		if image, err := m.describe(ctx, *c.Image); err == nil { // start reports an error
+			wire.WarnOfUnkeptVolumes(c.Service, image.Config.Volumes, c.Warn)
 		}
 	}
 	return user, release, m.prepareVolumes(ctx, c, user)

@@ -1,0 +1,74 @@
+// This file asks before a command deletes the files in a VOLUME of the image that the service does not keep.
+
+package servicecmd
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const (
+	discardUsage    = "do not ask before the files in a VOLUME of the image that is not kept are deleted"
+	discardQuestion = "Delete those files?"
+)
+
+// unkeptLoss describes the files that new containers would delete, or returns "" if there are none.
+func unkeptLoss(e model.Environment) string {
+	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
+		return model.UnkeptLoss(e.Name, e.Hosts[i].Unkept)
+	}
+	return ""
+}
+
+// replacesContainers reports whether deploying a version starts new containers. The empty version stands for the live one.
+func replacesContainers(e model.Environment, version string) bool {
+	return e.Live != nil && (e.Changed || version != "" && version != e.Live.Version)
+}
+
+// askOrWarn asks about a loss in a terminal. Elsewhere it only warns, because scripts written for 0.9.0 must keep working.
+func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
+	switch {
+	case loss == "" || yes:
+		return nil
+	case a.IO.InTTY && a.IO.OutTTY && !a.NoInput:
+		return a.Confirm(ctx, false, loss, discardQuestion)
+	}
+	a.Note("warning: %s", loss)
+	return nil
+}
+
+// confirmRollout asks before a restart or a deployment deletes unkept files. A caller may deploy without the permission to
+// read, so a refused read is ignored, as is any other refusal, which the request itself reports.
+func (a *app) confirmRollout(ctx context.Context, environment string, action model.Action, version string, yes bool) error {
+	if yes || action != model.Restart && action != model.Deploy {
+		return nil
+	}
+	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, environment)
+	if refusal, answered := errors.AsType[*client.Error](err); answered && refusal.Status/100 == 4 {
+		return nil
+	}
+	if err != nil || action == model.Deploy && !replacesContainers(e, version) {
+		return err
+	}
+	return a.askOrWarn(ctx, unkeptLoss(e), false)
+}
+
+// confirmLoss asks before ship deletes unkept files. With --keep-image a script needs --yes too, because that is the command
+// with which a user adds the missing volume, and expects it to have the files.
+func (s *shipper) confirmLoss(ctx context.Context, e model.Environment, wanted model.Settings) error {
+	loss := unkeptLoss(e)
+	unchanged := !replacesContainers(e, s.version) && reflect.DeepEqual(wanted, e.Settings)
+	switch {
+	case loss == "" || s.noDeploy || unchanged:
+		return nil
+	case s.keepImage:
+		return s.Confirm(ctx, s.yes, loss, discardQuestion)
+	}
+	return s.askOrWarn(ctx, loss, s.yes)
+}
