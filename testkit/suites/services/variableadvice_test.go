@@ -49,8 +49,8 @@ func TestAccessGuideNeverPassesThePasswordOn(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/access.md")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "staging.yaml")
-	// The advice recognizes the guide's own name for the password, so a reader's name is used here.
-	adapted := strings.NewReplacer("SITE_PASSWORD", "DOOR", "staging.yaml", file).Replace(string(page))
+	// The advice recognizes the guide's own name for the password, so another name is used here. A local domain needs no ACME account.
+	adapted := strings.NewReplacer("SITE_PASSWORD", "DOOR", "staging.yaml", file, ".example.org", ".localhost").Replace(string(page))
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```.*?```sh\n(.*?)```").FindStringSubmatch(adapted)
 	require.NoError(t, os.WriteFile(file, []byte(blocks[1]), 0o600))
 	inWorld(t, 1, func(t *testing.T, w *world) {
