@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net/url"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -45,10 +46,15 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 }
 
 // checkStillLive refuses to keep the image of a version that another one is replacing, because that would bring the old image back.
+// After a restore of the database, only the hosts may know of the other version.
 func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {
 		return err
+	}
+	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Holds && h.Version != kept && h.Version != s.version }); i >= 0 {
+		return model.ErrState.Because("%s runs %s, which the database lacks, so the image of %s would come back; nothing was changed",
+			e.Hosts[i].Name, cmp.Or(e.Hosts[i].Version, "nothing"), kept).Hinted("name the image that is to run with --image instead of --keep-image")
 	}
 	next := e.Live
 	if e.Latest != nil && !e.Latest.State.Final() {
