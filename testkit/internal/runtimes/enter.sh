@@ -35,7 +35,7 @@ network_backend = "netavark"
 END
 printf '[storage]\ndriver = "overlay"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >/etc/containers/storage.conf
 mkdir -p /etc/containers/registries.conf.d
-printf '[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n' >/etc/containers/registries.conf.d/test.conf
+printf '[[registry]]\nlocation = "127.0.0.1:%s"\ninsecure = true\n' 5000 5001 >/etc/containers/registries.conf.d/test.conf
 
 as=
 if [ "$FORGEYARD_TEST_RUNTIME" = rootless ]; then

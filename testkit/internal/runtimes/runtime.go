@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/bcrypt"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -119,18 +120,37 @@ const Registry = "127.0.0.1:5000"
 // PublishBase starts a registry that has BaseImage with more files, as ImportBase adds them, and returns the image's name there.
 func (r *Runtime) PublishBase(t testing.TB, more string) string {
 	t.Helper()
+	r.serveRegistry(t, Registry, "")
+	if more != "" {
+		r.ImportBase(t, more)
+	}
+	r.Sh(t, fmt.Sprintf("$RUNTIME tag %s %s/base; $RUNTIME push %[2]s/base", BaseImage, Registry))
+	return Registry + "/base"
+}
+
+// PrivateRegistry is the address of the registry that StartPrivateRegistry starts. Podman knows that it has no TLS.
+const PrivateRegistry = "127.0.0.1:5001"
+
+// StartPrivateRegistry starts an empty registry that admits only one user.
+func (r *Runtime) StartPrivateRegistry(t testing.TB, user, password string) {
+	t.Helper()
+	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "htpasswd")
+	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "%s:%s\n", user, hash), 0o600))
+	r.serveRegistry(t, PrivateRegistry, fmt.Sprintf("auth: {htpasswd: {realm: test, path: %q}}\n", file))
+}
+
+// serveRegistry starts a registry with more lines in its configuration, and returns when it answers.
+func (r *Runtime) serveRegistry(t testing.TB, address, more string) {
+	t.Helper()
 	dir := t.TempDir()
-	config := fmt.Appendf(nil, "version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", dir, Registry)
+	config := fmt.Appendf(nil, "version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n%s", dir, address, more)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), config, 0o600))
 	registry, err := fleet.StartProcess("registry", "docker-registry", []string{"serve", "config.yml"}, nil, dir, filepath.Join(dir, "log"))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, registry.Kill()) })
-	if more != "" {
-		r.ImportBase(t, more)
-	}
-	r.Sh(t, fmt.Sprintf(`curl -sf --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused http://%s/v2/
-		$RUNTIME tag %s %[1]s/base; $RUNTIME push %[1]s/base`, Registry, BaseImage))
-	return Registry + "/base"
+	r.Sh(t, "curl -sf --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused http://"+address+"/")
 }
 
 // Build builds an image from BaseImage and more lines of a Dockerfile, and returns the path of its archive.

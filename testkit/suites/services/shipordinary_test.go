@@ -5,6 +5,7 @@
 package services
 
 import (
+	"encoding/base64"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -64,7 +65,7 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 		t.Log("a registry's image is kept although its tag has moved, and --pull uploads the new one")
 		const pushed = runtimes.Registry + "/shop:1"
 		publish := func(page string) { build(pushed, page); rt.Sh(t, "$RUNTIME push "+pushed+"; $RUNTIME rmi "+pushed) }
-		s.write("service.yaml", "drain: 1s")
+		s.write("service.yaml", "drain: 1s\nvolumes: {data: /data}")
 		publish("second")
 		s.ship("second", "--image", pushed)
 		publish("third")
@@ -72,6 +73,34 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 		out, _ = s.ship("third", "--image", pushed, "--pull")
 		require.Regexp(t, `uploaded [\d.]+ [KM]iB`, out)
 		require.Contains(t, s.fails(ship+"--pull --image "+pushed+"0"), "cannot be pulled")
+	}, runtimes.Podman, runtimes.Docker)
+}
+
+func TestShipPullsWithTheCallersLogin(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		const image, password = runtimes.PrivateRegistry + "/shop:1", "correct-horse-battery"
+		const ship = "forgeyard ship " + production + " --commit none --image " + image
+		s := newShipShop(t, rt, fleet.Options{}, "")
+		rt.StartPrivateRegistry(t, "ci", password)
+		login := "export DOCKER_CONFIG=" + s.dir + "/login; " // The host does not have this variable.
+		s.build(image, "private")
+		rt.Sh(t, fmt.Sprintf("%s echo %s | $RUNTIME login -u ci --password-stdin %s; $RUNTIME push %s", login, password, runtimes.PrivateRegistry, image))
+
+		t.Log("a missing or wrong login fails, although this machine still has an image of that name")
+		s.sh("mkdir wrong")
+		wrong := base64.StdEncoding.EncodeToString([]byte("ci:expired"))
+		s.write("wrong/config.json", fmt.Sprintf(`{"auths": {%q: {"auth": %q}}}`, runtimes.PrivateRegistry, wrong))
+		for _, prelude := range []string{"", "export DOCKER_CONFIG=" + s.dir + "/wrong; "} {
+			out := s.fails(prelude + ship + " --pull")
+			require.Regexp(t, `(?is)cannot be pulled.*`+rt.Program()+` says: [^;]*(auth|password).*docker login`, out)
+		}
+
+		t.Log("the host has no login, and its failure names the flag")
+		rt.Sh(t, "$RUNTIME rmi "+image)
+		require.Contains(t, s.fails(login+ship), "--pull")
+		s.prelude = login
+		out, _ := s.ship("private", "--image", image, "--pull")
+		require.NotContains(t, out, password)
 	}, runtimes.Podman, runtimes.Docker)
 }
 
