@@ -224,8 +224,9 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	s.run(`sed -i 's/--users --link-user forgeyard-host//' fleet/hosts/10.0.0.31/forgeyard-keeper.service; forgeyard fleet apply; . fleet/env
 		forgeyard host label 10.0.0.31 env=production
 		echo '{name: shop/production, hosts: [env=production], listen: "10.0.0.31:8080", rollout: {watch: 0s}}' >production.yaml
-		echo '{run: "test $WORD = hidden && exec busybox httpd -f -p 127.0.0.1:$PORT", secrets: [WORD], health: {steady: 0s}}' >service.yaml
-		forgeyard env set production.yaml; echo hidden | forgeyard secret set WORD --env shop/production`)
+		echo '{run: "test $WORD,$MODE,$KEY = hidden,plain,passed && exec busybox httpd -f -p 127.0.0.1:$PORT", secrets: [WORD], health: {steady: 0s}}' >service.yaml
+		forgeyard env set production.yaml; echo hidden | forgeyard secret set WORD --env shop/production
+		echo passed | forgeyard env var set shop/production MODE=plain --secret KEY`)
 	release := func(version string) {
 		s.run(asAdmin + "echo " + version + " >index.html; forgeyard release create shop " + version + " --file index.html --file service.yaml")
 	}
@@ -288,7 +289,10 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	t.Log(s.run(restore))
 	require.Contains(t, s.run(asAdmin+"forgeyard cluster status -o json"), `"voters_healthy": 3`)
 	s.run("ls -d 10.0.0.13/var/lib/forgeyard/set-aside-*/raft")
-	deploy("2")
+	deploy("2") // It starts only with both variables.
+	s.refuses(asAdmin+"forgeyard env var set shop/production MODE=broken", "keep their previous values")
+	s.run(asAdmin + "forgeyard env var set shop/production AFTER=restore; forgeyard ship shop/production --commit none --file index.html")
+	require.Regexp(t, `AFTER +env var +live +restore`, s.run(asAdmin+"forgeyard env var list shop/production"))
 	stop()
 	s.backUp("")
 
