@@ -40,7 +40,11 @@ type visitors struct {
 	base    string
 	clients map[string]*http.Client
 	tokens  map[string]string
+	// forwarded makes each request look as if a host had forwarded it from the console's public name.
+	forwarded bool
 }
+
+var testName = server.PublicName{Name: "console.example.org", Key: "key"}
 
 // started returns a running daemon with every module. It has no database, since routes are mounted without one.
 func started(t *testing.T, c *servertest.Cluster) *Daemon {
@@ -65,7 +69,9 @@ func started(t *testing.T, c *servertest.Cluster) *Daemon {
 }
 
 // mounted returns a server with the daemon's routes, whose handlers only report that they were reached.
-func mounted(t *testing.T) (*server.Server, visitors) {
+func mounted(t *testing.T) (*server.Server, visitors) { return mountedWith(t, func(*server.Access) {}) }
+
+func mountedWith(t *testing.T, change func(*server.Access)) (*server.Server, visitors) {
 	t.Helper()
 	c := servertest.New(t)
 	shared, private := started(t, c).api.Routes()
@@ -81,10 +87,9 @@ func mounted(t *testing.T) (*server.Server, visitors) {
 			list[i].Handler, list[i].Scope = reached, nameFixed(list[i].Scope)
 		}
 	}
-	s, err := server.New(server.Config{
-		Listen: l, Routes: shared, Private: private,
-		Access: server.Access{Identity: c.Identity, Tokens: c.Tokens},
-	})
+	callers := server.Access{Identity: c.Identity, Tokens: c.Tokens, Public: testName}
+	change(&callers)
+	s, err := server.New(server.Config{Listen: l, Routes: shared, Private: private, Access: callers})
 	require.NoError(t, err)
 	s.Start()
 	t.Cleanup(func() { require.NoError(t, s.Close(context.Background())) })
@@ -116,6 +121,11 @@ func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 	if v.tokens[kind] != "" {
 		req.Header.Set("Authorization", "Bearer "+v.tokens[kind])
 	}
+	if v.forwarded {
+		req.Host = testName.Name
+		req.Header.Set(access.VisitorHeader, testName.Key+" 127.0.0.1")
+		req.Header.Set("X-Forwarded-For", "127.0.0.1")
+	}
 	resp, err := v.clients[kind].Do(req)
 	require.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
@@ -125,6 +135,27 @@ func (v visitors) ask(t *testing.T, kind string, r access.Route) string {
 		return "yes"
 	}
 	return fmt.Sprint(resp.StatusCode)
+}
+
+func TestPublicNameGrantsNothingBeyondAToken(t *testing.T) {
+	s, direct := mounted(t)
+	_, open := mountedWith(t, func(a *server.Access) { a.Identity, a.Tokens = nil, nil })
+	open.base = strings.Replace(open.base, "https", "http", 1)
+	public, openPublic := direct, open
+	public.forwarded, openPublic.forwarded = true, true
+	shared, private := s.Routes()
+	trusted := 0
+	for _, r := range append(shared, private...) {
+		anonymous := direct.ask(t, "none", r)
+		require.Equal(t, anonymous, public.ask(t, "none", r), r.Pattern)
+		require.Equal(t, anonymous, public.ask(t, "admin", r), "%s with an admin certificate", r.Pattern)
+		require.Equal(t, anonymous, openPublic.ask(t, "none", r), "%s on an API that trusts loopback", r.Pattern)
+		require.Equal(t, direct.ask(t, "read", r), public.ask(t, "read", r), "%s with a token", r.Pattern)
+		if open.ask(t, "none", r) != anonymous {
+			trusted++
+		}
+	}
+	require.Greater(t, trusted, len(shared)/2, "the second API does not trust loopback")
 }
 
 func TestEveryRouteAdmitsOnlyTheCallersInTheAuthorizationTable(t *testing.T) {

@@ -23,6 +23,7 @@ type Access struct {
 	Tokens        *token.Verifier // If Tokens is nil, no signed token is accepted.
 	Hosts         []string        // names of this machine besides its addresses
 	PublicMetrics bool            // /metrics needs no permission
+	Public        PublicName
 
 	ServiceTokens Bearer // If ServiceTokens is nil, no service token is accepted.
 	Logins        Bearer // Logins is nil unless users sign in at an identity provider.
@@ -57,11 +58,11 @@ func (a Access) identify(r *http.Request, now time.Time) (access.Caller, error) 
 		return a.ServiceTokens(r.Context(), text)
 	case bearer && a.Logins != nil && strings.HasPrefix(text, token.LoginPrefix):
 		return a.Logins(r.Context(), text)
-	case a.open():
+	case a.open() && !isForwarded(r):
 		return access.NewCaller(access.ByLoopback, "", "", access.Permissions()...), nil
 	case len(header) > 0:
 		return a.byToken(header)
-	case r.TLS != nil && len(r.TLS.PeerCertificates) > 0:
+	case r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && !isForwarded(r):
 		return a.byCertificate(r, now)
 	case a.Logins != nil:
 		return access.Caller{}, errUnknown.Hinted("sign in with: forgeyard login; or %s", errUnknown.Hint)

@@ -78,7 +78,7 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	}
 	known := s.authorize(route, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		caller, err := s.callerOf(r, route, web)
+		caller, err := s.limitedCallerOf(w, r, route, web)
 		if err != nil {
 			s.deny(w, r, route, err)
 			return

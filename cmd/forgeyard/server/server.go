@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/visitor"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -92,6 +93,7 @@ type Server struct {
 	stop     context.CancelFunc
 	active   active
 	inFlight inFlight
+	guesses  visitor.Guesses
 }
 
 // New checks the configuration and builds the mux. It rejects conflicting routes, routes that are unintentionally

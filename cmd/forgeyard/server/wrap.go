@@ -48,7 +48,11 @@ func (s *Server) wrap(next http.Handler, web bool) http.Handler {
 		h.Set(access.RequestIDHeader, id)
 		h.Set("X-Content-Type-Options", "nosniff")
 		defer s.recovered(w, r, id)
-		if err := s.admissible(r, web); err != nil {
+		err := s.admissible(r, web)
+		if err == nil && web && isForwarded(r) {
+			r, err = s.cfg.Access.Public.admit(r)
+		}
+		if err != nil {
 			access.WriteError(w, err)
 			return
 		}
@@ -74,7 +78,7 @@ func (s *Server) admissible(r *http.Request, web bool) error {
 		return errHeader
 	case !web:
 		return nil
-	case !s.ownName(r):
+	case !s.ownName(r) && !isForwarded(r): // PublicName.admit checks the name of a forwarded request.
 		return errHost.Because("the Host header %q does not name this machine", r.Host)
 	case s.origin.Check(r) != nil:
 		return errOrigin

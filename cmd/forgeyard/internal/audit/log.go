@@ -12,12 +12,14 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/visitor"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -58,7 +60,7 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	}
 	e := model.AuditEntry{
 		At: l.cfg.Now().UTC().Truncate(time.Microsecond), Actor: clip(r.Actor), Action: clip(r.Action), Target: clip(r.Target),
-		Outcome: clip(r.Outcome), Detail: clip(r.Detail), Node: r.Node.String(), Epoch: r.Epoch,
+		Outcome: clip(r.Outcome), Detail: withVisitor(ctx, r.Detail), Node: r.Node.String(), Epoch: r.Epoch,
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -75,13 +77,25 @@ func (l *Log) Record(ctx context.Context, r cluster.AuditRecord) error {
 	return nil
 }
 
+// withVisitor returns a record's detail, followed by the address of a caller who has come through the console's public name.
+func withVisitor(ctx context.Context, detail string) string {
+	address := visitor.Of(ctx)
+	if !address.IsValid() {
+		return clip(detail)
+	}
+	suffix := "; from " + address.String()
+	return strings.TrimPrefix(clipTo(detail, maxText-len(suffix))+suffix, "; ")
+}
+
 // clip truncates and sanitizes text for PostgreSQL, so that no input can keep an action out of the audit log.
-func clip(s string) string {
+func clip(s string) string { return clipTo(s, maxText) }
+
+func clipTo(s string, size int) string {
 	const cut = "…"
-	if text := store.Text(s, maxText+len(cut)); len(text) <= maxText {
+	if text := store.Text(s, size+len(cut)); len(text) <= size {
 		return text
 	}
-	return store.Text(s, maxText-len(cut)) + cut
+	return store.Text(s, size-len(cut)) + cut
 }
 
 const insertSQL = `

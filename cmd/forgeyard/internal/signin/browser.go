@@ -111,14 +111,22 @@ func (s *Sessions) setCookie(w http.ResponseWriter, r *http.Request, name, path,
 	})
 }
 
-// origin is the address by which the browser reaches this daemon: api.public_url behind a proxy, else the request's
-// own host, which the server has checked.
+// origin is the address by which the browser reaches this daemon: api.public_url behind another party's proxy, else the
+// request's own host, which the server has checked.
 func (s *Sessions) origin(r *http.Request) string {
 	proxied := cmp.Or(r.Header.Get("Forwarded"), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Host"), r.Header.Get("X-Forwarded-Proto")) != ""
 	switch public, err := url.Parse(s.cfg.PublicURL); {
+	case r.Header[access.VisitorHeader] != nil:
+		return ownOrigin(r)
 	case err == nil && public.Host != "" && (proxied || strings.EqualFold(public.Host, r.Host)):
 		return strings.TrimSuffix(s.cfg.PublicURL, "/")
-	case r.TLS != nil:
+	}
+	return ownOrigin(r)
+}
+
+// ownOrigin returns the origin that a request names. A host serves the console's public name only over HTTPS.
+func ownOrigin(r *http.Request) string {
+	if r.TLS != nil || r.Header[access.VisitorHeader] != nil {
 		return "https://" + r.Host
 	}
 	return "http://" + r.Host

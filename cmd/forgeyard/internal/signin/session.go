@@ -229,7 +229,7 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	}
 	link.URL = signInPath + "?token=" + token
 	if caller.Means != access.BySocket { // the socket has no address for a browser
-		link.URL = map[bool]string{false: "http://", true: "https://"}[r.TLS != nil] + r.Host + link.URL
+		link.URL = ownOrigin(r) + link.URL
 	}
 	access.Describe(r.Context(), "console", "session "+c.ID+" until "+link.SessionEnds.Format(time.RFC3339))
 	access.WriteJSON(w, http.StatusOK, link)

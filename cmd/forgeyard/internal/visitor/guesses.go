@@ -1,0 +1,98 @@
+// This file limits how many different wrong tokens each visitor may try.
+
+package visitor
+
+import (
+	"crypto/sha256"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// A visitor may try Burst wrong tokens at once, and then one in each Interval.
+const (
+	Burst    = 10
+	Interval = 10 * time.Second
+)
+
+// These limit the memory. The oldest token is forgotten first.
+const maxVisitors, maxTokens = 8192, 16
+
+// Guesses counts wrong tokens. Its zero value is ready to use, and it is safe for concurrent use.
+//
+// A token that a visitor has already tried is no guess. So a script with a revoked token uses up nothing, and somebody who
+// shares an address with a guesser can continue to work.
+type Guesses struct {
+	mu       sync.Mutex
+	visitors map[netip.Prefix]*history
+}
+
+type digest [sha256.Size]byte
+
+// history is what one visitor has tried. The lists are separate, so that guesses cannot push out a valid token.
+type history struct {
+	allowance    *rate.Limiter
+	valid, wrong []digest
+	seenAt       time.Time
+}
+
+// Begin reports whether a token may be verified now. If so, the caller must pass the result to done. A token that turns out
+// to be valid costs nothing, but parallel guesses count from the moment at which they begin.
+func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done func(valid bool), allowed bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	h, tried := g.historyOf(address, now), digest(sha256.Sum256([]byte(token)))
+	if slices.Contains(h.valid, tried) || slices.Contains(h.wrong, tried) {
+		return func(bool) {}, true
+	}
+	if !h.allowance.AllowN(now, 1) {
+		return nil, false
+	}
+	h.wrong = remember(h.wrong, tried) // Parallel requests with the same token are one guess.
+	return func(valid bool) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if valid {
+			h.valid = remember(h.valid, tried)
+			h.allowance.AllowN(now, -1)
+		}
+	}, true
+}
+
+func remember(list []digest, d digest) []digest {
+	return append(list[max(0, len(list)-maxTokens+1):], d)
+}
+
+// historyOf treats an IPv6 network as one visitor, because each machine can choose any of its addresses.
+func (g *Guesses) historyOf(address netip.Addr, now time.Time) *history {
+	network, _ := address.Prefix(min(address.BitLen(), 64)) // The length fits the address.
+	h := g.visitors[network]
+	if h == nil {
+		g.makeRoom()
+		h = &history{allowance: rate.NewLimiter(rate.Every(Interval), Burst)}
+		g.visitors[network] = h
+	}
+	h.seenAt = now
+	return h
+}
+
+// makeRoom forgets the visitor who has been absent for the longest time, if the table is full.
+func (g *Guesses) makeRoom() {
+	if g.visitors == nil {
+		g.visitors = map[netip.Prefix]*history{}
+	}
+	if len(g.visitors) < maxVisitors {
+		return
+	}
+	var oldest netip.Prefix
+	var seenAt time.Time
+	for network, h := range g.visitors {
+		if seenAt.IsZero() || h.seenAt.Before(seenAt) {
+			oldest, seenAt = network, h.seenAt
+		}
+	}
+	delete(g.visitors, oldest)
+}

@@ -1,0 +1,82 @@
+// This file admits the requests that a host's proxy forwards from the console's public name.
+
+package server
+
+import (
+	"crypto/subtle"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/visitor"
+)
+
+// PublicName is the name under which hosts forward requests to the API. The zero value admits none.
+type PublicName struct {
+	Name      string
+	Key       string         // a proxy sends it in access.VisitorHeader
+	Addresses []netip.Prefix // the visitors who may use the name; everybody if it is empty
+}
+
+var (
+	errNoPublicName = &access.Fault{
+		Status: http.StatusServiceUnavailable, Code: "FY-API-017", Message: "this daemon does not serve the console under this name",
+		Hint: "give every daemon the same setting console.name; a removed name disappears from the hosts within seconds",
+	}
+	errUnlisted = &access.Fault{
+		Status: http.StatusForbidden, Code: "FY-AUTH-040", Message: "your address may not use this name",
+		Hint: "ask an admin to add it to the setting console.addresses",
+	}
+	errGuessing = &access.Fault{
+		Status: http.StatusTooManyRequests, Code: "FY-AUTH-041", Message: "too many wrong tokens have come from your address",
+		Hint: "wait ten seconds, and try again",
+	}
+)
+
+// isForwarded reports whether a request has come through the public name. Anybody can make a request look like that, which
+// only takes away the trust in loopback and in certificates.
+func isForwarded(r *http.Request) bool { return r.Header[access.VisitorHeader] != nil }
+
+// admit checks a forwarded request, and returns it with the visitor's address if the proxy has proved that.
+func (p PublicName) admit(r *http.Request) (*http.Request, error) {
+	host, _, _ := strings.Cut(r.Host, ":")
+	if p.Name == "" || !strings.EqualFold(strings.TrimSuffix(host, "."), p.Name) {
+		return r, errNoPublicName
+	}
+	key, text, _ := strings.Cut(r.Header.Get(access.VisitorHeader), " ")
+	address, err := netip.ParseAddr(text)
+	isProved := err == nil && subtle.ConstantTimeCompare([]byte(key), []byte(p.Key)) == 1
+	switch restricted := len(p.Addresses) > 0; {
+	case !isProved && restricted:
+		return r, errUnlisted.Because("the host cannot tell your address, and this name is open only to some").
+			Hinted("leave out the header X-Forwarded-For; if a balancer sends it, an admin must list that in trusted_proxies")
+	case !isProved:
+		return r, nil
+	case restricted && !slices.ContainsFunc(p.Addresses, func(listed netip.Prefix) bool { return listed.Contains(address) }):
+		return r, errUnlisted.Because("your address %s may not use this name", address)
+	}
+	r = r.WithContext(visitor.With(r.Context(), address))
+	r.RemoteAddr = net.JoinHostPort(address.String(), "0")
+	return r, nil
+}
+
+// limitedCallerOf is callerOf with a limit on the wrong tokens that each visitor of the public name may try.
+func (s *Server) limitedCallerOf(w http.ResponseWriter, r *http.Request, route access.Route, web bool) (access.Caller, error) {
+	token := r.Header.Get("Authorization")
+	if !web || !isForwarded(r) || token == "" {
+		return s.callerOf(r, route, web)
+	}
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // Requests without a valid address share one limit.
+	done, allowed := s.guesses.Begin(from.Addr().Unmap(), token, s.cfg.Now())
+	if !allowed {
+		w.Header().Set("Retry-After", strconv.Itoa(int(visitor.Interval.Seconds())))
+		return access.Caller{}, errGuessing
+	}
+	caller, err := s.callerOf(r, route, web)
+	done(err == nil && caller.Means != access.BySession) // A session's cookie says nothing about the token beside it.
+	return caller, err
+}
