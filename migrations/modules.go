@@ -61,6 +61,7 @@ var moduleFolders = []string{
 	"snapshots",
 	"maintenance",
 	"variables",
+	"console",
 }
 
 // Modules lists the modules of this build in the order in which they are applied.

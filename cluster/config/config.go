@@ -22,6 +22,7 @@ type Config struct {
 	Agents    Agents     `ron:"agents"`
 	HTTP      HTTP       `ron:"http"`
 	API       API        `ron:"api"`
+	Console   Console    `ron:"console"`
 	Admin     Admin      `ron:"admin"`
 	Postgres  Postgres   `ron:"postgres"`
 	CAS       CAS        `ron:"cas"`

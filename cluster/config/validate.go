@@ -52,6 +52,7 @@ func (l *Loaded) validate() Errors {
 	c.receivers()
 	c.forges()
 	c.acme()
+	c.console()
 	l.Warnings = c.warnings()
 	return c.faults
 }

@@ -44,6 +44,7 @@ type ModuleConfig struct {
 	Runnable  bool          // this daemon's configuration has the DeploymentCoordinator
 	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
+	Console   Console
 	// ReadService replaces the parser of service.yaml; nil is servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
@@ -114,19 +115,24 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	})
 	rollouts := coordinator.New(coordinator.Config{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger,
+		ConsoleName: cfg.Console.Name,
 	})
 	coordinated = Coordinated{loops: append(rollouts.Loops(), certificates.Loop()), reconcile: rollouts.Reconcile}
 	routes := api.API{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, Logger: host.Logger,
 		ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer,
-		Node: host.Self.Node.String(), Reports: &cluster.Hints{},
+		Node: host.Self.Node.String(), Reports: &cluster.Hints{}, Console: cfg.Console.Name,
 	}
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)
 	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
 	coordinated.placement = routes.Placement
+	services := []actors.Service{{Name: "host-links", Run: links.Run}}
+	if cfg.Console.Name != "" {
+		services = append(services, actors.Service{Name: "console-name", Run: func(ctx context.Context) error { return cfg.Console.register(ctx, host) }})
+	}
 	return module.Module{
 		Name: "service-rollouts", Routes: routes.Routes(), Findings: routes.Findings,
-		Services:    []actors.Service{{Name: "host-links", Run: links.Run}},
+		Services:    services,
 		Collectors:  []prometheus.Collector{rollouts.Collector(), &links.Traffic, api.Gauges{API: routes, Self: host.Self.Node}},
 		ServeAgents: func(e *transport.Endpoint) { e.HandleStream(transport.FamilyHost, links.Serve) },
 	}, coordinated, nil

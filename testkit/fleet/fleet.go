@@ -43,6 +43,7 @@ type Options struct {
 	// HTTPPort and HTTPSPort are where hosts serve domains. If both are zero, hosts use 80 and 443.
 	HTTPPort, HTTPSPort uint16
 	ACME                string   // the setting acme, as config text
+	Console             string   // the setting console, as config text
 	KeeperFlags         []string // further flags of every keeper
 	KeeperEnv           []string // further environment of every keeper
 

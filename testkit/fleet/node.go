@@ -186,7 +186,8 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
         forges: [{{range .}}{{.}}, {{end}}],
     ),{{end}}{{with .Receivers}}
     notify: (receivers: [{{range .}}{{.}}, {{end}}]),{{end}}{{with .ACME}}
-    acme: {{.}},{{end}}{{with .SecretKeys}}
+    acme: {{.}},{{end}}{{with .Console}}
+    console: {{.}},{{end}}{{with .SecretKeys}}
     secrets: (keys: [File("{{.}}")]),{{end}}{{with .Downloads}}
     release: (
         publishers: [Directory(name: "downloads", path: "{{.}}")],
@@ -208,7 +209,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 	return configText.Execute(out, map[string]any{
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
 		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "HookSecret": f.HookSecretFile(), "Provider": f.providerSetting(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
-		"ACME": f.opts.ACME, "SecretKeys": f.SecretKeyFile(), "Receivers": f.opts.Receivers, "Forges": f.forges(), "OIDC": f.opts.OIDC, "Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
+		"ACME": f.opts.ACME, "Console": f.opts.Console, "SecretKeys": f.SecretKeyFile(), "Receivers": f.opts.Receivers, "Forges": f.forges(), "OIDC": f.opts.OIDC, "Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
 	})
 }
 

@@ -28,6 +28,9 @@ func loadAuthentication(p *process) (a authentication, err error) {
 		api.Hosts = slices.Concat(api.Hosts, names) // The API also accepts requests for the certificate's host names.
 	}
 	a.access = server.Access{Hosts: api.HostNames(), PublicMetrics: api.Metrics == config.Everyone}
+	if a.access.Public, err = p.publicName(); err != nil {
+		return a, err
+	}
 	if api.TLS {
 		if identity == nil {
 			return a, pki.ErrFiles

@@ -4,7 +4,6 @@ package daemon
 
 import (
 	"context"
-	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -182,6 +181,7 @@ func (b *moduleBuilder) addRoles(
 
 	m, rollouts, err := service.New(host, service.ModuleConfig{
 		Options: b.out.Service, Vault: secrets.Vault, ACME: b.cfg.ACME, Retention: b.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
+		Console: b.consoleTarget(b.auth.access),
 	})
 	if err != nil {
 		return nil, err
@@ -204,7 +204,7 @@ func (b *moduleBuilder) addRoles(
 	b.set.add(m)
 
 	m, err = source.Module(host, source.Config{
-		Options: b.out.Source, Forges: b.cfg.Source.Forges, PublicURL: b.cfg.API.PublicURL, Retention: b.cfg.Retention.Runs,
+		Options: b.out.Source, Forges: b.cfg.Source.Forges, PublicURL: publicURL(b.cfg), Retention: b.cfg.Retention.Runs,
 		Runnable: runnable(fsm.SourceCoordinator), PollOnly: b.out.Polling, Runs: runs, Releases: releases,
 		WhyWaiting: func(ctx context.Context, run string) (string, bool, error) {
 			why, err := scheduler.Why(ctx, host.Store, b.later.Scheduler(), run)
@@ -223,19 +223,6 @@ func (b *moduleBuilder) addRoles(
 	}
 	b.set.add(m)
 	return deploys, nil
-}
-
-// consoleURL returns the base URL for links in notifications. Without api.public_url it is this daemon's address, since
-// this daemon is running when it sends a notification. It is "" if the API has no certificate that browsers trust.
-func consoleURL(cfg config.Config) string {
-	if cfg.API.PublicURL != "" || cfg.API.Cert.IsZero() {
-		return cfg.API.PublicURL
-	}
-	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // The configuration has already validated both addresses.
-	if host == "" || net.ParseIP(host).IsUnspecified() {
-		host, _, _ = net.SplitHostPort(cfg.Cluster.Advertise)
-	}
-	return "https://" + net.JoinHostPort(host, port)
 }
 
 // addDoctor adds the module behind `forgeyard doctor`, and the routes of the audit log.

@@ -64,11 +64,20 @@ const (
 type Domain struct {
 	Name        string       `json:"name"`
 	Environment string       `json:"environment,omitempty"`
+	Console     bool         `json:"console,omitempty"` // it is the console's public name, and has no environment
 	TLS         TLS          `json:"tls"`
 	State       DomainState  `json:"state"`
 	Detail      string       `json:"detail,omitempty"` // why it is not ready, with any message from the authority
 	Certificate *Certificate `json:"certificate,omitempty"`
 	NextOrder   time.Time    `json:"next_order,omitzero"` // the time of the next renewal, or of the next retry after a failure
+}
+
+// Works reports whether visitors are served at the domain.
+func (d Domain) Works() bool { return d.State == DomainReady || d.State == DomainWarning }
+
+// HasFailedBy reports whether it is useless to wait until a deadline for a domain that does not work yet.
+func (d Domain) HasFailedBy(deadline, now time.Time) bool {
+	return d.State == DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline)
 }
 
 // DomainList is the response of the routes for domains.
@@ -78,6 +87,14 @@ type DomainList struct {
 	// LocalAuthority is the PEM certificate of the authority that signs names under localhost. It is created when it is
 	// first needed.
 	LocalAuthority string `json:"local_authority,omitempty"`
+}
+
+// Console returns the console's public name, or the zero value if the fleet has none.
+func (l DomainList) Console() Domain {
+	if i := slices.IndexFunc(l.Domains, func(d Domain) bool { return d.Console }); i >= 0 {
+		return l.Domains[i]
+	}
+	return Domain{}
 }
 
 // CertificateRequest uploads a certificate that the user has obtained elsewhere. Both fields are in PEM format.

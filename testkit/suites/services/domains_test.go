@@ -39,10 +39,16 @@ type named struct {
 
 func newNamed(t testing.TB, domains ...string) named {
 	a := startAuthority(t)
-	m := named{newTeam(t, a.options, ""), a, &tls.Config{RootCAs: x509.NewCertPool()}}
-	m.trust.RootCAs.AddCert(a.root)
+	m := newNamedWith(t, a)
 	m.setDomains(production, domains...)
 	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait")
+	return m
+}
+
+// newNamedWith starts a fleet with the authority's options, and deploys nothing.
+func newNamedWith(t testing.TB, a *authority) named {
+	m := named{newTeam(t, a.options, ""), a, &tls.Config{RootCAs: x509.NewCertPool()}}
+	m.trust.RootCAs.AddCert(a.root)
 	return m
 }
 

@@ -57,6 +57,7 @@ const (
 	CanPreflight    Capability = "access-origins" // it obeys Access.Origins
 	CanImageHealth  Capability = "image-health"   // health.command and health.front_page
 	CanCacheControl Capability = "cache-control"
+	CanConsole      Capability = "console" // it obeys orders for ConsoleSite
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -77,7 +78,7 @@ var feature7 = []Capability{CanVerifyBackups}
 var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 
 // feature10 lists the capabilities that feature version 10 (0.10.0) added.
-var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl}
+var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanConsole}
 
 // Capabilities lists what the keeper of this build can do.
 func Capabilities() []Capability {

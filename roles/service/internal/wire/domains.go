@@ -44,6 +44,8 @@ type Domain struct {
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer is set only by a host, in its own copy: PEM is newer than what the database has.
 	Newer bool `json:"newer,omitempty"`
+	// Daemons receive the requests for the name of ConsoleSite.
+	Daemons []Daemon `json:"daemons,omitempty"`
 }
 
 // Ports are where a host serves its domains.

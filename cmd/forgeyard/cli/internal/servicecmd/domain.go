@@ -65,7 +65,11 @@ func drawDomains(p *shell.Painter, domains []model.Domain, owners bool) {
 		if c := d.Certificate; c != nil {
 			expires, issuer = c.NotAfter.UTC().Format(time.DateOnly), c.Issuer
 		}
-		rows = append(rows, append([]shell.Cell{shell.Plain(d.Name), state}, shell.Cells(string(d.TLS), expires, d.Environment, issuer)...))
+		owner := d.Environment
+		if d.Console {
+			owner = "(the console)"
+		}
+		rows = append(rows, append([]shell.Cell{shell.Plain(d.Name), state}, shell.Cells(string(d.TLS), expires, owner, issuer)...))
 	}
 	p.Table(columns, rows)
 	for _, d := range domains {

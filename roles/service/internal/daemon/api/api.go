@@ -37,6 +37,7 @@ type API struct {
 	Runnable bool         // this daemon's configuration has the DeploymentCoordinator
 	ACME     bool         // this daemon's configuration also has an ACME account
 	Vault    *vault.Vault // nil: no certificate can be stored
+	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
 	// Transfer calls use with a connection to the keeper.

@@ -83,6 +83,13 @@ func (a API) domainList(ctx context.Context) (model.DomainList, error) {
 			}
 		}
 	}
+	if a.Console != "" {
+		console := a.consoleState(s)
+		if !who.May(access.EnvRead) {
+			console.Detail = "" // It may name an environment or a host.
+		}
+		list.Domains = append(list.Domains, console)
+	}
 	for _, c := range unused {
 		if who.May(access.EnvRead) {
 			list.Domains = append(list.Domains, model.Domain{

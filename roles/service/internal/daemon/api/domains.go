@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -24,10 +25,18 @@ const (
 
 // nameFor returns an environment's name if the caller may read that environment, and a neutral phrase otherwise.
 func nameFor(ctx context.Context, environment string) string {
+	if environment == wire.ConsoleSite {
+		return "the console"
+	}
 	if access.CallerOf(ctx).MayOn(access.EnvRead, environment) {
 		return environment
 	}
 	return "another environment"
+}
+
+// consoleState describes the console's public name. The snapshot has all environments.
+func (a API) consoleState(s record.Snapshot) model.Domain {
+	return judge.Console(s, a.Console, a.View().Feature >= fsm.Feature10)
 }
 
 // checkDomains refuses settings whose domains could not be served, or whose listen has a port of domains.
@@ -79,7 +88,7 @@ func (a API) haveKey() error {
 // checkOwners also keeps a caller with a limited permission from taking a name, or a key, that a wildcard covers.
 func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.Settings) error {
 	owners := map[string]record.Domain{}
-	for _, e := range s.Environments {
+	for _, e := range s.Sites() {
 		for _, d := range e.Domains {
 			owners[d.Name] = d
 		}
@@ -91,6 +100,9 @@ func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.
 		getsKey := settings.TLS == model.TLSOwn && had.TLS != model.TLSOwn &&
 			slices.ContainsFunc(own, func(c model.Certificate) bool { return c.Name == name || c.Name == model.Wildcard(name) })
 		switch {
+		case had.Environment == wire.ConsoleSite, had.Environment == "" && name == a.Console:
+			return model.ErrDomain.Because("%s is the name of the fleet's console", name).
+				Hinted("give the application another name, because its pages could act for whoever has signed in there")
 		case had.Environment != "" && had.Environment != settings.Name:
 			return model.ErrDomain.Because("%s belongs to %s", name, nameFor(ctx, had.Environment)).Hinted("take it out of that environment's domains first")
 		case who.May(access.EnvManage):
@@ -115,6 +127,9 @@ func checkPorts(ctx context.Context, s record.Snapshot, settings model.Settings)
 		if named && ports.Takes(settings.Listen) {
 			return clash(settings.Name, settings.Listen, settings.Name)
 		}
+		if s.ConsoleName() != "" && s.Console.Orders[h.Name].Wanted.Domains != "" && ports.Takes(settings.Listen) {
+			return clash(settings.Name, settings.Listen, nameFor(ctx, wire.ConsoleSite))
+		}
 		for _, e := range s.Environments {
 			if e.Name == settings.Name || !uses(e, h) {
 				continue
@@ -137,7 +152,7 @@ var expiryMetric = prometheus.NewDesc("forgeyard_certificate_expiry_timestamp_se
 	"When the certificate of a domain expires; only on the coordinator.", []string{"domain"}, nil)
 
 func collectExpiry(s record.Snapshot, out chan<- prometheus.Metric) {
-	for _, e := range s.Environments {
+	for _, e := range s.Sites() {
 		for _, d := range e.Domains {
 			if d.Certificate != nil {
 				out <- prometheus.MustNewConstMetric(expiryMetric, prometheus.GaugeValue, float64(d.Certificate.NotAfter.Unix()), d.Name)

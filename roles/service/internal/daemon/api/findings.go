@@ -43,7 +43,11 @@ func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summa
 	if err != nil {
 		return s, nil, false
 	}
-	return s, judge.Summarize(s, counts), true
+	problems = judge.Summarize(s, counts)
+	if a.Console != "" {
+		problems = problems.WithConsole(a.consoleState(s))
+	}
+	return s, problems, true
 }
 
 // inactiveFeatures finds work that the database has and that the feature version does not allow, as after a recovery from the database alone.

@@ -43,6 +43,9 @@ type Config struct {
 	Retention time.Duration                               // how long finished rollouts are kept; 0 means for ever
 	Before    func(environment string, phase model.Phase) // Before is called before a phase is stored, and with "" before a receipt is. It may block.
 	Logger    *slog.Logger
+
+	// ConsoleName is the console's public name in this daemon's settings, or "".
+	ConsoleName string
 }
 
 // Coordinator drives the rollouts and the tasks of all environments.
@@ -101,7 +104,11 @@ func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found
 
 // planners returns a planner for each environment of a snapshot. since is when the loop first read the database.
 func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since time.Time) []*plan.Planner {
-	return plan.Each(s, plan.Term{
+	return plan.Each(s, termOf(g, view, since))
+}
+
+func termOf(g cluster.RoleGuard, view cluster.View, since time.Time) plan.Term {
+	return plan.Term{
 		Generation: uint64(g.Generation()), Epoch: uint64(g.Epoch()), Since: since, Feature: view.Feature, Gated: access.Deployment.BlockedBy(view.Maintenance),
-	})
+	}
 }

@@ -25,12 +25,14 @@ type run struct {
 	workers *workers
 	clock   loop.Clock
 	focus   focus
-	used    bool // there has been an environment
+	used    bool // there has been an environment, or a public name of the console
 
 	// While their workers run, only those may use the following fields.
 	prunedAt time.Time
 	alarms   alarms
 }
+
+const usedSQL = `SELECT EXISTS (SELECT FROM forge.environments) OR EXISTS (SELECT FROM forge.domains) OR EXISTS (SELECT FROM forge.host_orders)`
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
 	view := r.View()
@@ -38,8 +40,8 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		return idlePoll, nil
 	}
 	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
-	if !r.used {
-		if err := fenced(func(b *pgx.Batch) { query.Row(b, &r.used, `SELECT EXISTS (SELECT FROM forge.environments)`) }); err != nil || !r.used {
+	if r.used = r.used || r.ConsoleName != ""; !r.used {
+		if err := fenced(func(b *pgx.Batch) { query.Row(b, &r.used, usedSQL) }); err != nil || !r.used {
 			return idlePoll, err
 		}
 	}
@@ -71,6 +73,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		return busyPoll, nil
 	}
 	s := snapshots[0]
+	r.workers.Plan(ctx, key{job: "console"}, false, func() loop.Work { return r.planConsole(g, view, s) })
 	if k := (key{job: "alarms"}); !r.workers.Busy(k) && view.Feature >= fsm.Feature4 && s.Now.Sub(r.alarms.judgedAt).Abs() >= judgeEvery {
 		r.workers.Start(ctx, k, func(ctx, _ context.Context) error { return r.raiseAlarms(ctx, g, s) })
 	}

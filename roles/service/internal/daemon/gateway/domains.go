@@ -13,11 +13,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io.ReadCloser, error) {
-	if model.CheckName(environment) != nil || g.Vault == nil {
+	if !wire.ValidSite(environment) || g.Vault == nil {
 		return nil, errNotAssigned
 	}
 	var assigned bool
@@ -40,7 +39,7 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 				return nil, err
 			}
 		}
-		next := wire.Domain{Name: d.Name, TLS: d.TLS, Since: d.Since, Thumbprint: d.Thumbprint, PEM: stored[string(d.TLS)]}
+		next := wire.Domain{Name: d.Name, TLS: d.TLS, Since: d.Since, Thumbprint: d.Thumbprint, PEM: stored[string(d.TLS)], Daemons: d.Daemons}
 		if d.Certificate != nil {
 			next.StoredAs, next.StoredAt = d.Certificate.Name, d.StoredAt
 		}

@@ -251,7 +251,7 @@ func (l *link) receive(frame wire.FromHost) error {
 }
 
 func (l *link) receiveReport(r wire.Report) error {
-	if model.CheckName(r.Environment) != nil {
+	if !wire.ValidSite(r.Environment) {
 		return errors.New("a report names no environment")
 	}
 	_, ordered := l.stamps[r.Environment]

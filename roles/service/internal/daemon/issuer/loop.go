@@ -69,7 +69,7 @@ func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[
 // start begins the work that is due in a snapshot's environments.
 func (i *Issuer) start(ctx context.Context, g cluster.RoleGuard, s record.Snapshot, pool *loop.Pool[string]) {
 	busy := pool.Running()
-	for _, e := range s.Environments {
+	for _, e := range s.Sites() {
 		if len(e.Domains) == 0 {
 			continue
 		}

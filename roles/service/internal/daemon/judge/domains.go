@@ -54,7 +54,7 @@ func (p Place) domainState(d record.Domain) (model.DomainState, string) {
 	case len(newer) > 0 && stuck == "" && (len(newer) == len(serving) || c != nil && p.Now.Before(c.NotAfter)):
 		return model.DomainWarning, fmt.Sprintf("%s: a newer certificate than the database has is kept and served, as after a restore; %s",
 			record.Names(newer), renew)
-	case len(serving)+len(behind) == 0 && !p.Serves():
+	case len(serving)+len(behind) == 0 && !p.Serves() && !p.IsConsole():
 		return model.DomainWaiting, "no host has the environment yet; deploy a release"
 	case c == nil && (d.TLS == model.TLSOwn || d.Issuance.Alarm):
 		return model.DomainFailing, "it has no certificate: " + renew
@@ -93,11 +93,13 @@ func certificateTopic(d record.Domain) Topic {
 	return TopicCertificate + Topic(d.Certificate.Name)
 }
 
+// domainCodes has the states that are findings.
+var domainCodes = map[model.DomainState]string{model.DomainFailing: CodeDomainFailing, model.DomainWarning: CodeDomainWarning}
+
 func (p Place) judgeDomains(j *Judgement) {
-	codes := map[model.DomainState]string{model.DomainFailing: CodeDomainFailing, model.DomainWarning: CodeDomainWarning}
 	for _, d := range p.Domains {
 		state, detail := p.domainState(d)
-		problem := Problem{Code: codes[state], About: d.Name, Detail: d.Name + ": " + detail}
+		problem := Problem{Code: domainCodes[state], About: d.Name, Detail: d.Name + ": " + detail}
 		switch topic := certificateTopic(d); {
 		case problem.Code == "":
 			continue

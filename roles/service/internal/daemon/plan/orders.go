@@ -57,6 +57,10 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 
 // wanted returns a host's order, and whether the host belongs to the environment or its rollout.
 func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
+	if p.IsConsole() {
+		member = p.servesConsole(h)
+		return record.Wanted{Leave: !member}, member
+	}
 	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
 	if r := p.Running; r != nil && r.Progress.OldHome == h.Name {
 		w.Handover = oldHome{p.Planner, r}.order()

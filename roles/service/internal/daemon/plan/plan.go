@@ -39,15 +39,20 @@ type Planner struct {
 
 // Each returns a planner for each environment of a snapshot.
 func Each(s record.Snapshot, term Term) []*Planner {
-	hosts := map[string]model.Host{}
-	for _, h := range s.Hosts {
-		hosts[h.Name] = h
-	}
+	hosts := hostsByName(s)
 	all := make([]*Planner, len(s.Environments))
 	for i, e := range s.Environments {
 		all[i] = &Planner{Environment: e, term: term, snapshot: s, hosts: hosts}
 	}
 	return all
+}
+
+func hostsByName(s record.Snapshot) map[string]model.Host {
+	hosts := map[string]model.Host{}
+	for _, h := range s.Hosts {
+		hosts[h.Name] = h
+	}
+	return hosts
 }
 
 // Step is what the coordinator must store in one transaction.

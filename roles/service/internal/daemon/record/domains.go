@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -55,7 +56,8 @@ type Domain struct {
 	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the name's challenges
 	Certificate       *model.Certificate // nil unless the vault has it
 	Issuance          Issuance
-	StoredAt          time.Time // when Certificate was stored
+	StoredAt          time.Time     // when Certificate was stored
+	Daemons           []wire.Daemon // set only for the console's public name
 }
 
 // expiryWarning is how long before a certificate expires the warning begins. It is capped at a sixth of the
@@ -71,7 +73,8 @@ func (d Domain) ExpiresSoon(now time.Time) bool {
 // DomainsSQL selects the columns of Domain for the environment $1, or for all.
 const DomainsSQL = `
 SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
-       CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}'), coalesce(s.set_at, d.since)
+       CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}'), coalesce(s.set_at, d.since),
+       ` + consoleDaemonsSQL + `
   FROM forge.domains d
   LEFT JOIN forge.issuances i ON d.tls = 'auto' AND i.name = d.name
   LEFT JOIN LATERAL (SELECT * FROM forge.own_certificates o WHERE d.tls = 'own' AND o.name IN (d.name, '*' || substr(d.name, strpos(d.name, '.')))
@@ -111,6 +114,9 @@ func DigestOf(domains []Domain) string {
 		if c := d.Certificate; c != nil {
 			fmt.Fprintln(sum, c.Name, c.Digest)
 		}
+		for _, daemon := range d.Daemons {
+			fmt.Fprintln(sum, daemon)
+		}
 	}
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }
@@ -132,11 +138,17 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		case !ordered || o.Wanted.Leave || !h.Present:
 		case e.Reports[h.Name].Domains == digest:
 			serving = append(serving, h.Name)
+		case e.IsConsole() && e.Reports[h.Name].DomainProblem != "" && s.servedByAny(e, digest):
+			// Every host is asked to serve the console, also one whose ports belong to another program. DNS does not lead there.
 		default:
 			behind = append(behind, h.Name)
 		}
 	}
 	return serving, behind
+}
+
+func (s Snapshot) servedByAny(e *Environment, digest string) bool {
+	return slices.ContainsFunc(s.Hosts, func(h model.Host) bool { return h.Present && e.Reports[h.Name].Domains == digest })
 }
 
 // AbsentHosts lists the absent hosts that have an order for the environment. DNS may still send an authority to them.

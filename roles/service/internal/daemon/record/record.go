@@ -279,6 +279,8 @@ type Snapshot struct {
 	Hosts        []model.Host
 	Environments []*Environment // by name, with the deleted ones that some host still has
 	Strays       []Report       // reports about environments that the database does not have
+	// Console stands for the console's public name, and has only Domains, Orders and Reports. It is nil if there are none.
+	Console *Environment
 	// Unreadable has the errors of the environments with a row that cannot be decoded. Environments lacks those.
 	Unreadable map[string]error
 	// Generation is the current generation. Read does not set it, so the caller must.
@@ -356,8 +358,13 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
 	})
 	s.Environments = slices.DeleteFunc(s.Environments, func(e *Environment) bool { return s.Unreadable[e.Name] != nil })
+	hasConsole := slices.ContainsFunc(domains, func(d Domain) bool { return d.Environment == wire.ConsoleSite }) ||
+		slices.ContainsFunc(orders, func(o Order) bool { return o.Environment == wire.ConsoleSite })
+	if hasConsole && s.Unreadable[wire.ConsoleSite] == nil {
+		s.Console = &Environment{Name: wire.ConsoleSite}
+	}
 	byName := map[string]*Environment{}
-	for _, e := range s.Environments {
+	for _, e := range s.Sites() {
 		byName[e.Name], e.Orders, e.Reports = e, map[string]Order{}, map[string]wire.Report{}
 	}
 	commands.addTo(byName)

@@ -9,15 +9,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
-
-var environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
 
 // environments holds the host's environments. It is safe for concurrent use.
 type environments struct {
@@ -36,7 +33,7 @@ func (es *environments) startStored() error {
 	states, err := fs.Glob(os.DirFS(es.dir()), "*/*/"+folder.StateFile)
 	var names []string
 	for _, file := range states {
-		if name := path.Dir(file); environmentName.MatchString(name) {
+		if name := path.Dir(file); wire.ValidSite(name) {
 			names = append(names, name)
 		}
 	}

@@ -76,7 +76,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 			s.Logger.Debug("the link's session has ended", "err", err)
 			return
 		}
-		if o := m.Order; o != nil && environmentName.MatchString(o.Environment) {
+		if o := m.Order; o != nil && wire.ValidSite(o.Environment) {
 			s.environments.give(*o, opening.Cluster)
 		} else if o != nil {
 			s.Logger.Warn("ignored an order with an invalid name", "environment", o.Environment)
@@ -150,7 +150,7 @@ func unknownEnvironment(name string) wire.Answer {
 }
 
 func (s server) checkSecrets(environment string, r wire.SecretCheck) (answer wire.Answer) {
-	if !environmentName.MatchString(environment) { // the name becomes part of a path
+	if !wire.ValidSite(environment) { // the name becomes part of a path
 		return unknownEnvironment(environment)
 	}
 	for _, name := range r.Names {

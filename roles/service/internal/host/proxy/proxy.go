@@ -13,10 +13,12 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/console"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/upstream"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -36,6 +38,7 @@ type Proxy struct {
 	pending journal.Pending
 	host    *edge.Host
 	sites   *edge.Sites
+	console *console.Handler
 
 	mu           sync.Mutex
 	environments map[string]*environment
@@ -45,7 +48,10 @@ type Proxy struct {
 func New(cfg Config) *Proxy {
 	pending := make(journal.Pending, 1)
 	host := edge.NewHost(pending)
-	return &Proxy{cfg: cfg, pending: pending, host: host, sites: edge.NewSites(host, cfg.SecurePort), environments: map[string]*environment{}}
+	return &Proxy{
+		cfg: cfg, pending: pending, host: host, sites: edge.NewSites(host, cfg.SecurePort), console: console.New(host),
+		environments: map[string]*environment{},
+	}
 }
 
 // NewTransport returns a transport that connects to a process in the same way as the proxy.
@@ -74,7 +80,12 @@ func (p *Proxy) Apply(table routes.Table) {
 		e, entry := p.environment(name), table[name]
 		e.apply(entry)
 		for _, domain := range entry.Domains {
-			sites = append(sites, edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: e})
+			site := edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: e}
+			if name == wire.ConsoleSite {
+				p.console.SetDaemons(domain.Daemons)
+				site.Handler = p.console
+			}
+			sites = append(sites, site)
 		}
 	}
 	p.sites.Replace(sites)

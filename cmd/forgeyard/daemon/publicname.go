@@ -1,0 +1,68 @@
+// This file derives what the API and the hosts need to know about the console's public name.
+
+package daemon
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/hex"
+	"net"
+	"strconv"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
+	"github.com/forgeyard/forgeyard/roles/service"
+)
+
+// publicName returns the API's part of the setting console. The key outlasts a restart if the daemon has a certificate, so the
+// name works while PostgreSQL is down and the hosts cannot learn a new key.
+func (p *process) publicName() (server.PublicName, error) {
+	name := server.PublicName{Name: p.cfg.Console.Name, Key: rand.Text()}
+	if id := p.out.Identity; id != nil {
+		key := id.ResetKey("proxies of the console's public name")
+		name.Key = hex.EncodeToString(key[:16])
+	}
+	var err error
+	name.Addresses, err = p.cfg.Console.Ranges()
+	return name, err
+}
+
+// consoleTarget tells the hosts how to reach this daemon's API.
+func (p *process) consoleTarget(callers server.Access) service.Console {
+	console := service.Console{Name: callers.Public.Name, Key: callers.Public.Key, Identity: callers.Identity}
+	if p.out.API != nil {
+		console.Addresses = apiAddresses(p.out.API.Addr(), p.cfg)
+	}
+	return console
+}
+
+// apiAddresses lists the addresses of a listener for the hosts. Loopback is among them, because behind NAT a machine may not
+// reach itself by its name.
+func apiAddresses(listener net.Addr, cfg config.Config) []string {
+	tcp, ok := listener.(*net.TCPAddr)
+	if !ok || !tcp.IP.IsUnspecified() {
+		return []string{listener.String()}
+	}
+	port := strconv.Itoa(tcp.Port)
+	addresses := []string{net.JoinHostPort("127.0.0.1", port)}
+	if host, _, _ := net.SplitHostPort(cfg.Agents.Advertise); host != "" && !net.ParseIP(host).IsUnspecified() {
+		addresses = append(addresses, net.JoinHostPort(host, port))
+	}
+	return addresses
+}
+
+// publicURL returns the address at which forges and browsers reach the fleet, or "" if the settings have none.
+func publicURL(cfg config.Config) string { return cmp.Or(cfg.API.PublicURL, cfg.Console.URL()) }
+
+// consoleURL returns the base URL for links in notifications. Without a public address it is this daemon's address, since
+// this daemon is running when it sends a notification. It is "" if the API has no certificate that browsers trust.
+func consoleURL(cfg config.Config) string {
+	if public := publicURL(cfg); public != "" || cfg.API.Cert.IsZero() {
+		return public
+	}
+	host, port, _ := net.SplitHostPort(cfg.HTTP.Listen) // The configuration has already validated both addresses.
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(cfg.Cluster.Advertise)
+	}
+	return "https://" + net.JoinHostPort(host, port)
+}

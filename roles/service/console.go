@@ -1,0 +1,63 @@
+// This file registers a daemon as a target of the console's public name.
+
+package service
+
+import (
+	"context"
+	"encoding/pem"
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/pki"
+)
+
+// Console describes how the hosts' proxies forward the console's public name to this daemon.
+type Console struct {
+	// Name is the public name. If it is empty, the hosts serve none.
+	Name string
+	// Addresses are the TCP addresses of this daemon's API.
+	Addresses []string
+	// Identity is the certificate of the API. It is nil if the API speaks plain HTTP.
+	Identity *pki.Identity
+	// Key is the value by which the API recognises a proxy in access.VisitorHeader.
+	Key string
+}
+
+// registerEvery limits how long the row stays outdated after a restore of the database or a rotation of the authority.
+const registerEvery = 5 * time.Second
+
+// register keeps this daemon's row current until ctx is cancelled.
+func (c Console) register(ctx context.Context, host module.Host) error {
+	for {
+		if writable, _ := host.Store.Writable(); writable && host.Coordination.View().Feature >= fsm.Feature10 {
+			actors.Report(ctx, c.store(ctx, host))
+		}
+		if backoff.Sleep(ctx, registerEvery) != nil {
+			return nil
+		}
+	}
+}
+
+func (c Console) store(ctx context.Context, host module.Host) error {
+	daemon := wire.Daemon{Node: host.Self.Node.String(), Addresses: c.Addresses, Key: c.Key}
+	if c.Identity != nil {
+		for _, authority := range c.Identity.TrustedAuthorities() {
+			daemon.Authorities += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Raw}))
+		}
+	}
+	tag, err := host.Store.Exec(ctx, record.RegisterDaemonSQL, daemon.Node, c.Name, daemon)
+	if err != nil {
+		return fmt.Errorf("tell the hosts how to reach this daemon: %w", err)
+	}
+	if tag.RowsAffected() > 0 {
+		host.Bus.Notify(events.Rollouts)
+	}
+	return nil
+}

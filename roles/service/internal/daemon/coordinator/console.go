@@ -1,0 +1,47 @@
+// This file keeps the console's public name in line with the coordinator's settings and with the cluster's members.
+
+package coordinator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// planConsole returns the work that stores the name or the hosts' orders, or nil if they are current. s has all environments.
+func (r *run) planConsole(g cluster.RoleGuard, view cluster.View, s record.Snapshot) loop.Work {
+	if view.Feature < fsm.Feature10 || s.Console == nil && r.ConsoleName == "" {
+		return nil
+	}
+	name := r.ConsoleName
+	if owner := s.OwnerOf(name); owner != "" && owner != wire.ConsoleSite { // Doctor reports this.
+		name = ""
+	}
+	var members []string
+	for _, m := range view.Members {
+		members = append(members, m.Node.String())
+	}
+	isFormer := func(d wire.Daemon) bool { return !slices.Contains(members, d.Node) }
+	if s.ConsoleName() != name || name != "" && slices.ContainsFunc(s.Console.Domains[0].Daemons, isFormer) {
+		return func(ctx, _ context.Context) error {
+			defer r.rolloutsWake.Notify()
+			return r.Store.Fenced(ctx, g, func(b *pgx.Batch) { record.QueueConsoleName(b, name, members) })
+		}
+	}
+	if s.Console == nil {
+		return nil
+	}
+	step := plan.ConsoleStep(s, termOf(g, view, r.clock.Since()))
+	if step.Empty() {
+		return nil
+	}
+	return func(ctx, _ context.Context) error { return r.storeStep(ctx, g, step) }
+}

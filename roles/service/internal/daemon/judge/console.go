@@ -1,0 +1,39 @@
+// This file determines the state of the console's public name.
+
+package judge
+
+import (
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Console describes the public name that a daemon's settings give the console. The snapshot has all environments. active says
+// whether the feature version allows such a name.
+func Console(s record.Snapshot, name string, active bool) model.Domain {
+	doc := model.Domain{Name: name, TLS: model.TLSAuto, State: model.DomainFailing}
+	switch owner := s.OwnerOf(name); {
+	case !active:
+		doc.Detail = "it needs feature version 10; finish the upgrade with: forgeyard cluster activate"
+	case owner == "":
+		doc.State, doc.Detail = model.DomainWaiting, "waiting for the coordinator; every daemon needs the same setting console.name"
+	case owner != wire.ConsoleSite:
+		doc.Detail = fmt.Sprintf("the environment %s has this name; give the console another one in the setting console.name", owner)
+	case len(s.Console.Orders) == 0 && s.Now.Sub(s.Console.Domains[0].Since) > patience:
+		doc.Detail = "no host can serve it; a host needs a keeper of this release, and no environment whose listen has the port 80 or 443"
+	default:
+		doc = Place{s.Console, s}.DomainStates()[0]
+	}
+	doc.Environment, doc.Console = "", true
+	return doc
+}
+
+// WithConsole returns the summary with the problem of the console's public name, if it has one.
+func (s Summary) WithConsole(d model.Domain) Summary {
+	if code := domainCodes[d.State]; code != "" {
+		return append(s, Problem{Code: code, About: d.Name, Detail: "the console at " + d.Name + ": " + d.Detail, Fix: "forgeyard domain list"})
+	}
+	return s
+}

@@ -1,0 +1,28 @@
+// This file chooses the hosts that serve the console's public name.
+
+package plan
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// ConsoleStep plans the orders about the console's public name. The snapshot has all environments, and a Console.
+func ConsoleStep(s record.Snapshot, term Term) Step {
+	step := Step{After: s.Console}
+	step.Orders, step.Done = orderPlanner{&Planner{Environment: s.Console, term: term, snapshot: s, hosts: hostsByName(s)}}.orders()
+	return step
+}
+
+// servesConsole reports whether a host is to serve the name. It does not if an environment's `listen` has a port that domains need.
+func (p orderPlanner) servesConsole(h model.Host) bool {
+	ports := wire.PortsOf(h)
+	takesPort := func(e *record.Environment) bool {
+		isLiveThere := e.Serves() && ports.Takes(e.Live.Revision.Listen)
+		return !e.Deleted && e.Selects(h.Name) && (isLiveThere || ports.Takes(e.Settings.Listen))
+	}
+	return len(p.Domains) > 0 && wire.Can(h, wire.CanConsole) && !slices.ContainsFunc(p.snapshot.Environments, takesPort)
+}

@@ -1,0 +1,60 @@
+// This file defines the rows of the console's public name, which hosts serve like an environment that has only a domain.
+
+package record
+
+import (
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// IsConsole reports whether e stands for the console's public name.
+func (e *Environment) IsConsole() bool { return e.Name == wire.ConsoleSite }
+
+// ConsoleName returns the name that hosts are to serve, or "".
+func (s Snapshot) ConsoleName() string {
+	if s.Console == nil || len(s.Console.Domains) == 0 {
+		return ""
+	}
+	return s.Console.Domains[0].Name
+}
+
+// Sites returns everything that can have domains: the environments, and the console.
+func (s Snapshot) Sites() []*Environment {
+	if s.Console == nil {
+		return s.Environments
+	}
+	return append(slices.Clip(s.Environments), s.Console)
+}
+
+// OwnerOf returns the name of the site that has a domain, or "".
+func (s Snapshot) OwnerOf(domain string) string {
+	for _, e := range s.Sites() {
+		for _, d := range e.Domains {
+			if d.Name == domain {
+				return e.Name
+			}
+		}
+	}
+	return ""
+}
+
+// consoleDaemonsSQL is the value of Domain.Daemons for a row d of forge.domains.
+const consoleDaemonsSQL = `CASE WHEN d.environment = '` + wire.ConsoleSite + `'
+         THEN (SELECT jsonb_agg(c.daemon ORDER BY c.node) FROM forge.console_daemons c WHERE c.name = d.name) END`
+
+// RegisterDaemonSQL stores the daemon $3 of the node $1 under the name $2. It writes nothing if the row is current.
+const RegisterDaemonSQL = `
+INSERT INTO forge.console_daemons SELECT $1::text, $2::text, $3::jsonb
+ WHERE NOT EXISTS (SELECT FROM forge.console_daemons WHERE (node, name, daemon) = ($1, $2, $3))
+ON CONFLICT (node) DO UPDATE SET name = excluded.name, daemon = excluded.daemon`
+
+// QueueConsoleName gives the console a name, or none if name is "". It never takes a name from an environment. It also
+// deletes the daemons that are not among members.
+func QueueConsoleName(b *pgx.Batch, name string, members []string) {
+	b.Queue(`DELETE FROM forge.domains WHERE environment = $1 AND name <> $2`, wire.ConsoleSite, name)
+	b.Queue(`INSERT INTO forge.domains (name, environment, tls) SELECT $2::text, $1::text, 'auto' WHERE $2 <> '' ON CONFLICT DO NOTHING`, wire.ConsoleSite, name)
+	b.Queue(`DELETE FROM forge.console_daemons WHERE node <> ALL ($1)`, members)
+}

@@ -1,0 +1,120 @@
+// This file finds a daemon that serves a request.
+
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+)
+
+// A daemon that does not connect within quickConnect is tried again after the others, with patientConnect.
+const quickConnect, patientConnect = time.Second, 10 * time.Second
+
+// call is one request on its way to the daemons.
+type call struct {
+	daemons *daemons
+	visitor netip.Addr // the zero value if it is in doubt
+	// repeatable says that body holds the request's whole body. Otherwise the request can be sent only once.
+	repeatable bool
+	body       []byte
+}
+
+// try is an attempt at one target.
+type try struct {
+	*target
+	last bool // the target gets more time, and may not decline
+}
+
+// RoundTrip sends the request to one daemon after another, for as long as that cannot carry out a change twice.
+func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
+	var queue []try
+	for _, t := range c.daemons.inOrder() {
+		queue = append(queue, try{t, len(c.daemons.list) == 1})
+	}
+	var unavailable *http.Response // the first answer of a daemon that cannot serve now
+	refused := map[string]bool{}   // by node
+	for i := 0; i < len(queue) && req.Context().Err() == nil; i++ {
+		t := queue[i]
+		if refused[t.node] {
+			continue
+		}
+		resp, sent, err := c.send(req, t)
+		problem, didNothing := refusalOf(resp)
+		switch {
+		case err == nil && (!didNothing || !c.repeatable):
+			c.daemons.first.Store(t.index)
+			return resp, nil
+		case err != nil && sent && !isRead(req, c.repeatable):
+			c.daemons.avoid(t.target)
+			return nil, errLost
+		case !t.last && (errors.Is(err, context.DeadlineExceeded) || problem.Code == access.ErrSick.Code):
+			queue = append(queue, try{t.target, true})
+		case err == nil:
+			refused[t.node], unavailable = true, cmp.Or(unavailable, resp)
+		}
+		c.daemons.avoid(t.target)
+	}
+	if unavailable != nil {
+		return unavailable, nil
+	}
+	return nil, errNoDaemon
+}
+
+// isRead reports whether a request can be repeated although a daemon may have carried it out.
+func isRead(req *http.Request, repeatable bool) bool {
+	return repeatable && (req.Method == http.MethodGet || req.Method == http.MethodHead)
+}
+
+// send makes one attempt. sent is false if the daemon has certainly not received the request.
+func (c *call) send(req *http.Request, t try) (resp *http.Response, sent bool, err error) {
+	limit := quickConnect
+	if t.last {
+		limit = patientConnect
+	}
+	conn, err := t.connect(req.Context(), limit)
+	if err != nil {
+		return nil, false, err
+	}
+	out := req.Clone(req.Context())
+	out.URL.Scheme, out.URL.Host, out.Close = t.scheme, t.address, true
+	out.Header.Set(access.VisitorHeader, t.key)
+	if c.visitor.IsValid() {
+		out.Header.Set(access.VisitorHeader, t.key+" "+c.visitor.String())
+	}
+	out.Header.Del(access.AlternativeHeader)
+	if c.repeatable && !t.last {
+		out.Header.Set(access.AlternativeHeader, "true")
+	}
+	if c.repeatable && len(c.body) > 0 {
+		out.Body = io.NopCloser(bytes.NewReader(c.body))
+	}
+	context.AfterFunc(req.Context(), func() { _ = conn.Close() }) // The server cancels that context after the answer.
+	resp, err = conn.RoundTrip(out)
+	return resp, true, err
+}
+
+// refusalOf reports whether a response says that the daemon cannot serve now, and has done nothing. The response, which may be
+// nil, stays readable.
+func refusalOf(resp *http.Response) (_ access.Problem, didNothing bool) {
+	if resp == nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.HasPrefix(resp.Header.Get("Content-Type"), "application/json") {
+		return access.Problem{}, false
+	}
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxBuffered)) // An error recurs when the rest is read.
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(text), resp.Body), resp.Body}
+	var doc access.Document
+	err := json.Unmarshal(text, &doc)
+	return doc.Error, err == nil && doc.Error.Code != "" && !doc.Error.OutcomeUnknown
+}

@@ -1,0 +1,85 @@
+// Package console forwards the requests for the console's public name to the daemons. It decides nothing about permissions.
+// The daemons authenticate each request, and apply the name's address list.
+//
+// This file prepares a request, and reports failures in the API's format.
+package console
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httputil"
+	"sync/atomic"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+// maxBuffered is the size limit of a body that is kept in memory, so that it can be sent to a second daemon.
+const maxBuffered = 64 << 10
+
+var (
+	errNoDaemon = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-API-015", Message: "the host cannot reach any daemon",
+		Hint: "try again; if that does not help, run forgeyard cluster doctor on a daemon's machine",
+	}
+	errLost = &cluster.Error{
+		Kind: cluster.TransportFailure, Code: "FY-API-016", Message: "the host sent the request to a daemon, and got no answer",
+		Hint: "it may have been done: read the current state before trying again", OutcomeUnknown: true,
+	}
+)
+
+// Handler serves the public name. It is safe for concurrent use, but only one goroutine may call SetDaemons.
+type Handler struct {
+	host    *edge.Host
+	daemons atomic.Pointer[daemons]
+}
+
+// New returns a handler that knows no daemon.
+func New(host *edge.Host) *Handler {
+	h := &Handler{host: host}
+	h.daemons.Store(newDaemons(nil))
+	return h
+}
+
+// SetDaemons replaces the daemons. Open requests continue.
+func (h *Handler) SetDaemons(list []wire.Daemon) {
+	if !h.daemons.Load().are(list) {
+		h.daemons.Store(newDaemons(list))
+	}
+}
+
+func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	trust := h.host.Trust()
+	trust.DropForged(req)
+	call := &call{daemons: h.daemons.Load(), visitor: trust.VisitorOf(req)}
+	if call.repeatable = req.ContentLength >= 0 && req.ContentLength <= maxBuffered; call.repeatable {
+		var body bytes.Buffer
+		if _, err := body.ReadFrom(req.Body); err != nil {
+			access.WriteError(w, access.ErrBadRequest.Because("the request's body is incomplete"))
+			return
+		}
+		call.body = body.Bytes()
+	} else {
+		// Without this the server closes the body at the answer's first byte, and the transport then cuts the answer off.
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
+	}
+	forwarder := httputil.ReverseProxy{
+		// With Rewrite, httputil removes the forwarding headers. A daemon believes only access.VisitorHeader.
+		Rewrite:       func(r *httputil.ProxyRequest) { r.Out.URL.RawQuery = r.In.URL.RawQuery },
+		Transport:     call,
+		FlushInterval: -1,
+		ErrorLog:      log.New(io.Discard, "", 0), // the errors come from clients that disconnect
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			if !errors.Is(err, errLost) {
+				err = errNoDaemon
+			}
+			access.WriteError(w, err)
+		},
+	}
+	forwarder.ServeHTTP(w, req)
+}

@@ -1,0 +1,168 @@
+//go:build e2e
+
+// This file tests the console's public name with real daemons, hosts and clients, and with a certificate from Pebble.
+
+package services
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+const publicConsole = "console.test"
+
+// laptop is a colleague's machine. It trusts only Pebble's root, and reaches nothing but port 443 of the console's name.
+type laptop struct {
+	named
+	home, tunnel, roots string
+}
+
+// newLaptop starts an HTTPS proxy that stands in for DNS, and for the mapping of port 443 to the first host's port.
+func newLaptop(m named) laptop {
+	tunnel := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.Method != http.MethodConnect || req.Host != publicConsole+":443" {
+			http.Error(w, "closed", http.StatusForbidden)
+			return
+		}
+		host, err := net.Dial("tcp", fmt.Sprintf("%s:%d", m.Hosts()[0].Address, m.options.HTTPSPort))
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+			return
+		}
+		client, _, _ := http.NewResponseController(w).Hijack()
+		fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
+		var copying sync.WaitGroup
+		copying.Go(func() { _, _ = io.Copy(host, client); host.Close() })
+		_, _ = io.Copy(client, host)
+		client.Close()
+		copying.Wait()
+	}))
+	m.t.Cleanup(tunnel.Close)
+	return laptop{m, m.t.TempDir(), tunnel.URL, writeCertificate(m.t, m.root)}
+}
+
+func (l laptop) command(line string) *exec.Cmd {
+	cmd := exec.CommandContext(l.t.Context(), "sh", "-ec", strings.ReplaceAll(line, "forgeyard ", scenario.Binary(l.t)+" --timeout 2m "))
+	cmd.Dir = l.dir
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + l.home, "HTTPS_PROXY=" + l.tunnel, "SSL_CERT_FILE=" + l.roots, "SSL_CERT_DIR=" + l.home}
+	return cmd
+}
+
+func (l laptop) does(line string) string {
+	l.t.Helper()
+	out, err := l.command(line).CombinedOutput()
+	require.NoError(l.t, err, "%s\n%s", line, out)
+	return string(out)
+}
+
+func (l laptop) isRefused(line, code string) {
+	l.t.Helper()
+	out, err := l.command(line).CombinedOutput()
+	require.Error(l.t, err, line)
+	require.Contains(l.t, string(out), code, line)
+}
+
+// status sends a GET to the console's name at the first host.
+func (l laptop) status(path string, header http.Header) int {
+	req, err := http.NewRequest(http.MethodGet, l.url(publicConsole, path), nil)
+	require.NoError(l.t, err)
+	req.Header = header
+	resp, err := (&http.Client{Transport: l.transport(l.Hosts()[0], header["Connection"] == nil), Timeout: patience}).Do(req)
+	if err != nil {
+		return 0
+	}
+	require.NoError(l.t, resp.Body.Close())
+	return resp.StatusCode
+}
+
+// The fleet's API has no TLS and trusts loopback, which is the dangerous case. The lab of hosts tests the name with TLS.
+func TestColleagueWorksThroughThePublicName(t *testing.T) {
+	a := startAuthority(t)
+	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
+	m := newNamedWith(t, a)
+	m.setDomains(production, "shop.test")
+	const service = "health: {http: /up, steady: 0s}"
+	m.rollout("deploy", m.release("", service), "--wait")
+	m.awaitReady(publicConsole)
+	require.Regexp(t, `console.test +ready +auto +\S+ +\(the console\)`, m.run("domain", "list"))
+	require.NotContains(t, m.run("env", "list")+m.run("host", "list"), "console")
+	l := newLaptop(m)
+
+	t.Log("without a token nothing is open, whatever the headers claim")
+	for _, header := range []http.Header{
+		nil, {"X-Forwarded-For": {"127.0.0.1"}, "X-Real-Ip": {"127.0.0.1"}, "X-Forwarded-Host": {"localhost"}},
+		{access.VisitorHeader: {""}}, {"Connection": {access.VisitorHeader}},
+	} {
+		require.Equal(t, http.StatusUnauthorized, l.status("/v1/environments", header), header)
+	}
+
+	t.Log("a colleague ships, follows the log, opens a shell and rolls back")
+	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--out", m.dir+"/colleague.token", "--permission",
+		"cluster.read,env.read:shop,env.deploy:shop,env.exec:shop,release.read:shop,release.create:shop")
+	const as = "export FORGEYARD_ENDPOINTS=https://" + publicConsole + " FORGEYARD_TOKEN=$(cat colleague.token); "
+	follow := l.command(as + "exec forgeyard env logs shop/production --follow")
+	lines, err := follow.StdoutPipe()
+	require.NoError(t, errors.Join(err, follow.Start()))
+	t.Cleanup(func() { _ = follow.Process.Kill(); _ = follow.Wait() })
+	log := bufio.NewScanner(lines)
+	awaitLine := func(text string) {
+		for log.Scan() && !strings.Contains(log.Text(), text) {
+		}
+		require.Contains(t, log.Text(), text)
+	}
+	awaitLine("1.0.1 began")
+	l.does(as + "head -c 3000000 /dev/urandom >large; forgeyard ship shop/production --commit none --version 2.0.0 --file large")
+	awaitLine("2.0.0 began")
+	require.Contains(t, l.does(as+"echo 'echo $((6 * 7))' | forgeyard env exec -i shop/production -- sh"), "42")
+	m.run("env", "maintenance", "on", production)
+	l.does(as + "forgeyard env rollback shop/production --wait")
+	m.run("env", "maintenance", "off", production)
+	require.Regexp(t, `colleague.*from 127\.0\.0\.1`, m.run("audit", "list", "-o", "wide"))
+	l.isRefused(as+"forgeyard token create other --permission env.read", "FY-AUTH-006")
+	require.Contains(t, l.does(as+"'"+released.Binary(t)+"' env status shop/production"), "1.0.1")
+
+	t.Log("guesses are limited, and the colleague at the same address goes on working")
+	limited := false
+	for i := 0; i < 100 && !limited; i++ {
+		limited = l.status("/v1/environments", http.Header{"Authorization": {fmt.Sprint("Bearer guess", i)}, "X-Real-Ip": {fmt.Sprint("192.0.2.", i)}}) == 429
+	}
+	require.True(t, limited)
+	l.does(as + "forgeyard env list")
+
+	t.Log("the name works while any one daemon is dead or frozen")
+	for i, n := range m.Nodes() {
+		if i == 1 {
+			require.NoError(t, n.Pause(t.Context()))
+		} else {
+			require.NoError(t, n.Kill())
+		}
+		require.Equal(t, http.StatusOK, l.status("/livez", nil))
+		l.does(as + "forgeyard env list")
+		require.NoError(t, errors.Join(n.Resume(t.Context()), m.WaitHealthy(t.Context())))
+	}
+
+	t.Log("a host serves the name after a reboot without its link, and the daemons do not depend on the host")
+	first := m.Hosts()[0]
+	require.NoError(t, first.Kill())
+	m.await("the proxy exits", func() bool { return l.status("/livez", nil) == 0 })
+	require.NotEqual(t, model.Domain{}, m.domain(publicConsole))
+	require.NoError(t, first.Keeper.Start())
+	m.await("the name answers again", func() bool { return l.status("/livez", nil) == http.StatusOK })
+}
