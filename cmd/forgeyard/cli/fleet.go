@@ -250,6 +250,9 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 	if err != nil {
 		return err
 	}
+	if err := f.checkConsoleSetting(ctx, in.Folder); err != nil {
+		return err
+	}
 	if len(named) > 0 {
 		err = in.Apply(ctx, hosts)
 	} else {

@@ -68,7 +68,7 @@ func (a *app) initCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "init", Short: "Install one server, or prepare a fleet of several machines", Args: shell.NoArguments,
 		Long: "With --server, make this machine a whole fleet, with its own PostgreSQL and a local artifact store, and remember it for your later commands. " +
-			"That needs root or sudo. Repeat it to add an --acme-email, a --chat-url or a --heartbeat-url.\n\n" +
+			"That needs root or sudo. Repeat it to add an --acme-email, a --console, a --chat-url or a --heartbeat-url.\n\n" +
 			"With --daemon, create the database roles and the database, the cluster's authority, and the folder that describes the fleet. " +
 			"Install it on the machines with forgeyard fleet apply. Running init again replaces no key, password or setting; give more machines to add them.",
 		Example: "  forgeyard init --server server.example.org --acme-email ops@example.org\n" +
@@ -91,6 +91,9 @@ func (a *app) initCommand() *cobra.Command {
 				f.Hosts, f.DeployHosts = []string{server}, []string{server}
 			}
 			if err := a.checkInit(&f); err != nil {
+				return err
+			}
+			if err := a.checkConsoleFlag(c.Context(), &f); err != nil {
 				return err
 			}
 			if c.Flags().Changed("name") {
@@ -143,6 +146,7 @@ func (a *app) initCommand() *cobra.Command {
 	flags.StringVar(&f.CAS, "cas", "", "`URL` of the artifact store that all daemons share: s3://bucket/dir or file:///directory")
 	flags.StringVar(&f.ACMEEmail, "acme-email", "", "get the certificates of domains from Let's Encrypt with this mail `address`, and accept its terms")
 	flags.StringVar(&f.ACMEDirectory, "acme-directory", "", "`URL` of another ACME authority's directory (default $"+acmeDirectoryVariable+")")
+	flags.StringVar(&f.Console, "console", "", "serve the console and the API at https://`NAME`, with an automatic certificate; it may be the server's name")
 	flags.StringVar(&f.ChatURL, "chat-url", "",
 		"`URL` of an incoming webhook of Slack, Mattermost or Discord, for notifications (default $"+chatURLVariable+")")
 	flags.StringVar(&f.HeartbeatURL, "heartbeat-url", "", "`URL` that the fleet calls each minute while it works (default $"+heartbeatURLVariable+")")

@@ -56,6 +56,11 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	if err := installer.LabelIfBare(ctx, in, name, []string{serverLabel}); err != nil {
 		return err
 	}
+	if f.Console != "" {
+		if err := a.awaitConsole(ctx, in.Folder, f.Console); err != nil {
+			return err
+		}
+	}
 	if f.ChatURL != "" {
 		if err := a.testChat(ctx, in.Folder); err != nil {
 			return err
@@ -163,6 +168,7 @@ func gaps(name string, settings config.Config, backedUp bool, installed func(pro
 	add(backedUp, "backups", "forgeyard fleet backup --init REPOSITORY --secrets FILE --recovery-file FILE")
 	add(len(settings.Notify.Receivers) > 0, "a chat for alarms", again+" --chat-url URL")
 	add(!settings.Notify.Heartbeat.IsZero(), "a heartbeat, so that a monitor notices a dead server", again+" --heartbeat-url URL")
+	add(settings.Console.Name != "", "an address that browsers trust, for colleagues and CI", again+consoleFlags(name, settings))
 	return missing
 }
 

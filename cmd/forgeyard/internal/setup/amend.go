@@ -1,4 +1,4 @@
-// This file adds an ACME account, a chat or a heartbeat to the settings.ron of an earlier init, and finds out which are missing.
+// This file adds an ACME account, a chat, a heartbeat or the console's name to the settings.ron of an earlier init.
 
 package setup
 
@@ -33,6 +33,9 @@ var (
 	commentLine   = regexp.MustCompile(`(?m)^\s*//.*$`)
 	settingsStart = regexp.MustCompile(`(?m)^\(`)
 	notifyStart   = regexp.MustCompile(`(?m)^\s*notify\s*:\s*\(`)
+	consoleStart  = regexp.MustCompile(`(?m)^\s*console\s*:\s*\(`)
+	// consoleName matches the setting console up to the end of its name. Its group is what precedes that field.
+	consoleName = regexp.MustCompile(`(?m)(^\s*console\s*:\s*\((?://.*\n|[^)/]|/\d)*?)\bname\s*:\s*"[^"]*"`)
 )
 
 func hasField(text, name string) bool {
@@ -47,7 +50,7 @@ func insertAfter(text string, pattern *regexp.Regexp, addition string) string {
 	return text
 }
 
-// amended returns the settings with the fields that they lack. It changes no existing field.
+// amended returns the settings with the fields that they lack. The only existing field that it changes is the console's name.
 func (f Init) amended(text string) string {
 	for _, field := range notifyFields {
 		if f.urlFiles()[field.file] == "" || hasField(text, field.name) {
@@ -61,7 +64,22 @@ func (f Init) amended(text string) string {
 	if f.ACMEEmail != "" && !hasField(text, "acme") {
 		text = insertAfter(text, settingsStart, "\n    acme: "+f.ACME()+",")
 	}
-	return text
+	return f.withConsole(text)
+}
+
+func (f Init) consoleField() string { return "name: " + strconv.Quote(f.Console) }
+
+// withConsole keeps the address list of a console that gets another name.
+func (f Init) withConsole(text string) string {
+	switch {
+	case f.Console == "":
+		return text
+	case consoleName.MatchString(text):
+		return consoleName.ReplaceAllString(text, "${1}"+f.consoleField())
+	case hasField(text, "console"):
+		return insertAfter(text, consoleStart, f.consoleField()+", ")
+	}
+	return insertAfter(text, settingsStart, "\n    console: ("+f.consoleField()+"),")
 }
 
 // amendSettings also replaces the URLs in the files that the settings name.

@@ -50,3 +50,21 @@ func TestAmendAddsOnlyWhatTheSettingsLack(t *testing.T) {
 		})
 	}
 }
+
+func TestAmendRenamesTheConsoleAndKeepsItsAddresses(t *testing.T) {
+	const name = `name: "new.example.org"`
+	for before, want := range map[string]string{
+		"(\n    cluster: (name: \"shop\"),\n)":                             "(\n    console: (" + name + "),\n    cluster: (name: \"shop\"),\n)",
+		"(\n    // console: (name: \"old\"),\n)":                           "(\n    console: (" + name + "),\n    // console: (name: \"old\"),\n)",
+		"(\n    console: (name: \"old\", addresses: [\"10.0.0.0/8\"]),\n)": "(\n    console: (" + name + ", addresses: [\"10.0.0.0/8\"]),\n)",
+		"(\n    console: (),\n    cluster: (name: \"shop\"),\n)":           "(\n    console: (" + name + ", ),\n    cluster: (name: \"shop\"),\n)",
+
+		"(\r\n  console : (\r\n    // name: \"older\" (2025)\r\n    addresses: [\"10.0.0.0/8\"],\r\n    name : \"old\",\r\n  ),\r\n)": "" +
+			"(\r\n  console : (\r\n    // name: \"older\" (2025)\r\n    addresses: [\"10.0.0.0/8\"],\r\n    " + name + ",\r\n  ),\r\n)",
+	} {
+		f := Init{Console: "new.example.org"}
+		require.Equal(t, want, f.amended(before))
+		require.Equal(t, want, f.amended(want))
+		require.Equal(t, before, Init{}.amended(before), "an omitted flag removes nothing")
+	}
+}

@@ -49,7 +49,8 @@ type Init struct {
 	Adopt     bool   // take over the database of a standalone daemon
 
 	ACMEDirectory string // defaults to LetsEncrypt
-	// Amend adds the account, the chat and the heartbeat to existing settings that lack them.
+	Console       string // Console is the public name of the console, or empty.
+	// Amend adds the account, the chat and the heartbeat to existing settings that lack them, and sets the console's name.
 	Amend bool
 
 	// These are secrets, so the settings name files that hold them.
@@ -150,6 +151,9 @@ func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 	}
 	if !strings.Contains(string(settings), f.ACMEEmail) {
 		w = append(w, "--acme-email is ignored, because settings.ron exists; set acme there")
+	}
+	if f.Console != "" && !f.Amend && !strings.Contains(string(settings), f.consoleField()) {
+		w = append(w, "--console is ignored, because settings.ron exists; set console.name there")
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.urlFiles())) {
 		if have, _ := os.ReadFile(filepath.Join(f.Dir, "files", "daemon", name)); strings.TrimSpace(string(have)) != f.urlFiles()[name] {

@@ -3,6 +3,8 @@
 package clustercmd
 
 import (
+	"context"
+	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,13 +20,17 @@ func (a *app) consoleCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "console", Short: "Print a link that signs a browser in to the console", Args: shell.NoArguments,
 		Long: "Print a link that is good for two minutes, on any daemon. The session has your permissions, and lasts eight hours or\n" +
-			"until your token or certificate expires or is revoked. It needs no sign-in provider.",
+			"until your token or certificate expires or is revoked. It needs no sign-in provider. The link has the console's\n" +
+			"public name while that works.",
 		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.AvoidSocket = true // Only a daemon that is called over the network knows its address for a browser.
 			link, err := shell.Call1(c.Context(), a.App, (*client.Client).ConsoleLink, req)
 			if err != nil {
 				return err
+			}
+			if address == "" {
+				address = a.publicAddress(c.Context(), link.URL)
 			}
 			if path := link.URL[max(0, strings.Index(link.URL, "/console/")):]; address != "" {
 				link.URL = strings.TrimSuffix(address, "/") + path
@@ -41,4 +47,23 @@ func (a *app) consoleCommand() *cobra.Command {
 	c.Flags().BoolVar(&req.ReadOnly, "read-only", false, "a session that can change nothing")
 	c.Flags().StringVar(&address, "address", "", "the `URL` by which the browser reaches a daemon, if not the endpoint")
 	return c
+}
+
+// publicAddress returns the address of the console's public name if a link should be moved there, and otherwise "". A link is
+// a credential, so it never goes to a name that the hosts are not known to serve for the console.
+func (a *app) publicAddress(ctx context.Context, link string) string {
+	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains) // The endpoint's own address works without PostgreSQL or env.read.
+	console := list.Console()
+	if console.Name == "" {
+		return ""
+	}
+	const apiPort = "7480"
+	if u, err := url.Parse(link); err == nil && u.Hostname() == console.Name && u.Port() != apiPort { // It has come through that name.
+		return ""
+	}
+	if !console.Works() {
+		a.Note("https://%s does not work, so the link leads to the daemon itself; see: forgeyard domain list", console.Name)
+		return ""
+	}
+	return "https://" + console.Name
 }

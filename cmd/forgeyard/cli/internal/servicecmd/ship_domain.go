@@ -16,10 +16,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// certificatePatience is how long after the watch ship waits for a first certificate.
-const certificatePatience = 2 * time.Minute
+// CertificatePatience is how long a command waits for a first certificate.
+const CertificatePatience = 2 * time.Minute
 
-var errUnreachable = &access.Fault{Code: "FY-DOMAIN-003", Message: "visitors cannot reach the domain"}
+// ErrUnreachable means that a name has no DNS record or no certificate, or that its site fails.
+var ErrUnreachable = &access.Fault{Code: "FY-DOMAIN-003", Message: "visitors cannot reach the domain"}
 
 // readDomains normalizes the values of --domain.
 func readDomains(given []string) (names []string, err error) {
@@ -35,9 +36,9 @@ func readDomains(given []string) (names []string, err error) {
 	return names, nil
 }
 
-// checkRecords refuses a name that does not exist, because certificate authorities limit failed validations. It ignores any
+// CheckRecords refuses a name that does not exist, because certificate authorities limit failed validations. It ignores any
 // other failure of a lookup, since a CI job may have no name server.
-func checkRecords(ctx context.Context, names []string) error {
+func CheckRecords(ctx context.Context, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for _, name := range names {
@@ -46,7 +47,7 @@ func checkRecords(ctx context.Context, names []string) error {
 		}
 		_, err := net.DefaultResolver.LookupHost(ctx, name)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
-			return errUnreachable.Because("no DNS record was found for %s; nothing was changed", name).
+			return ErrUnreachable.Because("no DNS record was found for %s; nothing was changed", name).
 				Hinted("create an A record with the server's public address, and repeat the command when this prints it: getent hosts %s", name)
 		}
 	}
@@ -55,7 +56,7 @@ func checkRecords(ctx context.Context, names []string) error {
 
 // awaitDomains returns once visitors get an answer at each name of --domain.
 func (s *shipper) awaitDomains(ctx context.Context) error {
-	deadline := time.Now().Add(certificatePatience)
+	deadline := time.Now().Add(CertificatePatience)
 	var domains []model.Domain
 	var inMaintenance bool
 	err := s.poll(ctx, s.environment, func() (bool, string, error) {
@@ -82,13 +83,12 @@ func (s *shipper) awaitDomains(ctx context.Context) error {
 	return nil
 }
 
-// judgeDomains gives up early if the next order of a certificate comes after the deadline.
 func judgeDomains(domains []model.Domain, now, deadline time.Time) (done bool, status string, err error) {
 	for _, d := range domains {
 		switch {
-		case d.State == model.DomainReady || d.State == model.DomainWarning:
-		case d.State == model.DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline):
-			return false, "", errUnreachable.Because("the version is live, but %s does not work yet: %s", d.Name, d.Detail).
+		case d.Works():
+		case d.HasFailedBy(deadline, now):
+			return false, "", ErrUnreachable.Because("the version is live, but %s does not work yet: %s", d.Name, d.Detail).
 				Hinted("point its A and AAAA records at the hosts, and open the TCP ports 80 and 443. The fleet keeps trying; see: forgeyard domain list")
 		default:
 			return false, d.Name + ": " + d.Detail, nil

@@ -53,7 +53,7 @@ func (s *shipper) wantedSettings(ctx context.Context, existing *model.Environmen
 	case existing != nil:
 		return target{Settings: existing.Settings}, s.checkHasDomains(existing.Settings)
 	}
-	if err := checkRecords(ctx, s.domains); err != nil {
+	if err := CheckRecords(ctx, s.domains); err != nil {
 		return target{}, err
 	}
 	list, err := shell.Call(ctx, s.App, (*client.Client).Hosts)

@@ -40,7 +40,7 @@ func (s *shipper) reportSite(ctx context.Context, site url.URL, inMaintenance bo
 	case status == http.StatusServiceUnavailable && inMaintenance:
 		remark += "; it is in maintenance"
 	case status >= http.StatusInternalServerError:
-		return errUnreachable.Because("the version is live, but %s answers with the status %d", site.String(), status).
+		return ErrUnreachable.Because("the version is live, but %s answers with the status %d", site.String(), status).
 			Hinted("see: forgeyard env logs %s", s.environment)
 	}
 	s.progress("%s answers at %s with the status %d%s", s.environment, site.String(), status, remark)
