@@ -36,10 +36,12 @@ const registerEvery = 5 * time.Second
 // register keeps this daemon's row current until ctx is cancelled.
 func (c Console) register(ctx context.Context, host module.Host) error {
 	for {
+		pause := registerEvery / 10 // A daemon that has just started must not wait for a whole interval.
 		if writable, _ := host.Store.Writable(); writable && host.Coordination.View().Feature >= fsm.Feature10 {
 			actors.Report(ctx, c.store(ctx, host))
+			pause = registerEvery
 		}
-		if backoff.Sleep(ctx, registerEvery) != nil {
+		if backoff.Sleep(ctx, pause) != nil {
 			return nil
 		}
 	}
