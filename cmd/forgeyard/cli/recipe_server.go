@@ -84,10 +84,11 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 		Use: string(system) + " ENV", Short: "Write a job of " + title + " that ships each push",
 		Long: "Write a job of " + title + " that waits for the repository's tests, builds its Dockerfile, " +
 			"downloads the CLI from the fleet, and runs forgeyard ship.",
-		Example: "  forgeyard recipe " + string(system) + " shop/production --server server.example.org",
+		Example: "  forgeyard recipe " + string(system) + " shop/production --console server.example.org",
 	}
 	flags := c.Flags()
-	flags.StringSliceVar(&r.Servers, "server", nil, "`name` of a daemon's machine; repeat it or use commas")
+	flags.StringVar(&r.Console, "console", "", "the console's public `name`, with which the job needs only its token")
+	flags.StringSliceVar(&r.Servers, "server", nil, "without that, the `name` of a daemon's machine; repeat it or use commas")
 	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
 	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
 	flags.StringVar((*string)(&r.Architecture), "arch", string(recipe.AMD64), "the server's `processor`: amd64 or arm64")

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -47,6 +48,8 @@ type CI struct {
 	Environment string
 	// Servers are the machines of the daemons.
 	Servers []string
+	// Console is the console's public name. A job that uses it needs neither Servers nor the fleet's authority.
+	Console string
 	// Branch is the one that is deployed. For GitLab, "" stands for the default branch.
 	Branch string
 	// Settings is the environment's file in the repository, or "" if the job does not apply one.
@@ -62,8 +65,10 @@ type CI struct {
 // Check returns an error that names the flag of the first invalid field.
 func (c CI) Check() error {
 	switch {
-	case len(c.Servers) == 0:
-		return errors.New("--server: name the machine of each daemon")
+	case (len(c.Servers) == 0) == (c.Console == ""):
+		return errors.New("give either --console with the console's public name, or --server with the machine of each daemon")
+	case c.Console != "" && (model.CheckDomain(c.Console) != nil || strings.HasPrefix(c.Console, "*")):
+		return fmt.Errorf("--console: %.80q is not a name in lower case, without a scheme and a port", c.Console)
 	case !plainWord.MatchString(c.Branch) && (c.Branch != "" || c.System == GitHub):
 		return fmt.Errorf("--branch: %.80q is not the name of one branch", c.Branch)
 	case !plainWord.MatchString(c.Settings) && c.Settings != "":
@@ -81,6 +86,9 @@ func (c CI) Check() error {
 
 // Endpoints returns the value of FORGEYARD_ENDPOINTS.
 func (c CI) Endpoints() string {
+	if c.Console != "" {
+		return "https://" + c.Console
+	}
 	var urls []string
 	for _, server := range c.Servers {
 		urls = append(urls, "https://"+net.JoinHostPort(server, "7480"))
@@ -101,11 +109,11 @@ func (c CI) otherArchitecture() Architecture {
 	return ARM64
 }
 
-// downloadCLI takes the program from the first daemon that answers. It is a format for the other architecture and its runner.
+// downloadCLI takes the program from the first daemon that answers. It is a format for the line that writes the authority,
+// for curl's flag that names it, and for the other architecture and its runner.
 const downloadCLI = `# The CLI comes from the fleet, so the versions match.
-echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt
-for url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
-  curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed --cacert ca.crt --oauth2-bearer "$FORGEYARD_TOKEN" \
+%sfor url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
+  curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed%s --oauth2-bearer "$FORGEYARD_TOKEN" \
     -o forgeyard "$url/v1/cli?arch=$(uname -m)" && break
   grep -s '^{"error"' forgeyard || true; rm -f forgeyard
 done
@@ -116,8 +124,12 @@ chmod +x forgeyard
 // Script returns what both jobs run after the build.
 func (c CI) Script() string {
 	other := c.otherArchitecture()
-	script := fmt.Sprintf(downloadCLI, other, runnerSettings[c.System][other])
-	script += "./forgeyard ship " + c.Environment + " --image " + c.Image() + " --ca ca.crt --timeout 20m"
+	var writeAuthority, curlFlag, shipFlag string
+	if c.Console == "" {
+		writeAuthority, curlFlag, shipFlag = `echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt`+"\n", " --cacert ca.crt", " --ca ca.crt"
+	}
+	script := fmt.Sprintf(downloadCLI, writeAuthority, curlFlag, other, runnerSettings[c.System][other])
+	script += "./forgeyard ship " + c.Environment + " --image " + c.Image() + shipFlag + " --timeout 20m"
 	if c.Settings != "" {
 		script += " --settings " + c.Settings
 	}
@@ -152,13 +164,15 @@ func (c CI) Next(dir string) []Step {
 			[]string{"{ echo; cat /tmp/job/" + GitLabFile + "; } >>" + GitLabFile},
 		})
 	}
-	return append(steps, []Step{
-		{
-			fmt.Sprintf("The job is for a server of %s. If this prints %s on the server, delete the job and repeat this command with --arch %s",
-				c.Architecture, map[Architecture]string{AMD64: "x86_64", ARM64: "aarch64"}[c.otherArchitecture()], c.otherArchitecture()),
-			[]string{"uname -m"},
-		},
-		{"On the server, create a token, and store it as " + secret + " FORGEYARD_TOKEN", []string{token}},
-		{"Store this output as " + variable + " FORGEYARD_CA_BASE64, and then commit the job", []string{"base64 -w0 " + c.Authority}},
-	}...)
+	steps = append(steps, Step{
+		fmt.Sprintf("The job is for a server of %s. If this prints %s on the server, delete the job and repeat this command with --arch %s",
+			c.Architecture, map[Architecture]string{AMD64: "x86_64", ARM64: "aarch64"}[c.otherArchitecture()], c.otherArchitecture()),
+		[]string{"uname -m"},
+	})
+	createToken := "On the server, create a token, and store it as " + secret + " FORGEYARD_TOKEN"
+	if c.Console != "" {
+		return append(steps, Step{createToken + ". Then commit the job", []string{token}})
+	}
+	return append(steps, Step{createToken, []string{token}},
+		Step{"Store this output as " + variable + " FORGEYARD_CA_BASE64, and then commit the job", []string{"base64 -w0 " + c.Authority}})
 }

@@ -3,6 +3,7 @@
 package recipe
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -96,5 +97,23 @@ func TestJobOnTheWrongArchitectureNamesTheRightRunner(t *testing.T) {
 		assert.Contains(t, string(out), "404")
 		assert.Contains(t, string(out), "If the server is arm64, the job ship needs "+right.Runner())
 		assert.NoFileExists(t, filepath.Join(cmd.Dir, "forgeyard"))
+	}
+}
+
+func TestJobAtTheConsolesNameNeedsOnlyItsToken(t *testing.T) {
+	for _, system := range []CISystem{GitHub, GitLab} {
+		c := plainJob(system)
+		c.Console = "console.example.org"
+		assert.ErrorContains(t, c.Check(), "either --console")
+		c.Servers = nil
+		assert.NoError(t, c.Check())
+		assert.Contains(t, jobsOf(t, c), "ship")
+		files, err := c.Files(nil)
+		assert.NoError(t, err)
+		all := fmt.Sprintf("%s %v", files[0].Content, c.Next("."))
+		assert.Contains(t, all, `FORGEYARD_ENDPOINTS: "https://console.example.org"`)
+		assert.NotRegexp(t, `CA_BASE64|ca\.crt|7480`, all)
+		c.Console = "https://console.example.org"
+		assert.ErrorContains(t, c.Check(), "without a scheme")
 	}
 }

@@ -1,5 +1,5 @@
 # Builds the image of each push to {{.Branch}}, and ships it to {{.Environment}} once the repository's other workflows have passed.
-# The repository needs the secret FORGEYARD_TOKEN and the variable FORGEYARD_CA_BASE64.
+# The repository needs the secret FORGEYARD_TOKEN{{if not .Console}} and the variable FORGEYARD_CA_BASE64{{end}}.
 name: ship
 on:
   push:
@@ -53,6 +53,8 @@ jobs:
       - env:
           FORGEYARD_ENDPOINTS: {{printf "%q" .Endpoints}}
           FORGEYARD_TOKEN: {{"${{ secrets.FORGEYARD_TOKEN }}"}}
+{{- if not .Console}}
           FORGEYARD_CA_BASE64: {{"${{ vars.FORGEYARD_CA_BASE64 }}"}}
+{{- end}}
         run: |
           {{replace .Script "\n" "\n          "}}

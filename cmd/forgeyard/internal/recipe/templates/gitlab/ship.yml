@@ -1,5 +1,5 @@
 # Builds the image of each push to {{or .Branch "the default branch"}}, and ships it to {{.Environment}}.
-# The project needs the variables FORGEYARD_TOKEN and FORGEYARD_CA_BASE64, both masked and protected.
+# The project needs {{if .Console}}the variable FORGEYARD_TOKEN,{{else}}the variables FORGEYARD_TOKEN and FORGEYARD_CA_BASE64, both{{end}} masked and protected.
 ship:
   stage: {{.Stage}}   # It starts when the earlier stages have passed, so keep your tests in one of those.
 {{- if eq .Architecture "arm64"}}
