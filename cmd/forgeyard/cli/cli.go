@@ -86,7 +86,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), servicecmd.EnvCommand(a.App, secretcmd.ReadVariables, secretcmd.ReadValue),
 		secretcmd.Command(a.App),
 		servicecmd.DomainCommand(a.App), deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App),
-		deliverycmd.ReleaseCommand(a.App), clustercmd.ConsoleCommand(a.App), a.loginCommand(), a.logoutCommand())
+		deliverycmd.ReleaseCommand(a.App), clustercmd.ConsoleCommand(a.App), a.connectCommand(), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),
 		servicecmd.HostCommand(a.App, deps.HostKeep, deps.HostRun, deps.HostUser, deps.HostAddress), clustercmd.ActorsCommand(a.App),
 		clustercmd.AuditCommand(a.App), deliverycmd.NotifyCommand(a.App), deliverycmd.DeployCommand(a.App), runcmd.QueuesCommand(a.App),

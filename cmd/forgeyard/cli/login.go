@@ -22,6 +22,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -178,6 +179,9 @@ func (a *app) logoutCommand() *cobra.Command {
 					Message: "there is no login for " + strings.Join(a.EndpointNames(), ", "), Hint: "name the endpoints that you gave forgeyard login",
 				}
 			}
+			if !strings.HasPrefix(string(saved), token.LoginPrefix) {
+				return a.forgetConnectedToken()
+			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Logout, model.LogoutRequest{Token: string(saved)})
 			// The session is already invalid.
 			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusUnauthorized {
@@ -193,6 +197,17 @@ func (a *app) logoutCommand() *cobra.Command {
 			return a.Print(shell.Result{Doc: doc, Names: []string{"session/" + doc.ID}, Draw: func(p *shell.Painter) { p.Line("signed out") }})
 		},
 	}
+}
+
+// forgetConnectedToken deletes the token of forgeyard connect. Only an admin can revoke it.
+func (a *app) forgetConnectedToken() error {
+	if err := a.ForgetLogin(); err != nil {
+		return err
+	}
+	doc := connectionDocument{APIVersion: shell.APIVersion, Kind: "Connection", Address: a.EndpointNames()[0]}
+	return a.Print(shell.Result{Doc: doc, Names: []string{doc.Address}, Draw: func(p *shell.Painter) {
+		p.Prose("the token is deleted here, but a copy would still work until an admin runs: forgeyard token revoke NAME")
+	}})
 }
 
 func (a *app) sessionCommand() *cobra.Command {

@@ -22,12 +22,13 @@ import (
 
 func (a *app) tokenCreateCommand() *cobra.Command {
 	var f issueFlags
-	var ship []string
+	var ship, projects []string
 	c := &cobra.Command{
-		Use: "create NAME", Short: "Create a service token, for CI or Prometheus", Args: shell.Args(1, 1, "NAME"), PreRun: a.StepUp,
+		Use: "create NAME", Short: "Create a service token, for a colleague, CI or Prometheus", Args: shell.Args(1, 1, "NAME"), PreRun: a.StepUp,
 		Long: "Create a token that lasts up to a year and can be revoked. It needs an admin certificate or the administration socket.\n" +
 			"The token is printed once. To replace one, create another of the same name, and then revoke the old one by its id.",
 		Example: "  forgeyard token create prometheus --permission cluster.read --ttl 365d\n" +
+			"  forgeyard token create colleague --developer shop --ttl 365d\n" +
 			"  forgeyard token create shop-ci --ship shop/production\n" +
 			"  forgeyard token create shop-ci --out ci.token \\\n      --permission env.read:shop,env.deploy:shop/staging",
 		RunE: func(c *cobra.Command, args []string) error {
@@ -37,16 +38,35 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				f.permissions = append(f.permissions, slices.DeleteFunc(needed, func(p string) bool { return slices.Contains(f.permissions, p) })...)
+				f.grant(needed)
 			}
-			return a.createToken(c.Context(), f)
+			for _, project := range projects {
+				needed, err := developerPermissions(project)
+				if err != nil {
+					return err
+				}
+				f.grant(needed)
+			}
+			if err := a.createToken(c.Context(), f); err != nil || projects == nil {
+				return err
+			}
+			a.warnOfUnknownProjects(c.Context(), projects)
+			a.Note("%s", a.colleagueAdvice(c.Context(), f.out))
+			return nil
 		},
 	}
 	c.Flags().StringSliceVar(&f.permissions, "permission", nil, "what it may do, with :NAME or :PREFIX* only there: "+access.PermissionNames())
 	c.Flags().StringSliceVar(&ship, "ship", nil, "give it exactly the permissions that forgeyard ship needs for this `environment`")
+	c.Flags().StringSliceVar(&projects, "developer", nil,
+		"give it what daily work on this `project` needs: shipping, logs, variables, secrets, commands, maintenance and rollbacks")
 	c.Flags().DurationVar(&f.ttl, "ttl", 90*24*time.Hour, "how long it is valid, up to 366d")
 	c.Flags().StringVar(&f.out, "out", "", "`file` to write it to (0600) instead of printing it")
 	return c
+}
+
+// grant adds the permissions that the token does not have yet.
+func (f *issueFlags) grant(permissions []string) {
+	f.permissions = append(f.permissions, slices.DeleteFunc(permissions, func(p string) bool { return slices.Contains(f.permissions, p) })...)
 }
 
 func (a *app) createToken(ctx context.Context, f issueFlags) error {

@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -100,6 +101,7 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 	m.setDomains(production, "shop.test")
 	const service = "health: {http: /up, steady: 0s}"
 	m.rollout("deploy", m.release("", service), "--wait")
+	m.await("each daemon has registered", func() bool { return m.holds(`SELECT count(*) = 3 FROM forge.console_daemons`) })
 	m.awaitReady(publicConsole)
 	require.Regexp(t, `console.test +ready +auto +\S+ +\(the console\)`, m.run("domain", "list"))
 	require.NotContains(t, m.run("env", "list")+m.run("host", "list"), "console")
@@ -113,11 +115,10 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 		require.Equal(t, http.StatusUnauthorized, l.status("/v1/environments", header), header)
 	}
 
-	t.Log("a colleague ships, follows the log, opens a shell and rolls back")
-	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--out", m.dir+"/colleague.token", "--permission",
-		"cluster.read,env.read:shop,env.deploy:shop,env.exec:shop,release.read:shop,release.create:shop")
-	const as = "export FORGEYARD_ENDPOINTS=https://" + publicConsole + " FORGEYARD_TOKEN=$(cat colleague.token); "
-	follow := l.command(as + "exec forgeyard env logs shop/production --follow")
+	t.Log("a colleague runs one command, and then ships, follows the log, opens a shell, rolls back and sets variables")
+	advice := m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--developer", "shop", "--out", m.dir+"/colleague.token")
+	require.Contains(t, l.does(regexp.MustCompile(`forgeyard connect .*`).FindString(advice)), "connected to https://"+publicConsole)
+	follow := l.command("exec forgeyard env logs shop/production --follow")
 	lines, err := follow.StdoutPipe()
 	require.NoError(t, errors.Join(err, follow.Start()))
 	t.Cleanup(func() { _ = follow.Process.Kill(); _ = follow.Wait() })
@@ -128,15 +129,30 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 		require.Contains(t, log.Text(), text)
 	}
 	awaitLine("1.0.1 began")
-	l.does(as + "head -c 3000000 /dev/urandom >large; forgeyard ship shop/production --commit none --version 2.0.0 --file large")
+	l.does("head -c 3000000 /dev/urandom >large; forgeyard ship shop/production --commit none --version 2.0.0 --file large")
 	awaitLine("2.0.0 began")
-	require.Contains(t, l.does(as+"echo 'echo $((6 * 7))' | forgeyard env exec -i shop/production -- sh"), "42")
-	m.run("env", "maintenance", "on", production)
-	l.does(as + "forgeyard env rollback shop/production --wait")
-	m.run("env", "maintenance", "off", production)
+	require.Contains(t, l.does("echo 'echo $((6 * 7))' | forgeyard env exec -i shop/production -- sh"), "42")
+	l.does(`forgeyard env maintenance on shop/production
+forgeyard env rollback shop/production --wait
+forgeyard env maintenance off shop/production
+forgeyard env var set shop/production LOG_LEVEL=debug
+echo hidden | forgeyard env var set shop/production --secret API_KEY
+echo hidden | forgeyard secret set MAIL_KEY --env shop/production
+forgeyard env exec shop/production -- sh -c 'test "$LOG_LEVEL $API_KEY" = "debug hidden"'`)
 	require.Regexp(t, `colleague.*from 127\.0\.0\.1`, m.run("audit", "list", "-o", "wide"))
-	l.isRefused(as+"forgeyard token create other --permission env.read", "FY-AUTH-006")
-	require.Contains(t, l.does(as+"'"+released.Binary(t)+"' env status shop/production"), "1.0.1")
+	l.isRefused("forgeyard token create other --permission env.read", "FY-AUTH-006")
+	m.setDomains("blog/production", "blog.test")
+	for _, line := range []string{
+		"env restart blog/production", "env logs blog/production", "env exec blog/production -- true", "secret set A --env blog/production <colleague.token",
+		"env delete shop/production --yes", "host label host-1 a=b", "cluster maintenance read-only --yes",
+	} {
+		l.isRefused("forgeyard "+line, "FY-AUTH-006")
+	}
+	require.Contains(t, l.does("forgeyard console"), "https://"+publicConsole+"/console/signin?token=")
+	require.Contains(t, m.run("console"), "https://"+publicConsole+"/console/signin?token=")
+	job := "FORGEYARD_ENDPOINTS=https://" + publicConsole + " FORGEYARD_TOKEN=$(cat colleague.token) '" + released.Binary(t) + "' "
+	l.does(job + "ship shop/production --commit none --version 3.0.0 --file large")
+	require.Contains(t, l.does(job+"env status shop/production"), "3.0.0")
 
 	t.Log("guesses are limited, and the colleague at the same address goes on working")
 	limited := false
@@ -144,7 +160,7 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 		limited = l.status("/v1/environments", http.Header{"Authorization": {fmt.Sprint("Bearer guess", i)}, "X-Real-Ip": {fmt.Sprint("192.0.2.", i)}}) == 429
 	}
 	require.True(t, limited)
-	l.does(as + "forgeyard env list")
+	l.does("forgeyard env list")
 
 	t.Log("the name works while any one daemon is dead or frozen")
 	for i, n := range m.Nodes() {
@@ -154,7 +170,7 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 			require.NoError(t, n.Kill())
 		}
 		require.Equal(t, http.StatusOK, l.status("/livez", nil))
-		l.does(as + "forgeyard env list")
+		l.does("forgeyard env list")
 		require.NoError(t, errors.Join(n.Resume(t.Context()), m.WaitHealthy(t.Context())))
 	}
 

@@ -31,7 +31,7 @@ const (
 	Variables        Source = "FORGEYARD_ENDPOINTS"
 	WorkingDirectory Source = "the working directory"
 	ThisMachine      Source = "this machine's daemon"
-	Remembered       Source = "the remembered folder"
+	Remembered       Source = "the remembered fleet"
 )
 
 // Fleet is what one source knows about a fleet. The zero value means that no source names one.
@@ -40,6 +40,8 @@ type Fleet struct {
 	Dir       string   // the absolute path of its folder, if that is known
 	Cluster   string   // the cluster's id, if that is known
 	Endpoints []string // empty for a folder that cannot be read
+	// ByName says that the fleet is remembered by an address, which may be the console's public name instead of a machine's.
+	ByName bool
 }
 
 // String describes the fleet by its endpoints and its folder.
@@ -60,6 +62,8 @@ func (f Fleet) Same(other Fleet) bool {
 		return true
 	case f.Cluster != "" && other.Cluster != "" && f.Cluster != other.Cluster:
 		return false
+	case (f.ByName || other.ByName) && f.Cluster != "" && f.Cluster == other.Cluster:
+		return true
 	case hosts == nil || otherHosts == nil:
 		return f.Cluster != "" && f.Cluster == other.Cluster
 	}
@@ -143,7 +147,7 @@ func chooseAPI(changes bool, s Sources) (Choice, error) {
 func chooseFolder(changes bool, s Sources) (Fleet, error) {
 	named := s.of(DirFlag, EndpointFlag, Variables, WorkingDirectory, Remembered)
 	winner := named.first()
-	if winner.Source == EndpointFlag || winner.Source == Variables {
+	if winner.Source == EndpointFlag || winner.Source == Variables || winner.ByName {
 		// Of two copies of one folder, the user edits the one in the working directory.
 		folders := s.of(WorkingDirectory, EndpointFlag, Variables, Remembered)
 		i := slices.IndexFunc(folders, func(f Fleet) bool { return f.Dir != "" && winner.Same(f) })
@@ -162,6 +166,9 @@ func chooseFolder(changes bool, s Sources) (Fleet, error) {
 	}
 	if winner.Source == DirFlag {
 		return Fleet{}, disagreement(winner, next).Hinted("give only --dir")
+	}
+	if next.Dir == "" {
+		return Fleet{}, disagreement(winner, next).Hinted("add --dir %s for the first, or name the folder of the second with --dir", render.Path(winner.Dir))
 	}
 	return Fleet{}, disagreement(winner, next).Hinted("add --dir %s for the first, or --dir %s for the second", render.Path(winner.Dir), render.Path(next.Dir))
 }

@@ -19,6 +19,7 @@ var fleets = map[string]Fleet{
 	"gone":     {Dir: "/gone"},
 	"urlA":     {Endpoints: []string{"https://A2./"}},
 	"urlB":     {Endpoints: []string{"b:7480"}},
+	"nameA":    {Cluster: "a", Endpoints: []string{"https://console"}, ByName: true},
 	"socketA":  {Cluster: "a", Endpoints: []string{"unix:///admin.sock"}},
 }
 
@@ -35,6 +36,11 @@ const table = `
 -     -          -         restored  -       A          | A        refused  restored refused
 -     -          -         namesake  -       A          | A        refused  namesake refused
 -     -          -         A         -       gone       | gone     gone     A        A
+-     -          -         -         -       nameA      | nameA    nameA    refused  refused
+-     -          -         A         -       nameA      | nameA    nameA    A        A
+-     -          -         B         -       nameA      | nameA    refused  B        refused
+-     -          B         -         -       nameA      | B        B!       B        refused
+B     -          -         -         -       nameA      | nameA    nameA    B        B
 -     -          -         -         socketA -          | socketA  socketA  -        -
 -     -          -         A         socketA A          | socketA  socketA  A        A
 -     -          -         B         socketA -          | socketA  refused  B        B

@@ -47,7 +47,7 @@ func (a *App) Globals(root *cobra.Command) {
 	f.BoolVar(&a.NoInput, "no-input", false, "never ask")
 	f.StringArrayVar(&a.endpoints, "endpoint", nil,
 		"daemon to call: http(s)://host:port or unix:///path; repeat it to try more "+
-			"(default $FORGEYARD_ENDPOINTS, then the fleet of init --server, then "+client.DefaultEndpoint+")")
+			"(default $FORGEYARD_ENDPOINTS, then the fleet of init --server or connect, then "+client.DefaultEndpoint+")")
 	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "total time limit of a call")
 	a.Shown.flags(f)
 	CompleteFlag(root, "output", formats())

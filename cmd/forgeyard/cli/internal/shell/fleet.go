@@ -113,6 +113,8 @@ func (a *App) shellSources() (s fleetchoice.Sources) {
 	remembered := a.RememberedFleet()
 	if remembered != "" {
 		s = append(s, folderFleet(fleetchoice.Remembered, remembered))
+	} else if c := a.rememberedConnection(); c.Address != "" {
+		s = append(s, c.fleet())
 	}
 	if onInstalledHost() && (!a.AvoidSocket || remembered == "") {
 		s = append(s, endpointsFleet(fleetchoice.ThisMachine, []string{"unix://" + installedSocket}, ""))
@@ -150,6 +152,22 @@ func (a *App) EndpointNames() []string {
 		return append(f.Endpoints, client.DefaultEndpoint)
 	}
 	return f.Endpoints
+}
+
+// NetworkEndpoint returns an address at which other machines reach the called fleet, and the fleet's folder. Either is a
+// placeholder if it is not known.
+func (a *App) NetworkEndpoint() (address, folder string) {
+	called := a.calledFleet()
+	address, folder = a.EndpointNames()[0], cmp.Or(called.Dir, DefaultFolder)
+	if !strings.HasPrefix(address, "unix:") {
+		return address, folder
+	}
+	for _, f := range a.shellSources() {
+		if f.Dir != "" && len(f.Endpoints) > 0 && f.Same(called) {
+			return f.Endpoints[0], f.Dir
+		}
+	}
+	return "https://SERVER:7480", folder
 }
 
 // ChooseFolder returns the folder that a command of forgeyard fleet works on. flag is the value of --dir, or "" without it.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,16 +15,15 @@ import (
 
 // LoginFiles names the file of each endpoint that needs a token; none without a home directory.
 func (a *App) LoginFiles() (files []string) {
-	dir := a.configPath("logins")
 	for _, endpoint := range a.EndpointNames() {
-		if dir != "" && !strings.HasPrefix(endpoint, "unix:") {
-			files = append(files, filepath.Join(dir, url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/")))))
+		if file := a.endpointFile("logins", endpoint); file != "" && !strings.HasPrefix(endpoint, "unix:") {
+			files = append(files, file)
 		}
 	}
 	return files
 }
 
-// SavedLogin is the token that forgeyard login saved for all the endpoints; "" if there is none.
+// SavedLogin is the token that forgeyard login or connect has saved for all the endpoints; "" if there is none.
 func (a *App) SavedLogin() (saved client.Token) {
 	for _, file := range a.LoginFiles() {
 		token, err := ReadToken(file, "")

@@ -49,6 +49,14 @@ func (a *App) ForgetFleet(dir string) error {
 
 // RememberedFleet returns the remembered folder, or "".
 func (a *App) RememberedFleet() string {
+	if text := a.remembered(); !isAddress(text) {
+		return text
+	}
+	return ""
+}
+
+// remembered returns the path of a folder, or the line that RememberConnection has written.
+func (a *App) remembered() string {
 	text, _ := os.ReadFile(a.configPath("fleet")) // Most users have no such file.
 	return strings.TrimSpace(string(userinput.Text(text)))
 }
@@ -74,6 +82,12 @@ func endpointsOf(dir string) ([]string, error) {
 func (a *App) credentialsToUse() (credentials, error) {
 	c, called := a.Shown, a.calledFleet()
 	if called.Source != fleetchoice.Remembered {
+		return c, nil
+	}
+	if called.ByName { // The token is the saved login of that address.
+		if c.ca+a.IO.Getenv("FORGEYARD_CA") == "" {
+			c.ca = a.storedAuthority(called.Endpoints[0])
+		}
 		return c, nil
 	}
 	if _, err := endpointsOf(called.Dir); err != nil {

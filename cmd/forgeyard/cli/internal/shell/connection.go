@@ -1,0 +1,116 @@
+// This file remembers a fleet by its address, for a machine that does not have the fleet's folder.
+
+package shell
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
+	"github.com/forgeyard/forgeyard/roles/client"
+)
+
+// Connection is what forgeyard connect stores.
+type Connection struct {
+	Address string // an https:// URL, or an http:// URL on loopback
+	Cluster string // the cluster's id, if the token may read it
+	Token   client.Token
+}
+
+// ClientOf returns a client for a connection that is not stored yet. It shows no certificate, so that a call tests the token.
+func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error) {
+	shown := credentials{ca: a.Shown.ca}
+	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return shown.read(IO{}) })
+	if err != nil {
+		return nil, err
+	}
+	security.Token = c.Token
+	return client.NewSecured([]string{c.Address}, security)
+}
+
+// GivenToken returns the token of --token-file, or "". It ignores the variables, whose token may belong to another fleet.
+func (a *App) GivenToken() (client.Token, error) { return ReadToken(a.Shown.TokenFile, "") }
+
+// RememberConnection makes a connection the default of this user's commands, together with the authority of --ca. It
+// returns the fleet that was remembered before, if that was another one.
+func (a *App) RememberConnection(c Connection) (replaced string, err error) {
+	if a.configPath("fleet") == "" {
+		return "", errors.New("HOME is not set")
+	}
+	if before := cmp.Or(a.RememberedFleet(), a.rememberedConnection().Address); before != c.Address {
+		replaced = before
+	}
+	if err := a.storeAuthority(c.Address); err != nil {
+		return "", fmt.Errorf("store the authority: %w", err)
+	}
+	if err := replacePrivate(a.endpointFile("logins", c.Address), string(c.Token)+"\n"); err != nil {
+		return "", fmt.Errorf("store the token: %w", err)
+	}
+	return replaced, replacePrivate(a.configPath("fleet"), strings.TrimSpace(c.Address+" "+c.Cluster)+"\n")
+}
+
+func (a *App) storeAuthority(address string) error {
+	file := a.endpointFile("authorities", address)
+	if a.Shown.ca == "" {
+		if err := os.Remove(file); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	text, err := os.ReadFile(a.Shown.ca)
+	if err != nil {
+		return err
+	}
+	return replacePrivate(file, string(text))
+}
+
+// rememberedConnection returns the zero value if nothing is remembered, or a folder is. The token is not read.
+func (a *App) rememberedConnection() (c Connection) {
+	if text := a.remembered(); isAddress(text) {
+		c.Address, c.Cluster, _ = strings.Cut(text, " ")
+	}
+	return c
+}
+
+func isAddress(remembered string) bool {
+	return strings.HasPrefix(remembered, "https://") || strings.HasPrefix(remembered, "http://")
+}
+
+func (c Connection) fleet() fleetchoice.Fleet {
+	return fleetchoice.Fleet{Source: fleetchoice.Remembered, Endpoints: []string{c.Address}, Cluster: c.Cluster, ByName: true}
+}
+
+// storedAuthority returns the file of the authority that forgeyard connect has stored for an address, or "".
+func (a *App) storedAuthority(address string) string {
+	file := a.endpointFile("authorities", address)
+	if _, err := os.Stat(file); err != nil {
+		return ""
+	}
+	return file
+}
+
+// endpointFile returns the path of an endpoint's file in a folder of the user's configuration, or "" without a home directory.
+func (a *App) endpointFile(folder, endpoint string) string {
+	dir := a.configPath(folder)
+	if dir == "" {
+		return ""
+	}
+	return filepath.Join(dir, url.QueryEscape(strings.ToLower(strings.TrimRight(endpoint, "/"))))
+}
+
+// Overrides lists the variables that would keep this user's commands from using a remembered connection as it is stored.
+func (a *App) Overrides() (names []string) {
+	for _, name := range []string{"FORGEYARD_ENDPOINTS", "FORGEYARD_TOKEN", "FORGEYARD_TOKEN_FILE", "FORGEYARD_CA", "FORGEYARD_CERT", "FORGEYARD_CERT_KEY"} {
+		if a.IO.Getenv(name) != "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,64 @@
+// This file implements the flag --developer of forgeyard token create.
+
+package cli
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// developerPermissions returns what daily work on a project needs. It leaves out env.manage, which could open a private site
+// or turn its backups off.
+func developerPermissions(project string) ([]string, error) {
+	if model.CheckName(project+"/production") != nil {
+		return nil, shell.Usagef("give the part before the slash, as in --developer shop; see: forgeyard env list",
+			"--developer: %.80q is not a project's name in lower case", project)
+	}
+	all := []string{string(access.ClusterRead)} // Every page of the console needs it.
+	for _, p := range []access.Permission{
+		access.EnvRead, access.EnvDeploy, access.EnvExec, access.ReleaseRead, access.ReleaseCreate, access.ReleasePromote,
+	} {
+		all = append(all, string(p)+":"+project)
+	}
+	for _, p := range []access.Permission{access.SecretRead, access.SecretManage} {
+		all = append(all, string(p)+":env/"+project+"/*")
+	}
+	return all, nil
+}
+
+// warnOfUnknownProjects catches a typing error. It is no refusal, because a token may precede its project's first environment.
+func (a *app) warnOfUnknownProjects(ctx context.Context, projects []string) {
+	list, err := shell.Call(ctx, a.App, (*client.Client).Environments)
+	for _, project := range projects {
+		if err == nil && !slices.ContainsFunc(list.Environments, func(e model.Environment) bool { return e.Settings.Project() == project }) {
+			a.Note("warning: the project %s has no environment, and this token cannot create one; see: forgeyard env list", project)
+		}
+	}
+}
+
+// colleagueAdvice tells how the holder of a token connects. file is where the token was written, or "".
+func (a *app) colleagueAdvice(ctx context.Context, file string) string {
+	flags := ""
+	if file != "" {
+		flags = " --token-file " + render.Path(filepath.Base(file))
+	}
+	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains) // Without PostgreSQL, the daemon's own address still works.
+	if name := list.Console().Name; name != "" {
+		return "on the colleague's machine, run:\n  forgeyard connect https://" + name + flags
+	}
+	address, folder := a.NetworkEndpoint()
+	if !strings.HasPrefix(address, "https://") {
+		return "on the colleague's machine, run:\n  forgeyard connect " + address + flags
+	}
+	return "the console has no public name (init --console), so open the TCP port 7480, and pass on " +
+		render.Path(filepath.Join(folder, "pki", "api-ca.crt")) + " too. On the colleague's machine, run:\n" +
+		"  forgeyard connect " + address + " --ca api-ca.crt" + flags
+}
