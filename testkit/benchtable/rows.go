@@ -215,6 +215,8 @@ var rows = []row{
 	{"ship of a 2 GB archive with 100 MB in /tmp", metric{"ShipArchive", "current-s"}, " s", goal{}},
 	{"  against the last release", metric{"ShipArchive", "x-previous"}, "x", goal{most: 1}},
 	{"  peak memory", metric{"ShipArchive", "current-MB"}, " MB", goal{most: 200}},
+	{"ship of a new archive of 231 MB through the console's name", metric{"ShipPublicName", "443-ms"}, " ms", goal{}},
+	{"  against port 7480", metric{"ShipPublicName", "x-7480"}, "x", goal{most: 1.2}},
 	{"ship of a 2 GB image with a new layer, from Podman", metric{"ShipLarge/podman", "local-ms"}, " ms", goal{}},
 	{"  against push, pull and run by hand", metric{"ShipLarge/podman", "local-x-by-hand"}, "x", goal{most: 1.5}},
 	{"ship of a 2 GB image with a new layer, from Docker", metric{"ShipLarge/docker", "local-ms"}, " ms", goal{}},

@@ -17,18 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
-
-// archiveScript writes shop.tar with four new layers of $size kB each, which compress to a third.
-const archiveScript = `rm -rf shop.tar layers; mkdir layers; cd layers
-for n in 1 2 3 4; do
-	{ head -c $((size*3/10))kB /dev/urandom; head -c $((size*7/10))kB /dev/zero; } >$n
-	ids="${ids:+$ids,}\"sha256:$(sha256sum $n | cut -c-64)\""
-done
-echo '{"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ['$ids']}}' >config.json
-echo '[{"Config": "config.json", "Layers": ["1", "2", "3", "4"]}]' >manifest.json
-tar --remove-files -cf ../shop.tar *; sync`
 
 // BenchmarkShipArchive gives this build a /tmp of a twentieth of the archive. The last release needs a disk there.
 // ARCHIVE_MB changes the size of 2 GB. The peak memory is an upper bound, because Linux starts it at that of the parent process.
@@ -46,7 +37,7 @@ func BenchmarkShipArchive(b *testing.B) {
 	took, peakKB := map[string]time.Duration{}, map[string]int64{}
 	for range rounds {
 		for _, command := range commands {
-			m.sh(fmt.Sprintf("size=%d; %s", megabytes*250, archiveScript))
+			m.sh(pushes.ArchiveScript(megabytes))
 			name, cmd, began := command[0], m.shell(command[1]), time.Now()
 			out, err := cmd.CombinedOutput()
 			require.NoError(b, err, strings.TrimSpace(string(out)))

@@ -1,0 +1,20 @@
+// This file makes the archive of an image that no fleet has yet.
+
+package pushes
+
+import "fmt"
+
+// ArchiveScript returns a shell script that writes shop.tar with four new layers, which compress to a third.
+func ArchiveScript(megabytes int) string {
+	return fmt.Sprintf("size=%d; %s", megabytes*250, archiveScript)
+}
+
+// archiveScript writes layers of $size kB each.
+const archiveScript = `rm -rf shop.tar layers; mkdir layers; cd layers
+for n in 1 2 3 4; do
+	{ head -c $((size*3/10))kB /dev/urandom; head -c $((size*7/10))kB /dev/zero; } >$n
+	ids="${ids:+$ids,}\"sha256:$(sha256sum $n | cut -c-64)\""
+done
+echo '{"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ['$ids']}}' >config.json
+echo '[{"Config": "config.json", "Layers": ["1", "2", "3", "4"]}]' >manifest.json
+tar --remove-files -cf ../shop.tar *; sync`
