@@ -144,7 +144,7 @@ forgeyard env exec shop/production -- sh -c 'test "$LOG_LEVEL $API_KEY" = "debug
 	m.setDomains("blog/production", "blog.test")
 	for _, line := range []string{
 		"env restart blog/production", "env logs blog/production", "env exec blog/production -- true", "secret set A --env blog/production <colleague.token",
-		"env delete shop/production --yes", "host label host-1 a=b", "cluster maintenance read-only --yes",
+		"env delete shop/production --yes", "host label host-1 a=b", "cluster maintenance read-only --reason test --yes",
 	} {
 		l.isRefused("forgeyard "+line, "FY-AUTH-006")
 	}
