@@ -127,7 +127,7 @@ func (s *Sessions) origin(r *http.Request) string {
 // ownOrigin returns the origin that a request names. A host serves the console's public name only over HTTPS.
 func ownOrigin(r *http.Request) string {
 	if r.TLS != nil || r.Header[access.VisitorHeader] != nil {
-		return "https://" + r.Host
+		return "https://" + strings.TrimSuffix(r.Host, ":443")
 	}
 	return "http://" + r.Host
 }
