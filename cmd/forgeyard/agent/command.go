@@ -49,7 +49,7 @@ func Command(build string) *cobra.Command {
 			defer shutDown()
 			syscall.Umask(0o022) // Source files must keep their modes under any inherited umask. The agent's own files are created private.
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
-				cfg.Logger.Warn("lines of this log are missing: nobody took them", "lines", lost)
+				cfg.Logger.Warn("log lines dropped: output is blocked", "lines", lost)
 			})
 			defer lines.Close(logBound)
 			cfg.Logger = slog.New(charm.NewWithOptions(lines, charm.Options{ReportTimestamp: true, TimeFormat: time.RFC3339Nano}))
@@ -89,7 +89,7 @@ func Command(build string) *cobra.Command {
 			})
 			processes := runner.NewPrestarted(process)
 			defer func() {
-				watch.Enter("ending the supervisor that waits for a job")
+				watch.Enter("stopping the idle supervisor")
 				processes.Close()
 			}()
 			cfg.Executor, cfg.Disk, cfg.DiskFree = processes, limits.Disk, limits.DiskFree
@@ -124,12 +124,12 @@ func Command(build string) *cobra.Command {
 	f.IntVar(&cfg.Slots, "slots", 1, "jobs that run at a time")
 	f.StringSliceVar(&cfg.Labels, "label", nil, "labels that jobs may ask for")
 	f.StringVar(&cfg.SecretsDir, "secrets-dir", "", "`directory` with one file for each secret that jobs may name")
-	f.DurationVar(&cfg.Grace, "grace", 30*time.Second, "how long running jobs may go on once the agent shall stop")
+	f.DurationVar(&cfg.Grace, "grace", 30*time.Second, "how long running jobs may continue after the agent is told to stop")
 	f.IntVar(&limits.Processes, "max-processes", 1024, "processes that one job may have at a time")
 	f.Var((*size)(&limits.Disk), "max-disk", "bytes that one job may have in its directories, its caches included")
 	f.Var(&cacheSpace, "max-cache", "bytes of caches that are kept between jobs; 0 keeps none")
 	f.Var((*size)(&limits.DiskFree), "min-disk-free",
-		"bytes that stay free on the disk of --dir: below them jobs that hold much of it are killed, below half of them logs pause")
+		"free bytes to keep on the disk of --dir; with less, the largest jobs are killed, and with less than half, logs pause")
 	containers.declare(cmd)
 	f.StringVar(&cert, "cert", "agent.crt", "the agent's certificate")
 	f.StringVar(&key, "key", "agent.key", "the agent's private key")

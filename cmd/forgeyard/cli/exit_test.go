@@ -225,7 +225,7 @@ func TestNoQuorumBanner(t *testing.T) {
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "roles")
 	require.Zero(t, s.code)
-	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - this is what one node last knew; it may be behind\n"), s.out.String())
+	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - this is one node's last known state, which may be outdated\n"), s.out.String())
 	s = invoke(t, []string{url}, nil, "cluster", "status")
 	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - no job starts; running jobs go on\n"), s.out.String())
 	require.Contains(t, s.out.String(), "leader       none known\n")

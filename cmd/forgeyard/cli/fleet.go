@@ -54,12 +54,12 @@ func (a *app) fleetCommand() *cobra.Command {
 		Use: "fleet", Short: "Install, change, upgrade, reboot, back up and restore a fleet",
 		Long: "Bring the machines to what the folder of forgeyard init describes. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
-			"A command that was interrupted goes on when you repeat it.",
+			"Repeat an interrupted command to continue it.",
 	})
 	c.PersistentFlags().StringVar(&f.dir, "dir", shell.DefaultFolder, "the `folder` that forgeyard init wrote")
 	c.PersistentFlags().DurationVar(&f.jobWait, "job-wait", time.Hour, "how long to wait for an agent's jobs before giving up")
 	c.PersistentFlags().BoolVar(&f.useThisFolder, useThisFolderFlag, false,
-		"go on although another copy of the folder has changed the fleet, and undo its changes")
+		"continue although another copy of the folder has changed the fleet, and undo its changes")
 	for _, leavesOut := range []*cobra.Command{f.applyCommand(), f.addCommand(), f.moveCommand(), f.renewCommand()} {
 		c.AddCommand(f.absentFlag(leavesOut))
 	}

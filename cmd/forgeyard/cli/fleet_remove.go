@@ -36,7 +36,7 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 			if all {
 				effect += ", and stops all services"
 			} else if lost {
-				effect = "this revokes the certificates of " + hosts[0] + ", and takes it out of the fleet for good"
+				effect = "this revokes the certificates of " + hosts[0] + ", and removes it from the fleet permanently"
 			}
 			consequences := effect + ":\n" + strings.Join(in.Describe(c.Context(), hosts), "\n")
 			if err := f.confirm(c.Context(), yes, consequences, "Remove?"); err != nil {

@@ -22,7 +22,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
 		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
-			"A machine on which it does not get ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
+			"A machine on which it does not become ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
 			"Certificates that are past half of their life are renewed first.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
 		RunE: func(c *cobra.Command, given []string) error {
@@ -39,7 +39,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 				return err
 			}
 			f.noteOtherCommand(image)
-			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need the way back: %s",
+			return f.done(hosts, fmt.Sprintf("image %.12s runs on %s. When you no longer need to be able to downgrade: %s",
 				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
 		},
 	}

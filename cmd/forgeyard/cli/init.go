@@ -173,7 +173,7 @@ func (a *app) checkInit(f *setup.Init) (err error) {
 		return err
 	}
 	if address, err := mail.ParseAddress(f.ACMEEmail); f.ACMEEmail != "" && (err != nil || address.Address != f.ACMEEmail) {
-		return shell.Usagef("for example --acme-email ops@example.org", "--acme-email: %q is no mail address", f.ACMEEmail)
+		return shell.Usagef("for example --acme-email ops@example.org", "--acme-email: %q is not a mail address", f.ACMEEmail)
 	}
 	f.ChatURL = strings.TrimSpace(cmp.Or(f.ChatURL, a.IO.Getenv(chatURLVariable)))
 	f.HeartbeatURL = strings.TrimSpace(cmp.Or(f.HeartbeatURL, a.IO.Getenv(heartbeatURLVariable)))

@@ -36,7 +36,7 @@ func TestRunsAreFoundByWhatPeopleType(t *testing.T) {
 	}
 	s := invoke(t, []string{endpoint}, nil, "run", "show", "01JDVW")
 	require.Equal(t, shell.ExitUsage, s.code)
-	require.Contains(t, s.err.String(), `"01JDVW" may be any of `+waitingRun+", "+failedRun)
+	require.Contains(t, s.err.String(), `"01JDVW" is ambiguous; it matches `+waitingRun+", "+failedRun)
 	s = invoke(t, []string{endpoint}, nil, "run", "show", "nothing")
 	require.Equal(t, shell.ExitUsage, s.code)
 	require.Contains(t, s.err.String(), "forgeyard run list")
@@ -71,7 +71,7 @@ func TestCancel(t *testing.T) {
 	require.Zero(t, s.code, s.err.String())
 	require.Equal(t, runner.CancelRequest{Job: "test", Reason: "wrong branch"}, got)
 	require.Equal(t, "/v1/runs/"+waitingRun+"/cancel", path)
-	require.Equal(t, "asked for the end of job test of run "+waitingRun+"\nit is running, 1 of 3 jobs have ended\nnext: forgeyard run show "+waitingRun+"\n", s.out.String())
+	require.Equal(t, "requested the cancellation of job test of run "+waitingRun+"\nit is running, 1 of 3 jobs have ended\nnext: forgeyard run show "+waitingRun+"\n", s.out.String())
 }
 
 // packed is an artifact as daemons store it.
@@ -164,10 +164,10 @@ func TestWhyNamesTheFix(t *testing.T) {
 		r    scheduler.Reason
 		want []string
 	}{
-		"scheduler":   {scheduler.Reason{Code: scheduler.WaitsForScheduler, Message: "nobody schedules: no quorum"}, []string{"FAIL scheduler  nobody schedules", "fix: see who should schedule"}},
+		"scheduler":   {scheduler.Reason{Code: scheduler.WaitsForScheduler, Message: "nobody schedules: no quorum"}, []string{"FAIL scheduler  nobody schedules", "fix: check the scheduler's role"}},
 		"no agents":   {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "the fleet has no agents"}, []string{"--   labels     nobody to ask", "FAIL capacity", "fix: start an agent"}},
 		"busy":        {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 busy", Agents: agent("busy")}, []string{"wait capacity   1 busy", "agent-1  busy  2/2 slots"}},
-		"quarantined": {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 quarantined", Agents: agent("quarantined")}, []string{"FAIL capacity", "fix: when agent-1 is well again: forgeyard agents release agent-1"}},
+		"quarantined": {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 quarantined", Agents: agent("quarantined")}, []string{"FAIL capacity", "fix: when agent-1 has been repaired: forgeyard agents release agent-1"}},
 		"draining":    {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 draining", Agents: agent("draining")}, []string{"forgeyard agents undrain agent-1"}},
 		"away":        {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 away", Agents: agent("away")}, []string{"forgeyard agents show agent-1"}},
 		"backoff":     {scheduler.Reason{Code: scheduler.WaitsForBackoff, Message: "repeated later", Until: &until}, []string{"wait backoff", "until 2026-11-29T10:03:11Z"}},
@@ -184,11 +184,11 @@ func TestWhyNamesTheFix(t *testing.T) {
 		})
 	}
 	s := invoke(t, []string{plane().serve(t)}, nil, "run", "why", waitingRun, "build")
-	require.Equal(t, "job build waits for nothing: it has succeeded\n", s.out.String())
+	require.Equal(t, "job build is not waiting: it has succeeded\n", s.out.String())
 	f := plane()
 	f["GET /v1/runs/"+waitingRun+"/why"] = scheduler.WhyDocument{Run: waitingRun}
 	s = invoke(t, []string{f.serve(t)}, nil, "run", "why", waitingRun)
-	require.Equal(t, "run "+waitingRun+" waits for nothing: all its jobs have ended\n", s.out.String())
+	require.Equal(t, "run "+waitingRun+" is not waiting: all its jobs have finished\n", s.out.String())
 }
 
 func TestCommandsThatChangeAnAgent(t *testing.T) {

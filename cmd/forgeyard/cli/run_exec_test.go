@@ -132,7 +132,7 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
 	require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
 	require.Equal(t, runner.CancelRequest{Reason: "interrupted"}, asked)
-	require.Contains(t, s.err.String(), "asking for the end of run "+failedRun+"; Ctrl-C again leaves it alone\n")
+	require.Contains(t, s.err.String(), "cancelling run "+failedRun+"; press Ctrl-C again to stop waiting\n")
 	require.Contains(t, s.err.String(), "cancelled: interrupted\n")
 }
 
@@ -150,7 +150,7 @@ func TestTwoCtrlCsDetach(t *testing.T) {
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
 	require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
-	require.Contains(t, s.err.String(), "left while it ends: forgeyard run show "+failedRun+"\n")
+	require.Contains(t, s.err.String(), "stopped waiting for the cancellation; see: forgeyard run show "+failedRun+"\n")
 }
 
 // Ctrl-C stops the command at any step before submission completes, and the command says whether a run may exist.

@@ -147,7 +147,7 @@ func TestIncompleteLogIsReported(t *testing.T) {
 		s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", failedRun, "vet", follow)
 		require.Zero(t, s.code, s.err.String())
 		require.Equal(t, "some", s.out.String())
-		require.Contains(t, s.err.String(), "the log of vet is not all here")
+		require.Contains(t, s.err.String(), "the log of vet is incomplete")
 	}
 }
 

@@ -28,7 +28,7 @@ func TestMisusedDeployAndShipCommandsSuggestTheFix(t *testing.T) {
 		"init --server a.org --daemon b.org":     "add further machines afterwards",
 		"init --server https://a.org":            "without user, scheme or port",
 		"init --server=":                         "is not a host",
-		"init --acme-email ops":                  "is no mail address",
+		"init --acme-email ops":                  "is not a mail address",
 		"token create ci --ship shop.production": "is not PROJECT/NAME",
 	} {
 		s := invoke(t, nil, nil, strings.Fields(args)...)

@@ -72,7 +72,7 @@ func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Co
 			defer requestStop()
 			var currentLogger atomic.Pointer[slog.Logger] // replaced by the configured logger once the configuration is read
 			lines := asynclog.New(cmd.ErrOrStderr(), func(lost uint64) {
-				currentLogger.Load().Warn("lines of this log are missing: nobody took them", "lines", lost)
+				currentLogger.Load().Warn("log lines dropped: output is blocked", "lines", lost)
 			})
 			defer lines.Close(logBound)
 			currentLogger.Store(newLogger(lines, config.Log{}))
@@ -248,7 +248,7 @@ func exists(file string) bool {
 // errPort means that a socket could not be bound.
 var errPort = &cluster.Error{
 	Kind: cluster.Internal, Code: "FY-PORT-001", Message: "a listening socket could not be opened",
-	Hint: "another process has the port, or the address is not this machine's: `ss -lnptu` shows who; set another one",
+	Hint: "another process uses the port, or the address is not this machine's: `ss -lnptu` shows who; set another one",
 }
 
 func portError(setting, addr string, err error) error {

@@ -22,7 +22,7 @@ func leaseTTL(text string) (time.Duration, error) {
 	}
 	ttl, err := time.ParseDuration(text)
 	if err != nil || ttl < shortestLease {
-		return 0, fmt.Errorf("%s: %q is no duration of at least %s", leaseEnv, text, shortestLease)
+		return 0, fmt.Errorf("%s: %q is not a duration of at least %s", leaseEnv, text, shortestLease)
 	}
 	return ttl, nil
 }

@@ -60,7 +60,7 @@ func Command() *cobra.Command {
 	opts.agents = 2
 	cmd.Flags().Var(&opts.agents, "agents", "number of agents")
 	cmd.Flags().IntVar(&opts.port, "port", fleet.DevPorts().
-		Cluster, "the first node's port; the others follow from it, and taken ones are passed over; 0 picks any free ports")
+		Cluster, "the first node's port; the others follow from it, and ports in use are skipped; 0 picks any free ports")
 	for _, verb := range []struct {
 		use, short, done string
 		meant            []string

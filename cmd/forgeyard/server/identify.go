@@ -35,12 +35,12 @@ type Bearer func(ctx context.Context, text string) (access.Caller, error)
 // These errors reject a caller, with 401 if it is not authenticated, and with 403 if it lacks permission.
 var (
 	errUnknown = &access.Fault{
-		Status: http.StatusUnauthorized, Code: "FY-AUTH-001", Message: "this daemon wants to know who calls",
+		Status: http.StatusUnauthorized, Code: "FY-AUTH-001", Message: "the request has no credentials",
 		Hint: "give a token with --token-file or FORGEYARD_TOKEN, or an admin certificate with --cert and --cert-key",
 	}
 	errDenied = access.ErrDenied
 	errHolder = &access.Fault{
-		Status: http.StatusForbidden, Code: "FY-AUTH-007", Message: "certificates of this kind open nothing on the API",
+		Status: http.StatusForbidden, Code: "FY-AUTH-007", Message: "the API does not accept certificates of this kind",
 		Hint: "people use a certificate of kind admin or a token; nodes and agents have their own ports",
 	}
 )
@@ -92,7 +92,7 @@ func (a Access) byCertificate(r *http.Request, now time.Time) (access.Caller, er
 		return access.Caller{}, &access.Fault{Status: http.StatusUnauthorized, Code: why.Code, Message: why.Message, Hint: why.Hint}
 	}
 	if subject.Kind != pki.KindAdmin {
-		return access.Caller{}, errHolder.Because("a certificate of kind %s opens nothing on the API", subject.Kind)
+		return access.Caller{}, errHolder.Because("the API does not accept a certificate of kind %s", subject.Kind)
 	}
 	print := pki.Fingerprint(chain[0])
 	return access.NewCaller(access.ByCertificate, subject.ID, hex.EncodeToString(print[:]), access.Permissions()...), nil

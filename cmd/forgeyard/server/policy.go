@@ -16,7 +16,7 @@ import (
 
 // errStepUp means that the action is too dangerous for a bearer token or an anonymous local caller.
 var errStepUp = &access.Fault{
-	Status: http.StatusForbidden, Code: "FY-AUTH-020", Message: "this act needs the administration socket or an admin certificate",
+	Status: http.StatusForbidden, Code: "FY-AUTH-020", Message: "this action needs the administration socket or an admin certificate",
 	Hint: "on a daemon's host add --endpoint unix://PATH (the setting admin.socket); elsewhere add --cert and --cert-key",
 }
 

@@ -131,19 +131,19 @@ func CheckDomain(name string) error {
 	case len(name) <= 253 && domainName.MatchString(name):
 		return nil
 	case strings.ContainsAny(name, "/:"):
-		return fmt.Errorf("%.80q is no domain; leave out the scheme, the port and the path", name)
+		return fmt.Errorf("%.80q is not a domain; leave out the scheme, the port and the path", name)
 	case strings.ContainsFunc(name, func(r rune) bool { return r > '~' }):
-		return fmt.Errorf("%.80q is no domain; write an international name as DNS has it, beginning with xn--", name)
+		return fmt.Errorf("%.80q is not a domain; write an international name as DNS has it, beginning with xn--", name)
 	}
-	return fmt.Errorf("%.80q is no domain; write it in lower case, like shop.example.org", name)
+	return fmt.Errorf("%.80q is not a domain; write it in lower case, like shop.example.org", name)
 }
 
 func (s Settings) checkDomains() error {
 	switch {
 	case s.TLS != "" && s.TLS != TLSAuto && s.TLS != TLSOwn && s.TLS != TLSNone:
-		return fmt.Errorf("tls: %.40q is none of auto, own and none", s.TLS)
+		return fmt.Errorf("tls: %.40q is not auto, own or none", s.TLS)
 	case s.TLS != "" && len(s.Domains) == 0:
-		return errors.New("tls: it is for domains; add them like domains: [shop.example.org]")
+		return errors.New("tls: this field needs domains; add them like domains: [shop.example.org]")
 	case len(s.Domains) > maxDomains:
 		return fmt.Errorf("domains: %d entries; the limit is %d", len(s.Domains), maxDomains)
 	}
@@ -154,7 +154,7 @@ func (s Settings) checkDomains() error {
 		case slices.Contains(s.Domains[:i], name):
 			return fmt.Errorf("domains[%d]: %s is there twice", i, name)
 		case name[0] == '*' && cmp.Or(s.TLS, TLSAuto) == TLSAuto && !IsLocal(name):
-			return fmt.Errorf("domains[%d]: an authority gives no wildcard over HTTP; list the names, or use tls: own", i)
+			return fmt.Errorf("domains[%d]: a wildcard certificate cannot be issued automatically; list the names, or use tls: own", i)
 		}
 	}
 	return nil
@@ -204,13 +204,13 @@ func (s Service) checkStatic() error {
 		switch {
 		case prefix != "/" && (!strings.HasPrefix(bare, "/") || bare == "/" || path.Clean(bare) != bare ||
 			len(bare) > 256 || strings.ContainsAny(bare, "\x00*?#")):
-			return fmt.Errorf("static: %.80q is no beginning of a path; write it like /assets/", prefix)
+			return fmt.Errorf("static: %.80q is not a path prefix; write it like /assets/", prefix)
 		case twice && bare != prefix:
 			return fmt.Errorf("static: %s and %s are the same", bare, prefix)
 		case named && (s.Image == "" || !validInImage(ofImage)):
 			return fmt.Errorf("static: %.80q is not a folder of the service's image; write it like image:/app/public/assets", folder)
 		case folder == "" || !fs.ValidPath(path.Clean(folder)) || len(folder) > 1024 || strings.ContainsAny(folder, "\x00*"):
-			return fmt.Errorf("static: %.80q is no folder of the release; write it like public/assets, or for an image's like image:/app/public", folder)
+			return fmt.Errorf("static: %.80q is not a folder of the release; write it like public/assets, or for an image's like image:/app/public", folder)
 		}
 	}
 	return nil

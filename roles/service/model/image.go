@@ -85,7 +85,7 @@ func (s Service) checkArgs(run, args []string) error {
 func (s Service) checkPort(port int) error {
 	switch {
 	case port != 0 && s.Image == "":
-		return errors.New("port: it is for an image; without one, the process listens on $PORT")
+		return errors.New("port: this field is only for an image; without one, the process listens on $PORT")
 	case port < 0 || port > 65535:
 		return fmt.Errorf("port: %d is not between 1 and 65535", port)
 	}

@@ -30,7 +30,7 @@ func (q LogQuery) Validate() error {
 	case len(q.Grep) > 1024 || len(q.Process) > 64:
 		return fmt.Errorf("grep: a pattern has at most 1024 bytes, and the name of a process 64")
 	case err != nil:
-		return fmt.Errorf("grep: %w; put a backslash before a character that stands for itself", err)
+		return fmt.Errorf("grep: %w; escape a special character with a backslash", err)
 	case !q.Until.IsZero() && q.Until.Before(q.Since):
 		return fmt.Errorf("until: %s is before since", q.Until.Format(time.RFC3339))
 	case q.Requests && q.Process != "":

@@ -131,7 +131,7 @@ func checkNames[V any](field string, m map[string]V) error {
 	}
 	for _, name := range names(m) {
 		if !processName.MatchString(name) {
-			return fmt.Errorf("%s: %.60q is no name; use up to 32 lower-case letters, digits, - and _, like worker", field, name)
+			return fmt.Errorf("%s: %.60q is not a valid name; use up to 32 lower-case letters, digits, - and _, like worker", field, name)
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ func (s Service) checkProtocol() error {
 	switch protocol, health := s.web(); {
 	case protocol == "":
 	case protocol != ProtocolHTTP && protocol != ProtocolH2C && protocol != ProtocolTCP:
-		return fmt.Errorf("protocol: %.40q is none of http, h2c and tcp; for gRPC, write h2c", protocol)
+		return fmt.Errorf("protocol: %.40q is not http, h2c or tcp; for gRPC, write h2c", protocol)
 	case !s.HasWeb():
 		return errors.New("protocol: it is what the service's process speaks, and there is none; add run or image")
 	case protocol == ProtocolTCP && health.HTTP != "":

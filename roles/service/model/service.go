@@ -104,11 +104,11 @@ func (s Service) ValidateAlone() error {
 	archive := slices.ContainsFunc([]string{".tar", ".tar.gz", ".tgz", ".tar.zst"}, func(end string) bool { return strings.HasSuffix(s.Unpack, end) })
 	switch {
 	case s.HasProcess() && len(s.Activate) > 0:
-		return errors.New("activate: it is for a service without run; to run something first, use before")
+		return errors.New("activate: this field is only for a service without run; to run something first, use before")
 	case s.HasProcess() && len(s.Deactivate) > 0:
-		return errors.New("deactivate: it is for a service without run; a process is stopped with SIGTERM")
+		return errors.New("deactivate: this field is only for a service without run; a process is stopped with SIGTERM")
 	case s.HasProcess() && len(s.Check) > 0:
-		return errors.New("check: it is for a service without run; use health")
+		return errors.New("check: this field is only for a service without run; use health")
 	case s.Unpack != "" && !archive:
 		return fmt.Errorf("unpack: %.80q does not end in .tar, .tar.gz, .tgz or .tar.zst", s.Unpack)
 	case len(s.Secrets) > runs.MaxSecrets:
@@ -189,11 +189,11 @@ func (s Service) checkHealth(h Health) error {
 func (h Health) check() error {
 	switch _, badPath := url.ParseRequestURI(h.HTTP); {
 	case h.HTTP != "" && (badPath != nil || !strings.HasPrefix(h.HTTP, "/")):
-		return fmt.Errorf("health.http: %.80q is no path; write it like /up, and a host name as health.host", h.HTTP)
+		return fmt.Errorf("health.http: %.80q is not a path; write it like /up, and a host name as health.host", h.HTTP)
 	case h.Host != "" && h.HTTP == "" && !h.ChecksFrontPage():
 		return errors.New("health.host: it is the Host header of a request; add the path as health.http")
 	case h.Host != "" && !hostHeader.MatchString(h.Host):
-		return fmt.Errorf("health.host: %.80q is no host name; write it like shop.example.org", h.Host)
+		return fmt.Errorf("health.host: %.80q is not a host name; write it like shop.example.org", h.Host)
 	case h.Interval != 0 && time.Duration(h.Interval) < minInterval:
 		return fmt.Errorf("health.interval: %s is less than %s", time.Duration(h.Interval), minInterval)
 	}
@@ -222,7 +222,7 @@ func (s Service) checkWritable() error {
 	for i, dir := range s.Writable {
 		clean := path.Clean(dir)
 		if clean == "." || !fs.ValidPath(clean) || len(dir) > 1024 || strings.ContainsAny(dir, "\x00*") {
-			return fmt.Errorf("writable[%d]: %.80q is no folder below the release's own; write it like tmp or .next/cache", i, dir)
+			return fmt.Errorf("writable[%d]: %.80q is not a folder below the release's own; write it like tmp or .next/cache", i, dir)
 		}
 		for _, earlier := range s.Writable[:i] {
 			if overlap(clean, path.Clean(earlier)) {

@@ -113,7 +113,7 @@ func CheckName(name string) error {
 // CheckHostName returns an error unless name is a valid name for a host, which is the id in its certificate.
 func CheckHostName(name string) error {
 	if !hostName.MatchString(name) || strings.Trim(name, ".") == "" {
-		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("it is the name that was given to: forgeyard pki issue host")
+		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("use the name that was given to: forgeyard pki issue host")
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (s Settings) Validate() error {
 		size += len(name) + len(value)
 		switch {
 		case !runs.ValidSecretName(name):
-			return fmt.Errorf("env: %.80q is no variable's name", name)
+			return fmt.Errorf("env: %.80q is not a valid name for a variable", name)
 		case name == "PORT" && s.Public() || strings.HasPrefix(name, "FORGEYARD_"):
 			return fmt.Errorf("env: %s is set by the host; leave it out", name)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
@@ -200,7 +200,7 @@ func (p Policy) validate() error {
 	case p.Soak != 0 && p.Canary == 0:
 		return errors.New("soak: only a canary soaks; add canary: 1")
 	case p.MaxErrors != "" && (!ok || !percent):
-		return fmt.Errorf("max_errors: %.20q is no percentage; write it like 1%%", string(p.MaxErrors))
+		return fmt.Errorf("max_errors: %.20q is not a percentage; write it like 1%%", string(p.MaxErrors))
 	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):
 		return fmt.Errorf("batch: %.20q is neither a number of hosts nor a percentage, like 25%%", string(p.Batch))
 	}

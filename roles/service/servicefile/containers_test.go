@@ -76,7 +76,7 @@ func TestWrongContainerFields(t *testing.T) {
 		{"run: serve\ninit: false", "", "has no image"},
 		{"image: image\nvolumes: [./db:/db]", "", "a folder of the host cannot be mounted"},
 		{"image: image\nvolumes: {a: /db, b: /db/wal}", "", "overlap"},
-		{"image: image\nvolumes: {../up: /db}", "", "no name"},
+		{"image: image\nvolumes: {../up: /db}", "", "not a valid name"},
 		{"image: image\nwritable: [/db]", "", "volumes: {storage"},
 		{"run: serve\nvolumes: {db: /db}", "", "without an image"},
 		{"run: serve\nvolumes: {db: ../db}", "", "without an image"},

@@ -19,13 +19,13 @@ func TestProcessesTasksAndImagesAreChecked(t *testing.T) {
 		"run: a\nprocesses: {web: b}":                                            "move this one to processes.web",
 		"processes: {app: b}":                                                    "only the process named web",
 		"processes: {web: {run: a, count: 2}}":                                   "web runs once on each host",
-		"processes: {web: a, Worker: b}":                                         "is no name",
+		"processes: {web: a, Worker: b}":                                         "is not a valid name",
 		"processes: {web: a, worker: }":                                          "it needs run",
 		"run: a\ntasks: {bill: {run: b, cron: nightly}}":                         "five fields",
 		"run: a\ntasks: {bill: {run: b, cron: '0 3 * * *', zone: Mars/Tharsis}}": "is no time zone",
 		"run: a\ntasks: {bill: {run: b, timeout: 60}}":                           "needs a unit",
 		"image: imgae":       "needs a tag",
-		"run: a\nport: 3000": "it is for an image",
+		"run: a\nport: 3000": "only for an image",
 	} {
 		_, err := servicefile.ReadService("service.yaml", strings.NewReader(text), func(s model.Service) error { return s.Validate(files, settings) })
 		if want == "" {

@@ -34,7 +34,7 @@ func TestBadEnvironmentNamesFileLineAndCause(t *testing.T) {
 		environment + "folow: shop/stable":                                  `^p.yaml:3:\d+: .*folow`,
 		environment + "follow: other/stable":                                `^p.yaml:3:\d+: follow: .*shop/stable`,
 		environment + "rollout:\n  watch: 30":                               `^p.yaml:4:\d+: watch: .*unit`,
-		environment + "rollout: {max_errors: 1}":                            `^p.yaml:3:\d+: .*no percentage`,
+		environment + "rollout: {max_errors: 1}":                            `^p.yaml:3:\d+: .*not a percentage`,
 	} {
 		_, err := ReadEnvironment("p.yaml", strings.NewReader(text))
 		require.Regexp(t, want, err)

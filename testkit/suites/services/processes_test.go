@@ -185,9 +185,9 @@ func TestTaskThroughFaults(t *testing.T) {
 		}
 		w.try(task("70s"), model.Live)
 		w.Net.Isolate(w.taskHost().Address())
-		require.Contains(t, w.refusal(envPath+"/tasks/bill/run", struct{}{}), "never runs twice at once")
+		require.Contains(t, w.refusal(envPath+"/tasks/bill/run", struct{}{}), "only one run of it is allowed at a time")
 		ended(model.CommandLost, "")
-		ended(model.CommandMissed, "its last start still ran")
+		ended(model.CommandMissed, "its previous run was still in progress")
 		require.Contains(t, w.finding("FY-SVC-040").Evidence, "bill: ")
 		w.Heal()
 		w.awaitPresent(3)

@@ -150,7 +150,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(good, "--image", "127.0.0.1:5000/shop:latest")...)
 
 		t.Log("env deploy")
-		ci.exits(0, "the watch goes on", "env", "deploy", production, w.release(good), "--wait")
+		ci.exits(0, "the watch continues", "env", "deploy", production, w.release(good), "--wait")
 		ci.exits(1, "was rolled back", "env", "deploy", production, w.release(diesLate), "--wait-for-watch")
 		ci.exits(0, passed, "env", "deploy", production, w.release(good), "--wait-for-watch")
 

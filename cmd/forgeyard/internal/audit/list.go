@@ -100,11 +100,11 @@ func (l *Log) stored(ctx context.Context, q Query) (entries []model.AuditEntry, 
 
 // These describe the routes' parameters in the API reference.
 var (
-	actorParameter     = access.Query[string]("actor", "Only the acts of this caller.")
+	actorParameter     = access.Query[string]("actor", "Only the actions of this caller.")
 	actionParameter    = access.Query[string]("action", "Only this action.")
 	actTargetParameter = access.Query[string]("target", "Only acts on this target.")
 	sinceParameter     = access.Query[time.Time]("since", "Nothing older than this.")
-	beforeParameter    = access.Query[int64]("before", "The next of an earlier page.")
+	beforeParameter    = access.Query[int64]("before", "The field next of the previous page.")
 	limitParameter     = access.Query[int]("limit", "The most rows to return.")
 )
 

@@ -169,7 +169,7 @@ func TestProviderSignIn(t *testing.T) {
 		"no group":              {forgery{claims: jwt.MapClaims{"groups": nil}}, "FY-AUTH-034"},
 		"too many groups":       {forgery{claims: jwt.MapClaims{"groups": nil, "_claim_names": jwt.MapClaims{"groups": "src1"}, "_claim_sources": jwt.MapClaims{"src1": jwt.MapClaims{}}}}, "there are too many"},
 		"an unknown group":      {forgery{claims: jwt.MapClaims{"groups": []string{"<b>"}}}, "&lt;b&gt;"},
-		"another's userinfo":    {forgery{claims: jwt.MapClaims{"groups": nil}, userinfo: jwt.MapClaims{"sub": "2", "groups": "dev"}}, "of another person"},
+		"another's userinfo":    {forgery{claims: jwt.MapClaims{"groups": nil}, userinfo: jwt.MapClaims{"sub": "2", "groups": "dev"}}, "describes another person"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p.set(tc.forgery)

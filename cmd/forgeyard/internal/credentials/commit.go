@@ -55,7 +55,7 @@ func (c *Committer) serve(ctx context.Context, proposal []byte) (uint64, error) 
 		done, err := c.backend.Propose(ctx, p)
 		return done.Index, err
 	}
-	return 0, cluster.ErrMalformedCommand.Because("the proposal is no change of credentials")
+	return 0, cluster.ErrMalformedCommand.Because("the proposal does not change credentials")
 }
 
 // await returns once the view has a property, or after applyWait.

@@ -196,7 +196,7 @@ func leaderAgreed(in Input) []health.Finding {
 	}
 	return []health.Finding{{
 		Code: codeLeaderDisputed, Severity: warning, Summary: "the nodes do not agree on the leader", Evidence: strings.Join(views, "; "),
-		Fix: "if it outlasts an election: forgeyard cluster doctor --category network",
+		Fix: "if this persists after an election: forgeyard cluster doctor --category network",
 	}}
 }
 
@@ -227,7 +227,7 @@ func versions(in Input) []health.Finding {
 	}
 	return []health.Finding{{
 		Code: codeVersionSkew, Severity: warning, Summary: fmt.Sprintf("the members run %d different builds", len(builds)),
-		Evidence: strings.Join(parts, "; "), Fix: "finish the upgrade; see who is left: forgeyard cluster members",
+		Evidence: strings.Join(parts, "; "), Fix: "finish the upgrade; to see the remaining members: forgeyard cluster members",
 	}}
 }
 

@@ -109,9 +109,9 @@ func receivers(in Input) []health.Finding {
 	f := health.Finding{Code: codeNobodyTold, Severity: note}
 	switch {
 	case in.Settings.ReportsFailures && in.View.Feature < fsm.Feature7:
-		f.Summary, f.Fix = "receivers hear only of complete outages until feature version 7 is active", "forgeyard cluster activate"
+		f.Summary, f.Fix = "receivers are notified only of complete outages until feature version 7 is active", "forgeyard cluster activate"
 	case in.Settings.Installed && !in.Settings.ReportsFailures:
-		f.Summary, f.Fix = "no receiver is told when the fleet fails", "add one to notify.receivers; see: forgeyard explain "+codeNobodyTold
+		f.Summary, f.Fix = "no receiver is notified when the fleet fails", "add one to notify.receivers; see: forgeyard explain "+codeNobodyTold
 	default:
 		return nil
 	}

@@ -40,7 +40,7 @@ func Explain(in Input, row health.RoleRow) diagnosis.Why {
 	w.Kind = "RoleWhy"
 	for _, link := range []diagnosis.Link{quorumLink(in), grantLink(in, row), epochLink(in, row), fenceLink(in, row), actorLink(row)} {
 		if !w.Active {
-			link.State, link.Detail = diagnosis.LinkWaiting, "waits for the broken link above"
+			link.State, link.Detail = diagnosis.LinkWaiting, "is blocked by the failed step above"
 		}
 		w.Active = w.Active && link.State != diagnosis.LinkBroken
 		w.Chain = append(w.Chain, link)

@@ -30,7 +30,7 @@ func (u units) upgradeKeeper(ctx context.Context, host string) error {
 	case state == "unable" && u.in.RestartKeepers:
 		return u.restartKeeper(ctx, host)
 	case state == "unable":
-		u.in.Note("%s: the keeper stays as it is, since a release without hand-over is involved; "+
+		u.in.Note("%s: the keeper stays as it is, because one of the two releases cannot hand services over; "+
 			"--restart-keepers replaces it, with a gap in this host's services", host)
 		return nil
 	}

@@ -44,6 +44,6 @@ func (u units) switchImage(ctx context.Context, host string, r setup.Role, image
 	case errors.Is(failure, context.Canceled):
 		return failure
 	}
-	return errHost.Because("the new binary did not get ready on %s, which runs the previous one again", host).
+	return errHost.Because("the new binary did not become ready on %s, which runs the previous one again", host).
 		Hinted("the lines above say why; machines that were upgraded before this one keep the new binary")
 }

@@ -157,7 +157,7 @@ func (b builder) body(description string, c access.Content) *body {
 	switch {
 	case c.Media == "":
 	case c.Media == eventStream && c.Type != nil:
-		text := "Server-sent events. Each has an id to go on from, a kind as its event, and JSON as its data: see x-event-data."
+		text := "Server-sent events. Each has an id from which to resume, a kind as its event, and JSON as its data: see x-event-data."
 		out.Content[c.Media] = media{Schema: &schema{Type: "string", Description: text}, Event: b.of(c.Type)}
 	case c.Type != nil:
 		out.Content[c.Media] = media{Schema: b.of(c.Type)}

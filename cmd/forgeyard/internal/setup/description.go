@@ -195,7 +195,8 @@ func (f *Fleet) readDescription() error {
 	}
 	for _, agent := range d.DockerAccess {
 		if !d.namesAgent(agent) {
-			return errFolder.Because("%s: docker_access names %q, which is no agent", file, agent).Hinted("write MACHINE for one of agents, or MACHINE-trusted")
+			return errFolder.Because("%s: docker_access names %q, which is not an agent", file, agent).
+				Hinted("write MACHINE for one of agents, or MACHINE-trusted")
 		}
 	}
 	f.TrustedAgents, f.KeeperFlags, f.dockerAccess = d.Trusted, d.KeeperFlags, d.DockerAccess

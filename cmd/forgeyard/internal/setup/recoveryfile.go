@@ -78,7 +78,7 @@ func parseRecovery(text []byte) (r Recovery, err error) {
 	blocks := recoveryBlock.FindAllStringSubmatch(strings.Join(strings.FieldsFunc(string(userinput.Text(text)), invisible), ""), 2)
 	switch {
 	case len(blocks) == 0:
-		return r, errors.New("it is no recovery file, or its line BEGIN FORGEYARD RECOVERY is missing")
+		return r, errors.New("it is not a recovery file, or its line BEGIN FORGEYARD RECOVERY is missing")
 	case len(blocks) > 1:
 		return r, errors.New("it holds more than one recovery file")
 	case blocks[0][2] == "":

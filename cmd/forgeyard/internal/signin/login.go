@@ -76,7 +76,7 @@ func (s *Sessions) login(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	}
 	session, err := s.verify(in.Code, codeAudience)
 	if err != nil || subtle.ConstantTimeCompare([]byte(session.Challenge), []byte(oauth2.S256ChallengeFromVerifier(in.Verifier))) != 1 {
-		return 0, doc, errRefused.Because("the code is not whole, is of another login, or is older than %.0f minutes", linkLife.Minutes()).
+		return 0, doc, errRefused.Because("the code is incomplete, belongs to another login, or is older than %.0f minutes", linkLife.Minutes()).
 			Hinted("run forgeyard login again")
 	}
 	session.Challenge = ""

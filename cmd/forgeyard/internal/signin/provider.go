@@ -63,7 +63,7 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 		pem, err := p.CA.Read()
 		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 		if err != nil || !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(userinput.Text(pem)) {
-			return connection{}, errProviderDown.Because("api.oidc.ca is no readable file of certificates")
+			return connection{}, errProviderDown.Because("api.oidc.ca is not a readable file of certificates")
 		}
 	}
 	ctx = oidc.ClientContext(ctx, &http.Client{Transport: transport, Timeout: providerTimeout})
@@ -137,7 +137,7 @@ func (p provider) identify(ctx context.Context, f flow, code string) (who person
 			return who, errProviderDown.Because("the provider's userinfo cannot be read: %.300v", err)
 		}
 		if info.Subject != id.Subject || info.Claims(&said) != nil {
-			return who, errRefused.Because("the provider's userinfo is of another person")
+			return who, errRefused.Because("the provider's userinfo describes another person")
 		}
 	}
 	return p.personOf(said)

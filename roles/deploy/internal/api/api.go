@@ -59,7 +59,7 @@ func New(cfg Config) *API {
 // These parameters appear in the API's description.
 var (
 	limitParameter = access.Query[int]("limit", "The most rows to return.")
-	afterParameter = access.Query[string]("after", "The next of an earlier page.")
+	afterParameter = access.Query[string]("after", "The field next of the previous page.")
 	keyParameter   = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
 )
 

@@ -60,7 +60,7 @@ var (
 	layerParameter   = access.Query[bool]("layer", "The file may be a layer of an image, so the daemon verifies it during the upload.")
 	projectParameter = access.Query[string]("project", "Only of this project.")
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")
-	afterParameter   = access.Query[string]("after", "The next of an earlier page.")
+	afterParameter   = access.Query[string]("after", "The field next of the previous page.")
 	keyParameter     = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
 )
 

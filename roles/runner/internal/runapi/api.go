@@ -97,7 +97,7 @@ var (
 	queueParameter         = access.Query[string]("queue", "Only runs of this queue.")
 	runNameParameter       = access.Query[string]("name", "Only runs of this name, in which * stands for any text.")
 	limitParameter         = access.Query[int]("limit", "The most rows to return.")
-	afterParameter         = access.Query[string]("after", "The next of an earlier page.")
+	afterParameter         = access.Query[string]("after", "The field next of the previous page.")
 	attemptParameter       = access.Query[int]("attempt", "From 1; the newest if absent.")
 	offsetParameter        = access.Query[int64]("offset", "The byte to begin at.")
 	followParameter        = access.Query[bool]("follow", "true: wait for the attempt to begin and for its log to end. Its result may be recorded later.")

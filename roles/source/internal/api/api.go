@@ -85,7 +85,7 @@ func (a API) Routes() []access.Route {
 				access.Query[int64]("number", "Only the build of this number."),
 				access.Query[string]("run", "Only the build of this run."),
 				access.Query[string]("text", "Only builds whose title or author contains this, or whose commit starts with it."),
-				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The field next of the previous page."),
 			}}),
 		get(build, access.JSON(a.showBuild), access.Doc{Summary: "A build with its commit statuses", Response: buildDoc}),
 		get(build+"/why", access.JSON(a.whyBuild),

@@ -209,7 +209,7 @@ func drawProblem(p *shell.Painter, reasons []string, hint string) {
 // drawBanner warns above a list when there is no quorum, because the list may be behind.
 func drawBanner(p *shell.Painter, h health.Headline) {
 	if h == health.NoQuorum || h == health.Unknown {
-		p.Prose("%s - this is what one node last knew; it may be behind", p.Bad(string(h)))
+		p.Prose("%s - this is one node's last known state, which may be outdated", p.Bad(string(h)))
 	}
 }
 

@@ -201,7 +201,7 @@ func (a *app) trustCommand() *cobra.Command {
 			}
 			if names := a.EndpointNames(); len(names) != 1 || !strings.HasPrefix(names[0], "unix://") {
 				return shell.Usagef("add --endpoint unix://PATH with the admin.socket of the node that logs FY-MEMBER-004",
-					"cluster trust acts on one node, through its administration socket")
+					"cluster trust changes only one node, and must be run through its administration socket")
 			}
 			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Trust, membership.TrustRequest{Node: node})
 			if err != nil {

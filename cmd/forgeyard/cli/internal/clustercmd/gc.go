@@ -92,7 +92,7 @@ func drawCollection(p *shell.Painter, d artifact.Collection, node string) {
 	if !d.Finished.IsZero() {
 		p.Line("  ended       %s", shell.Stamp(d.Finished))
 	}
-	p.Hanging(14, "  garbage     %d blobs that nothing names and that are past the grace period", r.Garbage)
+	p.Hanging(14, "  garbage     %d blobs that are unreferenced and past the grace period", r.Garbage)
 	p.Line("  leftovers   %d of interrupted calls", r.Leftovers)
 }
 

@@ -84,7 +84,7 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Bui
 			return b, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
 				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), strings.TrimSpace(awaited(b)),
-					a.Timeout), Hint: "it goes on; see: forgeyard build why " + buildName(b),
+					a.Timeout), Hint: "it is still in progress; see: forgeyard build why " + buildName(b),
 			}}
 		case err != nil:
 			return b, err

@@ -214,7 +214,7 @@ func (a *app) deployApplyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "apply BUNDLE", Short: "Make a bundle live on every daemon", Args: shell.Args(0, 1, "BUNDLE"),
 		Long: "Upload a bundle, follow its deployment, and print the receipt. The exit code is 0 when it went live, 5 when it was refused " +
-			"before any change, and 1 when it was rolled back. Ctrl-C stops following; the deployment goes on.",
+			"before any change, and 1 when it was rolled back. Ctrl-C stops the output, but not the deployment.",
 		RunE: func(c *cobra.Command, given []string) error {
 			data, err := a.loadArtifact(c.Context(), given, release, true)
 			if err != nil {

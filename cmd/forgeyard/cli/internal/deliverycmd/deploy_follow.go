@@ -34,7 +34,7 @@ var (
 	errDeployFailed  = &access.Fault{Code: "FY-DEPLOY-007", Hint: "the earlier revision stays live; see the nodes with: forgeyard deploy status"}
 	errRollingFailed = &access.Fault{Code: "FY-DEPLOY-015", Hint: "see which image each node runs with: forgeyard deploy status"}
 	errDeployPending = &cluster.Error{
-		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it goes on; see: forgeyard deploy status", OutcomeUnknown: true,
+		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-014", Hint: "it is still in progress; see: forgeyard deploy status", OutcomeUnknown: true,
 	}
 )
 

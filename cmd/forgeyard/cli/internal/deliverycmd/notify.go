@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-var errNotReached = &access.Fault{Code: "FY-NOTIFY-002", Message: "a receiver has not taken the test message",
+var errNotReached = &access.Fault{Code: "FY-NOTIFY-002", Message: "a receiver has not accepted the test message",
 	Hint: "correct it under notify.receivers on every daemon, and restart them"}
 
 // NotifyCommand returns "forgeyard notify".
@@ -59,7 +59,7 @@ func TestReceivers(ctx context.Context, api *client.Client, hint string) error {
 func undelivered(l model.NotificationList, hint string) error {
 	for _, n := range l.Notifications {
 		if i := slices.IndexFunc(n.Deliveries, func(d model.NotificationDelivery) bool { return d.State != model.Published }); i >= 0 {
-			return errNotReached.Because("%s has not taken the test message: %s", n.Deliveries[i].Receiver, n.Deliveries[i].Detail).Hinted("%s", hint)
+			return errNotReached.Because("%s has not accepted the test message: %s", n.Deliveries[i].Receiver, n.Deliveries[i].Detail).Hinted("%s", hint)
 		}
 	}
 	return nil

@@ -34,7 +34,7 @@ func (a *app) releaseDeleteCommand() *cobra.Command {
 			if err := model.CheckVersion(version); err != nil {
 				return err
 			}
-			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files for good", project, version),
+			if err := a.Confirm(c.Context(), yes, fmt.Sprintf("this deletes release %s %s and its published files permanently", project, version),
 				"Delete it?"); err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ func (a *app) releasePruneCommand() *cobra.Command {
 			if c.Flags().Changed("keep") {
 				in.Keep = &keep
 			} else if in.OlderThan == "" {
-				return shell.Usagef("for example --keep 10", "--keep or --older-than must say what stays")
+				return shell.Usagef("for example --keep 10", "give --keep or --older-than to say which releases to keep")
 			}
 			in.DryRun = dryRun || !yes
 			var d model.Deletion
@@ -76,7 +76,7 @@ func (a *app) releasePruneCommand() *cobra.Command {
 				return a.Print(deletionResult(d))
 			}
 			if !d.DryRun && len(d.Deleted) > 0 {
-				a.Note("at least %d releases were deleted; repeat the command to go on", len(d.Deleted))
+				a.Note("at least %d releases were deleted; repeat the command to continue", len(d.Deleted))
 			}
 			return err
 		},
@@ -111,7 +111,7 @@ func (a *app) pruneConfirmed(ctx context.Context, in model.PruneRequest, version
 	if len(versions) > shown {
 		list += fmt.Sprintf(" and %d more, up to %s", len(versions)-shown, versions[len(versions)-1])
 	}
-	danger := fmt.Sprintf("this deletes these releases of %s and their published files for good: %s", in.Project, list)
+	danger := fmt.Sprintf("this deletes these releases of %s and their published files permanently: %s", in.Project, list)
 	if err := a.Confirm(ctx, false, danger, "Delete them?"); err != nil {
 		return d, err
 	}

@@ -76,7 +76,8 @@ func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(mod
 			}
 			return p, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("promotion %s is still %s after %s", p.ID, p.State, a.Timeout), Hint: "it goes on; see: forgeyard release show " + p.ID,
+				Message: fmt.Sprintf("promotion %s is still %s after %s", p.ID, p.State, a.Timeout),
+				Hint:    "it is still in progress; see: forgeyard release show " + p.ID,
 			}}
 		}
 		var failed *client.Error

@@ -36,7 +36,7 @@ func readLayout(dir string) ([]File, error) {
 	for _, name := range []string{v1.ImageLayoutFile, v1.ImageIndexFile} {
 		found, _, err := find(filepath.Join(dir, name))
 		if err != nil || len(found) != 1 {
-			return nil, fmt.Errorf("%s is no OCI layout: it lacks the file %s", dir, name)
+			return nil, fmt.Errorf("%s is not an OCI layout: it lacks the file %s", dir, name)
 		}
 		f := found[0]
 		if f.Digest, err = digestOf(f.path); err != nil {

@@ -125,7 +125,7 @@ func TestMistakesAreRefusedBeforeAnUpload(t *testing.T) {
 		"service.yaml:3":                           {files.with("service.yaml", "port: 80\n\nhelth: /up"), layout},
 		"neither a file nor a local image":         {files, Sources{Image: "shop:1"}},
 		"not what podman save":                     {files.with("shop.tar", files["shop.tar"][:514]), Sources{Image: "shop.tar"}},
-		"is no OCI layout":                         {files, Sources{Image: "layout/blobs"}},
+		"is not an OCI layout":                     {files, Sources{Image: "layout/blobs"}},
 		"the layout is damaged":                    {files.with(blobName("layer"), "lay"), layout},
 		"the layout is incomplete":                 {files.with("layout/index.json", `{"manifests": [`+descriptor("gone")+`]}`), layout},
 		"must name one":                            {files.with("layout/index.json", `{"manifests": [`+forAMD64("a")+`, `+forAMD64("b")+`]}`), layout},

@@ -18,11 +18,11 @@ func (a *app) agentsCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{Use: "agents", Short: "List, drain, quarantine and remove agents"})
 	c.AddCommand(a.agentTrustCommands()...)
 	c.AddCommand(a.agentsListCommand(), a.agentShowCommand(), a.agentPoolCommand(),
-		a.agentActCommand("drain", "Let an agent finish what it runs and give it nothing new", false, (*client.Client).DrainAgent),
+		a.agentActCommand("drain", "Let an agent finish its jobs, and give it no new ones", false, (*client.Client).DrainAgent),
 		a.agentActCommand("undrain", "Let a drained agent take work again", false, (*client.Client).UndrainAgent),
 		a.agentActCommand("quarantine", "Give an agent no jobs until it is released", true, (*client.Client).QuarantineAgent),
 		a.agentActCommand("release", "Let an agent out of quarantine", false, (*client.Client).ReleaseAgent),
-		a.agentActCommand("remove", "Forget an agent that is away; it appears again if it connects", false, (*client.Client).RemoveAgent))
+		a.agentActCommand("remove", "Forget a disconnected agent; it appears again if it connects", false, (*client.Client).RemoveAgent))
 	return c
 }
 
@@ -137,7 +137,7 @@ func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Me
 		Use: act + " " + use, Short: short, Args: shell.Args(1, 1, use), ValidArgsFunction: a.completeAgent,
 		RunE: func(c *cobra.Command, given []string) error {
 			if needsReason && reason == "" {
-				return shell.Usagef("add --reason TEXT: who finds the agent idle will ask", "%s needs a reason", act)
+				return shell.Usagef("add --reason TEXT, so that others can see why the agent is idle", "%s needs a reason", act)
 			}
 			d, err := shell.Call2(c.Context(), a.App, send, agentID(given[0]), runner.AgentRequest{Reason: reason})
 			if err != nil {

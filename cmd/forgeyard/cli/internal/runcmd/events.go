@@ -38,7 +38,7 @@ const resyncEvent = "resync"
 
 // errEventsMissing means that a daemon stopped responding before it had sent all past events.
 var errEventsMissing = &access.Fault{
-	Code: "FY-EVENT-002", Message: "not all events are shown: the rest did not come in time",
+	Code: "FY-EVENT-002", Message: "some events are missing, because they did not arrive before the timeout",
 	Hint: "an open transaction in PostgreSQL holds newer events back; wait for them with -f or a longer --timeout",
 }
 
@@ -53,7 +53,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		Example: "  forgeyard events -f\n  forgeyard events --run 01JDVW\n  forgeyard events -f -o json",
 		RunE: func(c *cobra.Command, _ []string) error {
 			if !follow && run == "" && after == "" {
-				return shell.Usagef("add -f to follow what happens from now on, or --run RUN", "events of the past are kept by run")
+				return shell.Usagef("add -f to follow what happens from now on, or --run RUN", "past events can be shown only for one run")
 			}
 			stream := client.FleetEvents("", nil)
 			if run != "" {
@@ -163,7 +163,7 @@ func (a *app) event(e client.Event) error {
 		return err
 	}
 	if e.Kind == resyncEvent {
-		a.Note("some events are no longer there: %s", m.Reason)
+		a.Note("some events have been deleted: %s", m.Reason)
 		return nil
 	}
 	p := a.Painter()

@@ -84,7 +84,7 @@ func (a *app) runListCommand() *cobra.Command {
 	}
 	f := c.Flags()
 	f.IntVar(&limit, "limit", runner.DefaultList, "how many")
-	f.StringVar(&after, "after", "", "go on after this run, as the page before said")
+	f.StringVar(&after, "after", "", "continue after this run, which the previous page has named")
 	f.StringVar(&state, "state", "", "only runs in this state: "+strings.Join(runStates(), "|"))
 	f.StringVar(&queue, "queue", "", "only runs of this queue")
 	f.StringVar(&name, "name", "", "only runs of this name; * stands for any text")

@@ -41,7 +41,7 @@ func (a *app) runCancelCommand() *cobra.Command {
 				if job != "" {
 					what = "job " + job + " of " + what
 				}
-				p.Line("asked for the end of %s", what)
+				p.Line("requested the cancellation of %s", what)
 				p.Line("it is %s, %d of %d jobs have ended", runStateCell(p, string(d.State)), d.Counts.Total()-d.Counts.Open(), d.Counts.Total())
 				if d.Counts.Open() > 0 {
 					p.Line("next: forgeyard run show %s", d.ID)

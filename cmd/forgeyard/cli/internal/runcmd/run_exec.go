@@ -23,11 +23,11 @@ func (a *app) execCommand() *cobra.Command {
 		Use: "exec -- COMMAND [ARG…]", Short: "Run one command on an agent and show its output live",
 		Args: shell.Args(1, -1, "-- COMMAND [ARG…]"),
 		Long: "Run one command on an agent, show its output as it comes, and exit as it did. No shell is involved.\n" +
-			"Ctrl-C asks for the command's end and waits for it (exit 130); a second one leaves it alone.",
+			"Ctrl-C cancels the command and waits for it (exit 130); a second Ctrl-C stops waiting.",
 		Example: "  forgeyard run exec -- uname -a\n  forgeyard run exec --source . --label linux --artifact app=bin/app -- make",
 		RunE: func(c *cobra.Command, argv []string) error {
 			if c.ArgsLenAtDash() != 0 {
-				return shell.Usagef("put -- before it: forgeyard run exec -- "+strings.Join(argv, " "), "the command is what follows --")
+				return shell.Usagef("put -- before it: forgeyard run exec -- "+strings.Join(argv, " "), "the command must follow --")
 			}
 			spec := f.command(argv)
 			for _, kv := range artifacts {
@@ -76,11 +76,11 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 	leave(nil)
 	interrupted := asked()
 	if errors.Is(context.Cause(work), errDetached) {
-		a.Note("left while it ends: forgeyard run show %s", d.ID)
+		a.Note("stopped waiting for the cancellation; see: forgeyard run show %s", d.ID)
 		return shell.Verdict{Code: shell.ExitInterrupted}
 	}
 	if err != nil {
-		a.Note("the run may go on: forgeyard run show %s", d.ID)
+		a.Note("the run may still be in progress; see: forgeyard run show %s", d.ID)
 		return err
 	}
 	if a.Structured() {
@@ -173,14 +173,14 @@ func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool
 			}
 		}
 		pressed = true
-		a.Note("asking for the end of run %s; Ctrl-C again leaves it alone", run)
+		a.Note("cancelling run %s; press Ctrl-C again to stop waiting", run)
 		asking, cancel := context.WithCancel(work)
 		defer cancel()
 		var ask sync.WaitGroup
 		ask.Go(func() {
 			if _, err := a.cancelRun(asking, run, "", "interrupted"); err != nil && asking.Err() == nil {
 				_, p := shell.Explain(err)
-				a.Note("its end could not be asked for: %s", p.Message)
+				a.Note("it could not be cancelled: %s", p.Message)
 			}
 		})
 		select {

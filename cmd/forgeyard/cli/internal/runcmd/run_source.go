@@ -21,7 +21,7 @@ import (
 func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags) (digest string, err error) {
 	dir := flags.source
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return "", shell.Usagef("give a directory", "--source %s: it is no directory that can be read", dir)
+		return "", shell.Usagef("give a directory", "--source %s: it is not a readable directory", dir)
 	}
 	filter, err := sourcefilter.New(ctx, dir, flags.exclude, flags.gitignore)
 	if err != nil {

@@ -197,13 +197,13 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 		spec.Queue = f.queue
 	}
 	if f.source != "" && spec.Source != "" {
-		return shell.Usagef("leave one out", "the run names a source already, and --source another")
+		return shell.Usagef("leave one out", "the run's file already names a source, so --source cannot be given")
 	}
 	for _, kv := range f.env {
 		name, value, ok := strings.Cut(kv, "=")
 		if !ok {
 			if value, ok = a.IO.LookupEnv(name); !ok {
-				return shell.Usagef("write --env NAME=VALUE", "--env %s: it has no value here", name)
+				return shell.Usagef("write --env NAME=VALUE", "--env %s: this shell has no such variable", name)
 			}
 		}
 		for i := range spec.Jobs {
@@ -217,7 +217,7 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 		}
 	}
 	if err := spec.Validate(); err != nil {
-		return shell.Usagef("what a run may have: forgeyard run submit --help", "%s", err.Error())
+		return shell.Usagef("for the limits of a run, see: forgeyard run submit --help", "%s", err.Error())
 	}
 	for i, j := range spec.Jobs {
 		spec.Jobs[i] = j.Expanded() // older daemons know only that form
@@ -264,7 +264,7 @@ func (a *app) readSpec(path string) (spec runner.RunSpec, err error) {
 		return spec, shell.Usagef(FileHint, "%s", err.Error())
 	}
 	if err != nil {
-		return spec, shell.Usagef("what a file holds: forgeyard run submit --help", "%s", err.Error())
+		return spec, shell.Usagef("for the file's fields, see: forgeyard run submit --help", "%s", err.Error())
 	}
 	for _, note := range file.Notes {
 		a.Note("%s", note)

@@ -24,7 +24,7 @@ const (
 func (a *app) copyLog(ctx context.Context, c *client.Client, w io.Writer, l *client.Log) error {
 	err := c.CopyLog(ctx, w, l)
 	if err == nil && l.Short {
-		a.Note("the log of %s is not all here: its agent has not brought the rest; what comes later: forgeyard run logs %s %s", l.Job, l.Run, l.Job)
+		a.Note("the log of %s is incomplete, because its agent has not uploaded the rest; to see it later: forgeyard run logs %s %s", l.Job, l.Run, l.Job)
 	}
 	return err
 }
@@ -202,7 +202,7 @@ func (f *follower) show(ctx, waiting context.Context, job string, attempt int) e
 	if waiting.Err() != nil && ctx.Err() == nil {
 		l.Follow = false
 		err = f.app.copyLog(ctx, f.client, out, l)
-		f.note("%s: attempt %d was lost, and the end of its log may be", job, attempt)
+		f.note("%s: attempt %d was lost, and the end of its log may be missing", job, attempt)
 	}
 	return errors.Join(err, out.Close())
 }

@@ -52,7 +52,7 @@ func (a *app) whyJob(c *cobra.Command, d scheduler.WhyDocument, name string) err
 	d.More = 0
 	if len(d.Jobs) == 0 && j.State.Ended() && (a.Format == shell.FormatTable || a.Format == shell.FormatWide) {
 		return a.Print(shell.Result{Draw: func(p *shell.Painter) {
-			p.Line("job %s waits for nothing: it has %s", j.Name, runStateCell(p, string(j.State)))
+			p.Line("job %s is not waiting: it has %s", j.Name, runStateCell(p, string(j.State)))
 			if j.Reason != "" {
 				p.Prose("why: %s", j.Reason)
 			}
@@ -68,7 +68,7 @@ func whyResult(d scheduler.WhyDocument) shell.Result {
 	}
 	return shell.Result{Doc: d, Names: names, Draw: func(p *shell.Painter) {
 		if len(d.Jobs) == 0 {
-			p.Line("run %s waits for nothing: all its jobs have ended", d.Run)
+			p.Line("run %s is not waiting: all its jobs have finished", d.Run)
 			return
 		}
 		for i, j := range d.Jobs {
@@ -204,7 +204,7 @@ func fixes(j scheduler.JobWhy) []string {
 	for _, r := range j.Reasons {
 		switch r.Code {
 		case scheduler.WaitsForScheduler:
-			add("see who should schedule: forgeyard cluster roles")
+			add("check the scheduler's role: forgeyard cluster roles")
 		case scheduler.WaitsForLabels:
 			own, features := model.SplitFeatures(j.Labels)
 			if len(own) > 0 {
@@ -235,11 +235,11 @@ func fixes(j scheduler.JobWhy) []string {
 			for _, f := range r.Agents {
 				switch f.State {
 				case "quarantined":
-					add("when %s is well again: forgeyard agents release %s", f.Agent, f.Agent)
+					add("when %s has been repaired: forgeyard agents release %s", f.Agent, f.Agent)
 				case "draining":
 					add("let it take work again: forgeyard agents undrain %s", f.Agent)
 				case "away":
-					add("see what became of it: forgeyard agents show %s", f.Agent)
+					add("check its state: forgeyard agents show %s", f.Agent)
 				}
 			}
 		}

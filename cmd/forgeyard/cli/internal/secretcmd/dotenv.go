@@ -130,7 +130,7 @@ func cutValue(text string) (value string, quote byte, rest, problem string) {
 	}
 	after, rest, _ := strings.Cut(quoted[end+1:], "\n")
 	if after = strings.TrimSpace(after); after != "" && after[0] != '#' {
-		return "", quote, "", "goes on after its closing quote"
+		return "", quote, "", "has text after its closing quote"
 	}
 	value = quoted[1:end]
 	if quote == '"' {

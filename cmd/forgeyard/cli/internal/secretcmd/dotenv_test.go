@@ -70,7 +70,7 @@ func TestDotenvWarnsOfWhatOtherToolsExpand(t *testing.T) {
 func TestWrongDotenvNamesItsLineAndNoValue(t *testing.T) {
 	for text, want := range map[string]string{
 		"A=1\nB=\"hunter2\n":                     ".env:2: the value of B has no closing quote",
-		"A=\"hunter2\nB=\"hunter2\"\n":           ".env:1: the value of A goes on after its closing quote",
+		"A=\"hunter2\nB=\"hunter2\"\n":           ".env:1: the value of A has text after its closing quote",
 		"A='1\n2'\nKEY=-----\nhunter2\n":         ".env:4: the line is not NAME=value",
 		"my-name=hunter2":                        ".env:1: the line is not NAME=value",
 		"A=hunter2\xff":                          ".env:1: the value of A is not text",

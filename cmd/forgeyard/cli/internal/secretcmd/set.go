@@ -98,7 +98,7 @@ func (a *app) revertCommand() *cobra.Command {
 	var s storing
 	return s.flags(&cobra.Command{
 		Use: "revert NAME", Short: "Bring back a secret's previous value, without showing it", Args: shell.Args(1, 1, "NAME"),
-		Long: "Store a secret's previous value as its next version. A value that has made a restart fail is passed over. " +
+		Long: "Store a secret's previous value as its next version. A value that has made a restart fail is skipped. " +
 			"An earlier value is kept for a week, and for as long as a stored rollout has it.",
 		Example: "  forgeyard secret revert DATABASE_URL --env shop/production",
 		RunE: func(c *cobra.Command, given []string) error {

@@ -168,7 +168,7 @@ func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request fun
 	answer, err := request(false)
 	if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Problem.Code == model.ErrOldHome.Code {
 		warning := refusal.Problem.Message + "; if it is on and cut off from the fleet, it goes on taking writes, and those are lost"
-		if err := a.Confirm(ctx, yes, warning, "Is it switched off, or gone for good?"); err != nil {
+		if err := a.Confirm(ctx, yes, warning, "Is it switched off, or permanently lost?"); err != nil {
 			return answer, err
 		}
 		return request(true)

@@ -131,7 +131,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 }
 
 // errReaderGone does not wrap EPIPE, which would be taken for a lost daemon.
-var errReaderGone = errors.New("the reader of the output has gone")
+var errReaderGone = errors.New("the output pipe was closed")
 
 // stop ends a command whose output nobody reads any more, and returns the status of a program that SIGPIPE has ended.
 func (s session) stop(ctx context.Context) error {
@@ -205,7 +205,7 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 		return model.Command{}, err
 	case dropped:
 		err = errCommand.Because("the command is %s, but some of its output is missing: nobody read it for a minute", out.Ended.State).
-			Hinted("its end is in: forgeyard env tasks %s --log %s", s.Environment, s.ID)
+			Hinted("to see its last lines: forgeyard env tasks %s --log %s", s.Environment, s.ID)
 	}
 	return *out.Ended, err
 }

@@ -57,8 +57,8 @@ func (a *app) envLogsCommand() *cobra.Command {
 		}),
 	}
 	f := c.Flags()
-	f.IntVarP(&search.Lines, "lines", "n", 100, "the last so many lines of each host; with --since, all by default")
-	f.BoolVarP(&follow, "follow", "f", false, "go on with new lines until Ctrl-C")
+	f.IntVarP(&search.Lines, "lines", "n", 100, "how many of each host's last lines to show; with --since, all by default")
+	f.BoolVarP(&follow, "follow", "f", false, "keep printing new lines until Ctrl-C")
 	f.StringVar(&since, "since", "", "only lines from this `time` on: 2h for two hours ago, 2026-03-01, or \"2026-03-01 14:00\" in local time")
 	f.StringVar(&until, "until", "", "only lines up to this `time`; the same date as --since means that whole day")
 	f.StringVar(&search.Query.Grep, "grep", "", "only lines whose text matches this regular `expression`")

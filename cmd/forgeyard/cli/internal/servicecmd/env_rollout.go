@@ -30,7 +30,7 @@ const (
 	switchPatience  = 5 * time.Minute // a worker's drain and start may take that long
 )
 
-const absentUsage = "so many absent hosts may be left out; they catch up when they return"
+const absentUsage = "the number of absent hosts that may be left out; they catch up when they return"
 
 // rolloutCommand returns a command that requests a rollout. in may have been filled by flags.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
@@ -233,11 +233,11 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 			return r, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
 				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State,
-					a.Timeout), Hint: "it goes on; see: forgeyard env status " + r.Environment,
+					a.Timeout), Hint: "it is still in progress; see: forgeyard env status " + r.Environment,
 			}}
 		case c.Context().Err() != nil:
 			view.erase()
-			a.Note("the rollout goes on; to take it back: forgeyard env abort %s", r.Environment)
+			a.Note("the rollout continues; to abort it: forgeyard env abort %s", r.Environment)
 			return r, err
 		case err != nil:
 			return r, err

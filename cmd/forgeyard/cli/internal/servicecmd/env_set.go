@@ -123,7 +123,7 @@ func (a *app) readSettings(file string) (servicefile.EnvironmentFile, error) {
 	if file != "-" {
 		f, err := os.Open(userinput.Path(file))
 		if err != nil {
-			return servicefile.EnvironmentFile{}, shell.Usagef("what a file holds: forgeyard env set --help",
+			return servicefile.EnvironmentFile{}, shell.Usagef("for the file's fields, see: forgeyard env set --help",
 				"the environment's file cannot be read: %s", err.Error())
 		}
 		defer f.Close()
@@ -131,7 +131,7 @@ func (a *app) readSettings(file string) (servicefile.EnvironmentFile, error) {
 	}
 	settings, err := servicefile.ReadEnvironmentFile(file, in)
 	if err != nil {
-		return settings, shell.Usagef("nothing was changed; what a file holds: forgeyard env set --help", "%s", err.Error())
+		return settings, shell.Usagef("nothing was changed; for the file's fields, see: forgeyard env set --help", "%s", err.Error())
 	}
 	return settings, nil
 }

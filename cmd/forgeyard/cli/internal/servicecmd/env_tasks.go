@@ -60,7 +60,7 @@ func (a *app) envTasksCommand() *cobra.Command {
 			return a.Print(shell.Result{Doc: doc, Names: names, Draw: func(p *shell.Painter) {
 				drawTasks(p, e.Tasks)
 				if len(e.Tasks) == 0 {
-					p.Line("what is live in %s has no tasks; add them to service.yaml", name)
+					p.Line("the live version of %s has no tasks; add them to service.yaml", name)
 				}
 			}})
 		}),
@@ -172,7 +172,7 @@ func (a *app) showCommandLog(ctx context.Context, name, which string) error {
 		}
 		i := slices.IndexFunc(l.Commands, func(c model.Command) bool { return c.StartedAt != nil && c.State.Final() })
 		if i < 0 {
-			return model.ErrState.Because("no start of a task %s has ended yet", which).Hinted("see: forgeyard env tasks %s", name)
+			return model.ErrState.Because("no run of the task %s has finished yet", which).Hinted("see: forgeyard env tasks %s", name)
 		}
 		id = l.Commands[i].ID
 	}

@@ -50,7 +50,7 @@ func (a *app) withinTimeout(c *cobra.Command, environment string, do func() erro
 func unknownOutcome(code, environment, message string) error {
 	return &cluster.Error{
 		Code: code, Kind: cluster.TransportFailure, OutcomeUnknown: true, Message: message,
-		Hint: "what was requested goes on; see: forgeyard env status " + environment,
+		Hint: "the request is still in progress; see: forgeyard env status " + environment,
 	}
 }
 
@@ -63,7 +63,7 @@ func (a *app) poll(ctx context.Context, environment string, look func() (done bo
 		ok, err := pace.Look(ctx, func() (err error) { done, status, err = look(); return err })
 		switch {
 		case shell.WorthWaiting(err):
-			return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("the daemons have failed for %s: %v", shell.PollPatience, err))
+			return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("requests to the daemons have failed for %s: %v", shell.PollPatience, err))
 		case err != nil || ok && done:
 			return err
 		case ok && status != "" && status != shown:
@@ -90,7 +90,7 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 	}
 	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name)
 	if err == nil && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Watching }) {
-		a.progress("the watch goes on for up to %s, and the version may still fail it; to wait for that too, use --wait-for-watch",
+		a.progress("the watch continues for up to %s, and the version may still fail it; to wait for that too, use --wait-for-watch",
 			e.Settings.Rollout.WatchTime())
 	}
 }

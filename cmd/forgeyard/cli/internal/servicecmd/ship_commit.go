@@ -19,7 +19,7 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has shipped"}
+var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed"}
 
 // noCommit is the value of --commit that ignores the CI system's variables.
 const noCommit = "none"

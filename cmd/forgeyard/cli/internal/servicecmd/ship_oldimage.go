@@ -40,7 +40,7 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 		back += " --from " + string(releasefiles.Registry)
 	}
 	return errOldImage.Because("the service's file names %s, which is older than the image of version %s in %s; nothing was changed\n"+
-		"  %s\n  to go back to the old image: %s", image.Source, live, s.environment, forward, back).Hinted("run the command that you have meant")
+		"  %s\n  to go back to the old image: %s", image.Source, live, s.environment, forward, back).Hinted("run one of the commands above")
 }
 
 // commandLine returns this command with the flags that decide what it ships.

@@ -22,7 +22,7 @@ const siteTimeout = 10 * time.Second
 // warning, because a CI job or a server behind NAT may have no route to it.
 func (s *shipper) reportSite(ctx context.Context, site url.URL, inMaintenance bool) error {
 	if s.Transport != nil || strings.HasPrefix(site.Host, "*") { // A program that supplies a transport has replaced the network.
-		s.progress("%s is live at %s, which was not asked", s.environment, site.String())
+		s.progress("%s is live at %s; that address was not checked", s.environment, site.String())
 		return nil
 	}
 	status, err := askSite(ctx, site, true)

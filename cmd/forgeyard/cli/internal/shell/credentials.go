@@ -109,7 +109,7 @@ func ReadToken(file, env string) (client.Token, error) {
 	}
 	text = strings.TrimPrefix(userinput.Token([]byte(text)), "Bearer ")
 	if len(text) > token.MaxSize || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return "", Usagef("get one with: forgeyard token create", "what is given as a token is none")
+		return "", Usagef("get one with: forgeyard token create", "the given text is not a token: it is too long, or has spaces or special characters")
 	}
 	return client.Token(text), nil
 }

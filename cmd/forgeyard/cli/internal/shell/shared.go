@@ -104,7 +104,7 @@ func (a *App) RunID(ctx context.Context, given string) (string, error) {
 	case 1:
 		return found[0], nil
 	}
-	return "", Usagef("give more of the id", "%q may be any of %s%s", given, strings.Join(found[:min(len(found), 5)], ", "), More(len(found)-5))
+	return "", Usagef("give more of the id", "%q is ambiguous; it matches %s%s", given, strings.Join(found[:min(len(found), 5)], ", "), More(len(found)-5))
 }
 
 func Stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05Z") }

@@ -106,7 +106,7 @@ func (m Machine) obstacle() (cause, advice string) {
 	switch {
 	case !m.reached():
 		return "cannot be inspected: " + m.Unreachable + "; it needs ssh, as root or with sudo without a password",
-			"Name the other machines to go on without it; if it has a new address, see: forgeyard fleet move --help"
+			"Name the other machines to continue without it; if it has a new address, see: forgeyard fleet move --help"
 	case m.State.Owner != "" && !m.isOurs():
 		return "this machine is installed already, as " + m.State.Owner + "; give a machine one name in one fleet",
 			fmt.Sprintf("If it has a new address, run: forgeyard fleet move OLD=%s. This leaves it as it is: forgeyard fleet remove %[1]s", m.Host)

@@ -18,7 +18,7 @@ import (
 // ErrBlocked is the refusal of a change.
 var ErrBlocked = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-FLEET-002", Message: "the fleet cannot be changed now",
-	Hint: "repeat the command when that is fixed; it goes on where it stopped",
+	Hint: "repeat the command when that is fixed; it continues where it stopped",
 }
 
 // RecoveryAdvice is for an operator whose fleet may be lost.

@@ -24,7 +24,7 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	case len(f.Daemons) == 0:
 		p.refuse(ErrBlocked.Because("%s is the last daemon", m.Host).Hinted("%s. To end the fleet: forgeyard fleet remove --all", RecoveryAdvice))
 	case !m.reached():
-		p.refuse(ErrBlocked.Because("%s does not answer: %s", m.Host, m.Unreachable).Hinted("if it is gone for good, add --lost"))
+		p.refuse(ErrBlocked.Because("%s does not answer: %s", m.Host, m.Unreachable).Hinted("if it is permanently lost, add --lost"))
 	case len(removal.Serves) > 0:
 		p.refuse(ErrBlocked.Because("%s still serves %v", m.Host, removal.Serves).
 			Hinted("remove its labels with forgeyard host label, so that it stops its services"))

@@ -88,7 +88,7 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 		}
 	}
 	if p.Reason == "" && r.Choices.Generation != 0 {
-		p.Reason = "the operator names a new generation"
+		p.Reason = "the operator has requested a new generation"
 	}
 	if p.Needed = p.Reason != ""; !p.Needed {
 		return p, nil

@@ -30,7 +30,7 @@ var (
 		Hint: "stop this node's daemon, and run the command as the user that owns the data directory",
 	}
 	errFounder = &cluster.Error{
-		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-007", Message: "this node cannot found the recovered cluster",
+		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-007", Message: "this node cannot create the recovered cluster",
 		Hint: "run forgeyard node reset, and give the node a new certificate: forgeyard pki issue node",
 	}
 )

@@ -80,13 +80,14 @@ func (a API) Routes() []access.Route {
 		manage(environment+"/delete", "env.delete", access.JSON(a.delete), access.Doc{Summary: "Delete a stopped environment", Response: environmentDoc}),
 		get(environment+"/plan", access.JSON(a.plan), access.Doc{Summary: "What a deployment would do now",
 			Response: access.JSONOf[model.Plan](), Parameters: []access.Parameter{
-				access.Query[string]("version", "The release; by default the live one."), access.Query[int]("absent", "So many hosts may be left out."),
+				access.Query[string]("version", "The release; by default the live one."),
+				access.Query[int]("absent", "The number of absent hosts that may be left out."),
 				access.Query[bool]("rollback", "Plan a rollback instead."),
 			}}),
 		get(environment+"/logs", access.JSON(a.logs), logsDoc()),
 		get(environment+"/rollouts", access.JSON(a.history),
 			access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
-				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The next of an earlier page."),
+				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The field next of the previous page."),
 			}}),
 		request(model.Deploy, "Deploy a release", a.deploy),
 		request(model.Rollback, "Go back to an earlier revision", a.rollback),
@@ -94,7 +95,7 @@ func (a API) Routes() []access.Route {
 		request(model.Stop, "Stop the service on all its hosts", a.stop),
 		get(rollout, access.JSON(a.showRollout), access.Doc{Summary: "A rollout with its hosts and its receipt", Response: rolloutDoc,
 			Parameters: []access.Parameter{
-				access.Query[int]("wait_ms", "Wait so long, up to 2000, for the rollout to end and its hosts to switch."),
+				access.Query[int]("wait_ms", "How many milliseconds, up to 2000, to wait for the rollout to end and its hosts to switch."),
 			}}),
 		{ // maintenance does not forbid stopping work
 			Method: http.MethodPost, Pattern: rollout + "/abort", Permission: access.EnvDeploy, Audit: "env.abort", Handler: access.JSON(a.abort),

@@ -174,7 +174,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 		return refuse("the chain has a certificate that is cut off or damaged: it begins or ends %d in PEM, and only %d can be read",
 			certificatesBegun(in.Chain), len(chain))
 	case len(keys) == 0:
-		return refuse("the key is no private key in PEM")
+		return refuse("the key is not a private key in PEM")
 	case strings.Contains(keys[0], "ENCRYPTED"):
 		return refuse("the key has a password; remove it with: openssl pkey -in KEY -out PLAIN")
 	}

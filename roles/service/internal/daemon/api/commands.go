@@ -49,14 +49,14 @@ func (a API) commandRoutes(environment string) []access.Route {
 				Response: access.JSONOf[model.CommandList](), Parameters: []access.Parameter{
 					access.Query[string]("task", "Only the starts of this task."),
 					access.Query[int]("limit", "The size of a page, up to 500."),
-					access.Query[string]("after", "The next of an earlier page."),
+					access.Query[string]("after", "The field next of the previous page."),
 				}}},
 		{Method: http.MethodGet, Pattern: command, Permission: access.EnvRead, Handler: access.JSON(a.showCommand),
 			Doc: &access.Doc{Summary: "A command, with its log once it has ended", Response: doc}},
 		{Method: http.MethodGet, Pattern: command + "/output", Permission: access.EnvExec, Handler: access.JSON(a.commandOutput),
 			Doc: &access.Doc{Summary: "The next output of one's own exec; it waits up to a second",
 				Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
-					access.Query[int]("after", "The next of the last answer."),
+					access.Query[int]("after", "The field next of the previous response."),
 				}}},
 		// the exec itself is audited, so single keystrokes are not
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput),
@@ -113,7 +113,7 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	case len(found) == 0:
 		return 0, model.Command{}, model.ErrState.Because("the task %s has just been started", task).Hinted("see: forgeyard env tasks %s", p.Name)
 	case found[0].Environment != p.Name || found[0].Task != task || !slices.Equal(found[0].Run, in.Run):
-		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q made command %s, which was another request", key, found[0].ID)
+		return 0, model.Command{}, model.ErrKeyReused.Because("idempotency key %q belongs to a different request, the command %s", key, found[0].ID)
 	}
 	a.Bus.Notify(events.Rollouts)
 	found[0].Meta = meta("Command")
@@ -142,9 +142,9 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", err
 		}
 		if open := p.OpenStart(task); open != nil {
-			refusal := model.ErrState.Because("the task %s is %s already, and never runs twice at once", task, open.State)
+			refusal := model.ErrState.Because("the task %s is already %s, and only one run of it is allowed at a time", task, open.State)
 			if open.State == model.CommandRunning && !p.Host(open.Host).Present {
-				return "", refusal.Hinted("its host is absent. If it is lost, its removal ends that start: forgeyard host remove %s", open.Host)
+				return "", refusal.Hinted("its host is absent. If it is lost, removing it ends that run: forgeyard host remove %s", open.Host)
 			}
 			return "", refusal.Hinted("see: forgeyard env tasks %s", p.Name)
 		}
@@ -156,7 +156,7 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", model.ErrState.Because("%s", old)
 		}
 		if model.IsBackupTask(task) && len(present) != 1 {
-			return "", model.ErrState.Because("%s has no home that is present", p.Name).Hinted("see: forgeyard env status %s", p.Name)
+			return "", model.ErrState.Because("the home of %s is absent, or it has none", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		}
 		return "", p.refuseAbandoned()
 	})
@@ -216,7 +216,7 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		}
 		var host string
 		if host, note = p.execHost(able); !slices.Contains(able, host) { // another host would show other files
-			return "", model.ErrState.Because("%s has had the volumes of %s longest, and cannot run a command now", host, p.Name).
+			return "", model.ErrState.Because("%s has the oldest volumes of %s, and cannot run a command now", host, p.Name).
 				Hinted("wait for it, or name another host with --host")
 		}
 		return host, nil
@@ -293,7 +293,7 @@ func (a API) showCommand(_ http.ResponseWriter, r *http.Request) (int, model.Com
 func (a API) ownExec(r *http.Request) (model.Command, model.Host, error) {
 	c, host, err := a.command(r)
 	if err == nil && (c.Task != "" || c.RequestedBy != caller(r)) {
-		err = access.ErrDenied.Because("only the caller of an exec has its input and output").Hinted("read its log once it has ended")
+		err = access.ErrDenied.Because("only the caller who started a command may use its input and output").Hinted("read its log once it has ended")
 	}
 	return c, host, err
 }

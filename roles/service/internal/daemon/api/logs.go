@@ -27,7 +27,7 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	query, lines, err := logQuery(r)
 	after := store.Text(r.URL.Query().Get("after"), 64)
 	if after != "" && only == "" {
-		err = model.ErrInvalid.Because("after: each host has its own; name the host too")
+		err = model.ErrInvalid.Because("after: each host has its own position in the log, so give the parameter host too")
 	}
 	if err != nil {
 		return 0, logs, err
@@ -67,8 +67,8 @@ func logsDoc() access.Doc {
 		Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
 			access.Query[string]("host", "Only this host."),
 			access.Query[int]("lines",
-				"The last so many lines of each host. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
-			access.Query[string]("after", "With host: the lines that follow the answer which had this next."),
+				"How many of each host's last lines to return. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
+			access.Query[string]("after", "With host: the field next of the previous response, after which the lines continue."),
 			access.Query[bool]("paged",
 				"Answer in pages; repeat the request with after while more is set. Without host, only list the hosts. The parameters below need it."),
 			access.Query[bool]("requests", "Read the request log, and not the output."),

@@ -98,7 +98,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		})
 		if !published {
 			plan.Notes = append(plan.Notes,
-				fmt.Sprintf("the channel %s has never published %s, so this passes by its gate and approvals", p.Settings.Follow, plan.Version))
+				fmt.Sprintf("the channel %s has never published %s, so this bypasses its gate and approvals", p.Settings.Follow, plan.Version))
 		}
 	}
 	if !p.Serves() {
@@ -214,7 +214,7 @@ func changes(from, to model.Revision) []string {
 		}
 	}
 	if !maps.Equal(from.Count, to.Count) {
-		list = append(list, "the counts of its processes differ")
+		list = append(list, "the numbers of copies of its processes differ")
 	} else if !maps.Equal(from.Limits, to.Limits) {
 		list = append(list, "the limits of its processes differ")
 	} else if !reflect.DeepEqual(from.Service, to.Service) {

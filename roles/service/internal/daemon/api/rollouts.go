@@ -97,7 +97,7 @@ func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.R
 	case err != nil || len(earlier) == 0:
 		return doc, false, err
 	case earlier[0].Summary != summary:
-		return doc, true, model.ErrKeyReused.Because("idempotency key %q made rollout %s, which was another request", key, earlier[0].ID)
+		return doc, true, model.ErrKeyReused.Because("idempotency key %q belongs to a different request, the rollout %s", key, earlier[0].ID)
 	}
 	doc, err = a.rollout(ctx, earlier[0].ID)
 	return doc, true, err
@@ -184,7 +184,7 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	case err != nil:
 		return record.Rollout{}, err
 	case len(to) == 0 && len(p.Open()) > 0:
-		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("to take back the rollout in flight: forgeyard env abort %s", p.Name)
+		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("to abort the rollout in progress: forgeyard env abort %s", p.Name)
 	case len(to) == 0 || p.Live == nil:
 		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
 	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
@@ -194,7 +194,7 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	return to[0], nil
 }
 
-var errNoVersion = model.ErrInvalid.Because("version: only deploy and rollback take one")
+var errNoVersion = model.ErrInvalid.Because("version: only deploy and rollback accept a version")
 
 func (a API) restart(_ context.Context, p place, version string) (record.Request, error) {
 	switch {

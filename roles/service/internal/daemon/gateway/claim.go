@@ -36,7 +36,7 @@ UPDATE forge.commands c SET (state, nonce, version, revision, started_at, lease_
  WHERE ` + claimable
 )
 
-var errNotLive = errors.New("the host does not serve the live revision with that command")
+var errNotLive = errors.New("the host does not run the live revision, which this command needs")
 
 func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim wire.Claim) (io.ReadCloser, error) {
 	var offers []struct {

@@ -110,7 +110,7 @@ func (g *Gateway) transferHere(ctx context.Context, host string, t wire.Transfer
 func (g *Gateway) serveTransfer(host, id string, s *transport.Stream) error {
 	found, ok := g.transfers.LoadAndDelete(host + " " + id)
 	if !ok {
-		return errors.New("no transfer waits for this stream")
+		return errors.New("no transfer is waiting for this stream")
 	}
 	awaited := found.(awaitedTransfer)
 	select {

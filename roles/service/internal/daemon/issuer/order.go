@@ -224,7 +224,7 @@ func (s session) whyInvalid(ctx context.Context, o acme.Order) error {
 	if o.Error != nil {
 		return *o.Error
 	}
-	return errors.New("the authority has given the order up, without a reason")
+	return errors.New("the authority has rejected the order without giving a reason")
 }
 
 func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.Order, error) {

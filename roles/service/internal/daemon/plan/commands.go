@@ -149,7 +149,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		c.State, p.LastBackup = model.CommandSucceeded, p.LastBackup.Accepted()
 		p.commands.Backup = &p.LastBackup
 	case waited > taskPatience && p.mayRunUnrecorded(c.Task, task) != "":
-		c.State, c.Reason = model.CommandMissed, "the database was restored, and "+p.mayRunUnrecorded(c.Task, task)+" may still run an earlier start"
+		c.State, c.Reason = model.CommandMissed, "the database was restored, and "+p.mayRunUnrecorded(c.Task, task)+" may still be running the task"
 	case waited > taskPatience:
 		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("no host could start it within %s", taskPatience)
 	default:
@@ -253,11 +253,11 @@ func (p *commandPlanner) schedule(name string, task model.Task) {
 		case p.restored(name):
 			c.Reason = mayHaveRun
 		case p.now().Sub(*c.DueAt) > taskPatience, s.NextAt != nil && !s.NextAt.After(p.now()):
-			c.Reason = "the fleet had no coordinator or no database at its time"
+			c.Reason = "the fleet had no coordinator or no database when it was due"
 		case open != nil && open.State == model.CommandRunning:
-			c.Reason = fmt.Sprintf("its last start still ran on %s", open.Host)
+			c.Reason = fmt.Sprintf("its previous run was still in progress on %s", open.Host)
 		case open != nil:
-			c.Reason = "its last start still waited for a host"
+			c.Reason = "its previous run was still waiting for a host"
 		default:
 			c.State = model.CommandWaiting
 		}

@@ -34,7 +34,7 @@ func (p *planner) addStart(state model.CommandState) *record.Command {
 }
 
 func TestDueTimesOfATask(t *testing.T) {
-	const starts, outage = "waiting: ", "missed: the fleet had no coordinator or no database at its time"
+	const starts, outage = "waiting: ", "missed: the fleet had no coordinator or no database when it was due"
 	for name, c := range map[string]struct {
 		due    time.Time
 		change func(*planner)
@@ -45,8 +45,8 @@ func TestDueTimesOfATask(t *testing.T) {
 		"ten minutes late":      {noon, func(p *planner) { p.snapshot.Now = noon.Add(taskPatience) }, []string{starts}},
 		"later than that":       {noon, func(p *planner) { p.snapshot.Now = noon.Add(taskPatience + time.Second) }, []string{outage}},
 		"after a long outage":   {due: noon.Add(-2 * time.Hour), want: []string{outage, outage, starts}},
-		"the last start runs":   {noon, func(p *planner) { p.addStart(model.CommandRunning) }, []string{"missed: its last start still ran on web1"}},
-		"the last start waits":  {noon, func(p *planner) { p.addStart(model.CommandWaiting) }, []string{"missed: its last start still waited for a host"}},
+		"the last start runs":   {noon, func(p *planner) { p.addStart(model.CommandRunning) }, []string{"missed: its previous run was still in progress on web1"}},
+		"the last start waits":  {noon, func(p *planner) { p.addStart(model.CommandWaiting) }, []string{"missed: its previous run was still waiting for a host"}},
 		"a restored database":   {noon, func(p *planner) { p.term.Generation++ }, []string{"missed: " + mayHaveRun}},
 		"a task that is new":    {noon, func(p *planner) { p.Schedules = nil }, nil},
 		"a service that is off": {noon, func(p *planner) { p.Live.Action = model.Stop }, nil},

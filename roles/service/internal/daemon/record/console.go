@@ -55,6 +55,7 @@ ON CONFLICT (node) DO UPDATE SET name = excluded.name, daemon = excluded.daemon`
 // deletes the daemons that are not among members.
 func QueueConsoleName(b *pgx.Batch, name string, members []string) {
 	b.Queue(`DELETE FROM forge.domains WHERE environment = $1 AND name <> $2`, wire.ConsoleSite, name)
-	b.Queue(`INSERT INTO forge.domains (name, environment, tls) SELECT $2::text, $1::text, 'auto' WHERE $2 <> '' ON CONFLICT DO NOTHING`, wire.ConsoleSite, name)
+	b.Queue(`INSERT INTO forge.domains (name, environment, tls) SELECT $2::text, $1::text, 'auto' WHERE $2 <> '' ON CONFLICT DO NOTHING`,
+		wire.ConsoleSite, name)
 	b.Queue(`DELETE FROM forge.console_daemons WHERE node <> ALL ($1)`, members)
 }

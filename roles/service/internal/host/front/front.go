@@ -160,7 +160,7 @@ func (f *Front) publish() error {
 			}
 		}
 		if p.ask(o, listeners).Seq == 0 {
-			return errors.New("the proxy has ended; the keeper's log says why")
+			return errors.New("the proxy has exited; see the keeper's log for the cause")
 		}
 	}
 	for _, p := range f.former { // their open connections follow every switch too
@@ -188,7 +188,7 @@ func (f *Front) watch(p *child) {
 	if !died {
 		return
 	}
-	f.log.Error("the proxy has ended, and is started again", "how", how)
+	f.log.Error("the proxy has exited, and is being restarted", "how", how)
 	for pause := time.Second - time.Since(began); backoff.Sleep(f.ctx, max(pause, 0)) == nil; pause = time.Second {
 		f.mu.Lock()
 		err := f.publish()

@@ -42,7 +42,7 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 			}
 		}
 		if ctx.Err() == nil {
-			r.log.Error("the keeper goes on with its present binary", "err", err)
+			r.log.Error("the keeper continues with its present binary", "err", err)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
 		if err == nil && opening.Pings && local.Stale(heard) { // the next session brings the present orders
-			err = errors.New("the keeper or the link was stopped for a while, so what waits may be outdated")
+			err = errors.New("the keeper or the link was stopped for a while, so queued messages may be outdated")
 		}
 		if err != nil {
 			s.Logger.Debug("the link's session has ended", "err", err)
