@@ -132,7 +132,7 @@ func TestServerRecipesRefuseBadInput(t *testing.T) {
 		"environment of its own":  postgres(func(p *Postgres) { p.Application = p.Environment }),
 		"--backups: give":         postgres(func(p *Postgres) { p.Repository = "s3://backups" }),
 		"listen":                  postgres(func(p *Postgres) { p.Port = 0 }),
-		"or --server with":          job(func(c *CI) { c.Servers = nil }),
+		"or --server with":        job(func(c *CI) { c.Servers = nil }),
 		"without a scheme":        job(func(c *CI) { c.Servers = []string{"https://a.example.org"} }),
 		"the name of one branch":  job(func(c *CI) { c.Branch = "" }),
 		"is not a relative path ": job(func(c *CI) { c.Settings = "a b" }),
