@@ -14,11 +14,12 @@ description: |-
   Forgeyard tests, releases and deploys applications, with HTTPS, backups and
   rollbacks. This package starts nothing; begin with forgeyard init --server.
 
+# A server that has Docker gets no Podman, because Docker's firewall rules would cut Podman's containers off.
 overrides:
   deb:
-    recommends: [postgresql, podman, restic, ca-certificates, iproute2]
+    recommends: [postgresql, podman | docker.io | docker-ce | moby-engine, restic, ca-certificates, iproute2]
   rpm:
-    recommends: [postgresql-server, podman, restic, ca-certificates, iproute]
+    recommends: [postgresql-server, (podman or docker-ce or moby-engine), restic, ca-certificates, iproute]
 
 contents:
   - {src: forgeyard, dst: /usr/bin/forgeyard}

@@ -79,7 +79,7 @@ func KeepCommand() *cobra.Command {
 		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
 	f.StringVar(&cfg.ProxyProtocol, "proxy-protocol", "",
 		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol; --trusted-proxies then defaults to none")
-	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: podman, or else docker)")
+	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "", "`command` that runs images, with its global options (default: the last, or podman, or docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")
 	f.StringVar(&cfg.Images, "images", "", "`list` of the environments that may run images, such as shop/production,blog/* or none (default: all)")
 	f.StringVar(&cfg.LogSize, "log-size", "", "`size` that is kept of each environment's output, and of its request log (default 100MiB)")

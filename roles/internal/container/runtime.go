@@ -31,14 +31,16 @@ type Runtime struct {
 	loads   *loads
 }
 
-// Default returns the name of the runtime to use when the operator has named none: Podman, or else Docker.
-func Default() string {
-	if _, noPodman := exec.LookPath("podman"); noPodman != nil {
-		if _, err := exec.LookPath("docker"); err == nil {
-			return "docker"
-		}
-	}
-	return "podman"
+// These are the programs of the runtimes.
+const (
+	Podman = "podman"
+	Docker = "docker"
+)
+
+// Installed reports whether a runtime's program is in PATH.
+func Installed(program string) bool {
+	_, err := exec.LookPath(program)
+	return err == nil
 }
 
 // Open returns a runtime once it has answered. command is podman or docker with its global options. runArgs are the

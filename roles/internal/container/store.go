@@ -51,6 +51,12 @@ func (r *Runtime) Tags(ctx context.Context, repository string) (map[string]int64
 	return sizes, err
 }
 
+// HasImages reports whether the store has an image whose name begins with prefix.
+func (r *Runtime) HasImages(ctx context.Context, prefix string) (bool, error) {
+	names, err := r.ask(ctx, "images", "--format", "{{.Repository}}")
+	return strings.Contains("\n"+names, "\n"+prefix), err
+}
+
 // RemoveUntagged removes the images that have no name, are part of no other, and are older than age.
 func (r *Runtime) RemoveUntagged(ctx context.Context, age time.Duration) error {
 	_, err := r.call(ctx, client.Command{Argv: []string{"image", "prune", "--force", "--filter", "until=" + age.String()}})

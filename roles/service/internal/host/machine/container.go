@@ -31,7 +31,7 @@ const ownerLabel = "forgeyard.keeper"
 // containers manages a keeper's containers.
 type containers struct {
 	dir     string   // the keeper's folder
-	command []string // the runtime with its global options; none: podman, or else docker
+	command []string // the runtime with its global options; none: see defaultRuntime
 	runArgs []string
 
 	launchers container.Launchers
@@ -46,8 +46,8 @@ type containers struct {
 func (m *Machine) UseRuntime(command, runArgs []string) {
 	c := &m.containers
 	c.dir, c.command, c.runArgs = m.dir, command, runArgs
-	if _, err := os.Stat(c.folder()); err != nil {
-		return // no container has ever run here
+	if !c.hasRunAny() {
+		return
 	}
 	if err := c.removeLeftovers(); err != nil { // the other services must start all the same
 		m.log.Warn("cannot remove the containers of the last keeper", "err", err)
@@ -87,6 +87,7 @@ func (c *containers) removeLeftovers() error {
 		return err
 	}
 	names, err := r.Names(context.Background(), ownerLabel, c.dir)
+	err = errors.Join(err, c.recordRuntime(r)) // An earlier release has kept no record, and its containers may run on for months.
 	for _, name := range names {
 		if !c.supervised(name) {
 			err = errors.Join(err, r.Remove(name))
@@ -152,9 +153,14 @@ func (c *containers) runtime() (_ *container.Runtime, err error) {
 	}
 	command := c.command
 	if len(command) == 0 {
-		command = []string{container.Default()}
+		command = []string{c.defaultRuntime()}
 	}
-	if c.found, err = container.Open(context.Background(), command, c.runArgs); errors.Is(err, container.ErrNotInstalled) {
+	c.found, err = container.Open(context.Background(), command, c.runArgs)
+	switch missing := errors.Is(err, container.ErrNotInstalled); {
+	case missing && command[0] == c.usedRuntime():
+		err = fmt.Errorf("this host has run its images with %s, which is no longer installed; install it again, "+
+			"or name another runtime with the keeper's --container-runtime", command[0])
+	case missing:
 		err = fmt.Errorf("this host has no %s; install Podman or Docker, or name one with the keeper's --container-runtime", command[0])
 	}
 	return c.found, err
@@ -228,6 +234,9 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	first, err := m.containers.launchers.Prepare(m.dir)
 	if err != nil {
 		return nil, err
+	}
+	if err := m.containers.recordRuntime(r); err != nil { // On a full disk, the container must start anyway.
+		m.log.Warn("cannot record which container runtime this host uses", "err", err)
 	}
 	name := newContainerName(c)
 	dir := m.containers.folder(name)

@@ -1,0 +1,72 @@
+// This file chooses a host's container runtime if the operator has named none. A host keeps the one that it has used, because
+// the other has neither its images nor the same owners for the files of its volumes.
+
+package machine
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/internal/container"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+)
+
+// runtimeFile, in the keeper's folder, names the runtime of the latest container.
+const runtimeFile = "container-runtime"
+
+// hasRunAny reports whether a container has ever run on this host.
+func (c *containers) hasRunAny() bool {
+	_, err := os.Stat(c.folder())
+	return err == nil
+}
+
+// usedRuntime returns the recorded runtime, or "" if the record is missing or damaged.
+func (c *containers) usedRuntime() string {
+	text, _ := os.ReadFile(filepath.Join(c.dir, runtimeFile))
+	if name := strings.TrimSpace(string(text)); name == container.Podman || name == container.Docker {
+		return name
+	}
+	return ""
+}
+
+func (c *containers) recordRuntime(r *container.Runtime) error {
+	name := container.Podman
+	if r.Docker() {
+		name = container.Docker
+	}
+	if c.usedRuntime() == name {
+		return nil
+	}
+	return atomicfile.Write(filepath.Join(c.dir, runtimeFile), []byte(name+"\n"), 0o644)
+}
+
+func (c *containers) defaultRuntime() string {
+	hasOwnImages := func(program string) bool {
+		if !c.hasRunAny() {
+			return false
+		}
+		r, err := container.Open(context.Background(), []string{program}, nil)
+		if err != nil {
+			return false
+		}
+		found, _ := r.HasImages(context.Background(), ownImages) // A runtime that does not answer is not chosen.
+		return found
+	}
+	return chooseRuntime(c.usedRuntime(), container.Installed, hasOwnImages)
+}
+
+// chooseRuntime prefers Podman where nothing else decides, because it isolates environments from each other. Keepers up to 0.9.0
+// have recorded no runtime, so their images show which one they have used.
+func chooseRuntime(used string, installed, hasOwnImages func(program string) bool) string {
+	switch {
+	case used != "":
+		return used
+	case !installed(container.Docker):
+		return container.Podman
+	case !installed(container.Podman), hasOwnImages(container.Docker) && !hasOwnImages(container.Podman):
+		return container.Docker
+	}
+	return container.Podman
+}

@@ -1,0 +1,42 @@
+// This file tests which container runtime a host chooses.
+
+package machine
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestHostKeepsItsRuntime(t *testing.T) {
+	for name, c := range map[string]struct{ used, installed, withImages, want string }{
+		"a new host has neither":              {want: "podman"},
+		"a new host has Docker":               {installed: "docker", want: "docker"},
+		"a new host has both":                 {installed: "docker podman", want: "podman"},
+		"Podman is installed later":           {used: "docker", installed: "docker podman", want: "docker"},
+		"Podman is removed":                   {used: "podman", installed: "docker", want: "podman"},
+		"an earlier keeper has used Docker":   {installed: "docker podman", withImages: "docker", want: "docker"},
+		"an earlier keeper has changed sides": {installed: "docker podman", withImages: "docker podman", want: "podman"},
+	} {
+		among := func(list string) func(string) bool {
+			return func(program string) bool { return strings.Contains(list, program) }
+		}
+		require.Equal(t, c.want, chooseRuntime(c.used, among(c.installed), among(c.withImages)), name)
+	}
+}
+
+func TestRemovedRuntimeIsNamed(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	for record, want := range map[string]string{
+		"docker\r\n": "this host has run its images with docker, which is no longer installed",
+		"\x00\x00":   "this host has no podman",
+	} {
+		c := containers{dir: t.TempDir()}
+		require.NoError(t, os.WriteFile(filepath.Join(c.dir, runtimeFile), []byte(record), 0o644))
+		_, err := c.runtime()
+		require.ErrorContains(t, err, want)
+	}
+}
