@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -36,6 +37,7 @@ type containers struct {
 
 	launchers container.Launchers
 	rules     firewallRules
+	wayOut    wayout.Checker
 
 	mu    sync.Mutex
 	found *container.Runtime

@@ -63,7 +63,7 @@ func (d *dockerRestart) run(ctx context.Context, engine dockerEngine, rules []co
 			return err
 		}
 		if len(others) > 0 {
-			return fmt.Errorf("run systemctl restart docker, which also stops %s", strings.Join(others[:min(len(others), 3)], ", "))
+			return fmt.Errorf("run sudo systemctl restart docker, which also stops %s", strings.Join(others[:min(len(others), 3)], ", "))
 		}
 		if len(left) == 0 {
 			break

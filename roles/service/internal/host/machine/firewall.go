@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -48,18 +49,19 @@ type networkReport struct {
 	command process.Command
 	ended   chan struct{} // ended is closed when the command has ended.
 
-	mu          sync.Mutex
-	rules, uses string
-	closed      bool
+	mu                  sync.Mutex
+	rules, wayOut, uses string
+	closed              bool
 }
 
-// set changes one of the report's two problems. Lost rules come first, because they explain a blocked address.
+// set changes one of the report's problems. Lost rules hide the others, because they explain them.
 func (r *networkReport) set(field *string, problem string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	*field = problem
 	if r.command.Blocked != nil && !r.closed {
-		r.command.Blocked(cmp.Or(r.rules, r.uses))
+		others := slices.DeleteFunc([]string{r.wayOut, r.uses}, func(text string) bool { return text == "" })
+		r.command.Blocked(cmp.Or(r.rules, strings.Join(others, "; ")))
 	}
 }
 
@@ -84,16 +86,14 @@ func (f *firewallRules) suspect() {
 	f.suspected = true
 }
 
-// watchNetwork watches the runtime's rules and the addresses that a command uses, until the returned function is called.
-// name is the command's container, or "".
+// watchNetwork watches the runtime's rules, a container's way out and the addresses that a command uses, until the returned
+// function is called. name is the command's container, or "".
 func (m *Machine) watchNetwork(c process.Command, name string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	report := &networkReport{command: c, ended: make(chan struct{})}
 	var checks tasks.Children
-	if c.Blocked != nil && len(c.Uses) > 0 {
-		checks.Go(func() { m.checkUses(ctx, c.Uses, name, func(problem string) { report.set(&report.uses, problem) }) })
-	} else if name != "" {
-		report.set(&report.rules, "") // The last container's problem no longer applies.
+	if c.Blocked != nil && (name != "" || len(c.Uses) > 0) {
+		checks.Go(func() { m.checkConnections(ctx, name, report) })
 	}
 	forget := func() {}
 	if name != "" && c.Key != "" {

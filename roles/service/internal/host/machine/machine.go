@@ -110,6 +110,7 @@ func (m *Machine) recordUsers() {
 // Close ends the proxy and unlocks the folder.
 func (m *Machine) Close() error {
 	m.front.Close()
+	m.containers.wayOut.Close()
 	return m.lock.Close()
 }
 

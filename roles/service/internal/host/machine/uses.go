@@ -4,6 +4,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,13 +15,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 const (
-	// usesDelay lets a container start before the first test.
-	usesDelay = 250 * time.Millisecond
 	// usesTimeout allows for one lost packet.
 	usesTimeout = 2 * time.Second
 	// usesInterval is long, because databases log each connection that ends without a login.
@@ -49,26 +49,17 @@ func (a attempt) problem() string {
 		return fmt.Sprintf("%s does not answer on this host itself; allow connections on the interface lo", prefix)
 	case a.fromHost != nil:
 		return fmt.Sprintf("%s does not answer this host; if that machine is running, allow the port there, with ufw: "+
-			"ufw allow from THIS-HOST to any port %d proto tcp", prefix, port)
+			"sudo ufw allow from THIS-HOST to any port %d proto tcp", prefix, port)
 	case a.local:
-		return fmt.Sprintf("%s answers this host, but not its containers; allow that, with ufw: ufw allow in on %s to any port %d proto tcp",
+		return fmt.Sprintf("%s answers this host, but not its containers; allow that, with ufw: sudo ufw allow in on %s to any port %d proto tcp",
 			prefix, a.bridge, port)
 	}
-	return fmt.Sprintf("%s answers this host, but not its containers; allow forwarding, with ufw: ufw route allow in on %s", prefix, a.bridge)
+	return fmt.Sprintf("%s answers this host, but not its containers; allow forwarding, with ufw: sudo ufw route allow in on %s", prefix, a.bridge)
 }
 
-// checkUses tests a command's addresses until ctx ends, and reports each result. name is its container, or "".
-func (m *Machine) checkUses(ctx context.Context, uses map[string]string, name string, report func(problem string)) {
-	pid := 0
-	for pause := usesDelay; backoff.Sleep(ctx, pause) == nil; {
-		if name != "" && pid == 0 {
-			if r, err := m.containers.runtime(); err == nil {
-				pid = r.PID(ctx, name)
-			}
-			if pause = min(2*pause, blockedInterval); pid == 0 {
-				continue
-			}
-		}
+// checkUses tests a command's addresses until ctx ends, and reports each result. pid is a process of its container, or 0.
+func checkUses(ctx context.Context, uses map[string]string, pid int, report func(problem string)) {
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; {
 		problem := findBlocked(ctx, uses, pid)
 		if ctx.Err() != nil {
 			return
@@ -91,16 +82,18 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 		if pid != 0 {
 			var source netip.Addr
 			// Only root can enter the container's network. Without root, its connections leave from the host's network anyway.
-			a.inContainer = inNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), sourceFor(address) }) == nil
-			a.bridge, _ = interfaceOf(source)
+			a.inContainer = wayout.InNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), wayout.SourceFor(address.Addr()) }) == nil
+			bridge, _ := wayout.InterfaceOf(source)
+			a.bridge = cmp.Or(bridge, "BRIDGE")
 		}
 		if a.inContainer && a.fromInside == nil {
 			continue
 		}
 		a.fromHost = tryConnect(ctx, address)
-		_, a.local = interfaceOf(address.Addr())
+		_, own := wayout.InterfaceOf(address.Addr())
+		a.local = own.Addr() == address.Addr()
 		if a.inContainer && a.fromHost == nil { // The port may have opened between the two attempts.
-			_ = inNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) }) // If the container has exited, ctx ends too.
+			_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) }) // If the container has exited, ctx ends too.
 		}
 		if problem := a.problem(); problem != "" {
 			return problem
@@ -116,29 +109,4 @@ func tryConnect(ctx context.Context, address netip.AddrPort) error {
 		_ = conn.Close()
 	}
 	return err
-}
-
-// sourceFor returns the address from which a connection to the given one would come. It sends no packet.
-func sourceFor(address netip.AddrPort) netip.Addr {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address))
-	if err != nil {
-		return netip.Addr{}
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-}
-
-// interfaceOf returns the host's interface in whose network an address lies, and whether the address is the host's own.
-func interfaceOf(address netip.Addr) (name string, own bool) {
-	name = "BRIDGE"
-	interfaces, _ := net.Interfaces() // The placeholder still explains the rule.
-	for _, i := range interfaces {
-		networks, _ := i.Addrs()
-		for _, network := range networks {
-			if prefix, err := netip.ParsePrefix(network.String()); err == nil && prefix.Contains(address) {
-				name, own = i.Name, own || prefix.Addr() == address
-			}
-		}
-	}
-	return name, own
 }

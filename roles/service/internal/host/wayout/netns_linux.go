@@ -1,6 +1,6 @@
 // This file runs a function in the network namespace of another process.
 
-package machine
+package wayout
 
 import (
 	"os"
@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inNetworkOf calls f on a thread in the network namespace of a process. Only sockets that f creates itself belong to that namespace.
-func inNetworkOf(pid int, f func()) error {
+// InNetworkOf calls f on a thread in the network namespace of a process. Only sockets that f creates itself belong to that namespace.
+func InNetworkOf(pid int, f func()) error {
 	theirs, err := os.Open("/proc/" + strconv.Itoa(pid) + "/ns/net")
 	if err != nil {
 		return err

@@ -1,0 +1,81 @@
+// This file checks the connections of a running command: to the environments that it uses, and from a container to other machines.
+
+package machine
+
+import (
+	"context"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// startDelay lets a command start before the first check.
+	startDelay = 250 * time.Millisecond
+	// wayOutInterval is the time between two checks of a container's way out.
+	wayOutInterval = 5 * time.Second
+	// wayOutPatience is the number of failed checks after which a way out that has worked counts as lost. It leaves the time to
+	// restore the runtime's rules after a reload of the firewall.
+	wayOutPatience = 4
+)
+
+// checkConnections reports the problems of a command's connections until ctx ends. name is its container, or "".
+func (m *Machine) checkConnections(ctx context.Context, name string, report *networkReport) {
+	var c wayout.Container
+	var checks tasks.Children
+	defer checks.Wait()
+	if backoff.Sleep(ctx, startDelay) != nil {
+		return
+	}
+	if name != "" {
+		r, err := m.containers.runtime()
+		if err != nil { // The container could not have started.
+			return
+		}
+		for pause := startDelay; c.PID == 0; pause = min(2*pause, blockedInterval) {
+			if c.PID = r.PID(ctx, name); c.PID == 0 && backoff.Sleep(ctx, pause) != nil {
+				return
+			}
+		}
+		c.Docker = r.Docker()
+		if r.Rootless() { // Its connections leave from the host's own network.
+			report.set(&report.wayOut, "")
+		} else {
+			check := func() wayout.Finding { return m.containers.wayOut.Check(ctx, c) }
+			checks.Go(func() {
+				followWayOut(ctx, check, m.containers.rules.suspect, func(problem string) { report.set(&report.wayOut, problem) })
+			})
+		}
+	}
+	if uses := report.command.Uses; len(uses) > 0 {
+		checkUses(ctx, uses, c.PID, func(problem string) { report.set(&report.uses, problem) })
+	}
+}
+
+// followWayOut checks a container's way out until ctx ends. A fault of a new container is reported at once. If a way out is lost
+// later, the runtime's rules may be gone, so it first calls restore.
+func followWayOut(ctx context.Context, check func() wayout.Finding, restore func(), report func(problem string)) {
+	failures := wayOutPatience
+	for {
+		found := check()
+		switch {
+		case ctx.Err() != nil:
+			return
+		case found.Fault == wayout.None:
+			failures = 0
+		default:
+			failures++
+		}
+		if failures == 1 && found.Fault == wayout.NotMasqueraded {
+			restore()
+		}
+		if failures == 0 || failures >= wayOutPatience {
+			report(found.Advice)
+		}
+		if backoff.Sleep(ctx, wayOutInterval) != nil {
+			return
+		}
+	}
+}

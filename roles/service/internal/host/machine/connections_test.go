@@ -1,0 +1,41 @@
+// This file tests when a lost way out is reported.
+
+package machine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
+)
+
+func TestLostWayOutIsReportedAfterTheTimeToRestoreIt(t *testing.T) {
+	// Each character is one check. It finds no fault (.), dropped packets (d), or no masquerading (m). Afterwards it restores the
+	// rules (r), reports the result, or does nothing (-).
+	faults := map[byte]wayout.Finding{'d': {Fault: wayout.Dropped, Advice: "d"}, 'm': {Fault: wayout.NotMasqueraded, Advice: "m"}}
+	for checks, want := range map[string]string{
+		"dd.":     "dd.",
+		"mm":      "mm",
+		".ddddd.": ".---dd.",
+		".mm.m":   ".r-.r",
+		".mmmmm":  ".r--mm",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var done []byte
+			followWayOut(ctx, func() wayout.Finding {
+				if len(done) == len(checks) {
+					cancel()
+					return wayout.Finding{}
+				}
+				done = append(done, '-')
+				return faults[checks[len(done)-1]]
+			}, func() { done[len(done)-1] = 'r' }, func(problem string) { done[len(done)-1] = (problem + ".")[0] })
+			require.Equal(t, want, string(done))
+		})
+	}
+}

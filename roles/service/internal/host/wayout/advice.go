@@ -1,0 +1,177 @@
+// This file reads the host's firewall after a probe has failed, and names the rule that is missing. It changes no rule.
+
+package wayout
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+)
+
+const (
+	cutOff = wire.Blocked + ": containers reach no other machine"
+	// keepRules follows the commands whose effect ends with a reboot.
+	keepRules        = "; docs/hosts.md says how to keep a rule after a reboot"
+	forwardingAdvice = cutOff + ", because the kernel forwards no packets; remove ip_forward=0 from /etc/sysctl.conf, /etc/sysctl.d " +
+		"and /etc/ufw/sysctl.conf, and run: sudo sysctl -w net.ipv4.ip_forward=1"
+)
+
+func (n network) ipv6Advice() string {
+	needs, create := "", "podman network create --ipv6 --disable-dns" // A firewall would keep containers from Podman's name server.
+	if n.docker {
+		needs, create = "install Docker 27 or later, ", "docker network create --ipv6"
+	}
+	return fmt.Sprintf("containers reach no other machine, because they have only IPv4, and this host has only IPv6; give the host an IPv4 "+
+		"address, or %sadd --container-args=--network=forgeyard to keeper_flags in fleet.yaml, and run: "+
+		"sudo %s forgeyard && forgeyard fleet apply && sudo systemctl restart forgeyard-keeper", needs, create)
+}
+
+// firewall holds the host's rules. A listing is empty if its program is not installed.
+type firewall struct {
+	filter, nat string // These are the output of iptables -S.
+	nftables    string // nftables is the output of nft list ruleset.
+}
+
+func readFirewall(ctx context.Context) firewall {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	list := func(program string, args ...string) string {
+		out, _ := exec.CommandContext(ctx, program, args...).Output() // Without the listing, the advice is more general.
+		return string(out)
+	}
+	return firewall{
+		filter:   list("iptables", "-w", "2", "-S"),
+		nat:      list("iptables", "-w", "2", "-t", "nat", "-S"),
+		nftables: list("nft", "--terse", "list", "ruleset"),
+	}
+}
+
+// explainDrop names the first firewall that does not accept the container's packets. Each firewall can drop what another has accepted.
+func (f firewall) explainDrop(n network) Finding {
+	if hasUplinkRule(f.filter+f.nftables, accepts, n) {
+		return Finding{}
+	}
+	advise := func(format string, args ...any) Finding {
+		return Finding{Dropped, cutOff + fmt.Sprintf(format, args...)}
+	}
+	chains := forwardChains(f.nftables)
+	for _, c := range chains {
+		belongsToIPTables := c.family == "ip" && c.name == "FORWARD" && f.filter != ""
+		if c.drops && !belongsToIPTables && c.table != "firewalld" && !c.passes(n.bridge) {
+			return advise(", because nftables drops their packets; add both rules to /etc/nftables.conf, and run: "+
+				"sudo nft insert rule %s iifname %s accept && sudo nft insert rule %[1]s oifname %[2]s ct state established,related accept",
+				c.family+" "+c.table+" "+c.name, n.bridge)
+		}
+	}
+	acceptsBridge := regexp.MustCompile(`(?m) -i ` + regexp.QuoteMeta(n.bridge) + `( ! -o \S+)? -j ACCEPT$`).MatchString(f.filter)
+	hasFirewalld := slices.ContainsFunc(chains, func(c chain) bool { return c.table == "firewalld" })
+	switch {
+	case strings.Contains(f.filter, "-j ufw-user-forward") && !acceptsBridge:
+		return advise(", because ufw drops their packets; run: sudo ufw route allow in on %s", n.bridge)
+	case hasFirewalld && !strings.Contains(f.filter, "-P FORWARD DROP"):
+		return advise(", because firewalld drops their packets; run: sudo firewall-cmd --zone=trusted --add-source=%s && "+
+			"sudo firewall-cmd --permanent --zone=trusted --add-source=%[1]s", n.subnet)
+	case f.filter == "":
+		return advise("; let the firewall forward what comes from %s, and the answers", n.bridge)
+	}
+	cause := "iptables drops their packets"
+	if !n.docker && strings.Contains(f.filter, "-P FORWARD DROP") && strings.Contains(f.filter, "-j DOCKER-USER") {
+		cause = "Docker lets iptables forward only its own packets"
+	}
+	return advise(", because %s; run: sudo iptables -I FORWARD -i %s -j ACCEPT && "+
+		"sudo iptables -I FORWARD -o %[2]s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"+keepRules, cause, n.bridge)
+}
+
+// explainSource names the rule that a runtime does not write if it is told to leave the firewall alone. Reverting that setting
+// would be bad advice, because Docker would then open the published ports of other containers to the world.
+func (f firewall) explainSource(n network) Finding {
+	if hasUplinkRule(f.nat+f.nftables, translates, n) {
+		return Finding{}
+	}
+	return Finding{NotMasqueraded, fmt.Sprintf("%s, because nothing masquerades their addresses; run: "+
+		"sudo iptables -t nat -A POSTROUTING -s %s ! -o %s -j MASQUERADE"+keepRules, cutOff, n.subnet, n.bridge)}
+}
+
+// These match the parts of a rule, in the syntax of iptables and of nftables.
+var (
+	accepts    = regexp.MustCompile(`-j ACCEPT|\saccept\b`)
+	translates = regexp.MustCompile(`-j (MASQUERADE|SNAT)|\s(masquerade|snat)\b`)
+	outputs    = regexp.MustCompile(`(?:[^!] -o|\soif(?:name)?) ({[^}]*}|\S+)`)
+	inputs     = regexp.MustCompile(`(?:[^!] -i|\siif(?:name)?) ({[^}]*}|\S+)`)
+	sources    = regexp.MustCompile(`(?:[^!] -s|\sip saddr) ([\d./]+)`)
+	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
+)
+
+// hasUplinkRule reports whether a rule with the given action applies to the container's packets, but only to those that leave through
+// the uplink. The probe leaves through its tunnel, so its failure then proves nothing.
+func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
+	for rule := range strings.Lines(rules) {
+		output, input, source := outputs.FindStringSubmatch(rule), inputs.FindStringSubmatch(rule), sources.FindStringSubmatch(rule)
+		if output == nil || !namesInterface(output[1], n.uplink) || !action.MatchString(rule) || onlyKnown.MatchString(rule) {
+			continue
+		}
+		fromBridge := input == nil || namesInterface(input[1], n.bridge)
+		if fromBridge && (source == nil || overlaps(source[1], n.subnet)) {
+			return true
+		}
+	}
+	return false
+}
+
+func overlaps(text string, subnet netip.Prefix) bool {
+	prefix, err := netip.ParsePrefix(text)
+	return err == nil && prefix.Overlaps(subnet)
+}
+
+// namesInterface reports whether a name, a pattern or a set of them includes an interface.
+func namesInterface(value, name string) bool {
+	return slices.ContainsFunc(strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(`{}", `, r) }), func(pattern string) bool {
+		prefix := strings.TrimRight(pattern, "+*")
+		return pattern == name || prefix != pattern && strings.HasPrefix(name, prefix)
+	})
+}
+
+// chain is a chain of nftables that sees forwarded IPv4 packets.
+type chain struct {
+	family, table, name string
+	drops               bool // drops is set if the chain drops what no rule has accepted.
+	rules               []string
+}
+
+var (
+	dropsAll     = regexp.MustCompile(`policy drop;|^(counter packets \d+ bytes \d+ )?(log( prefix "[^"]*")? )?(drop|reject)\b`)
+	acceptsKnown = regexp.MustCompile(`ct state .*established.*accept`)
+)
+
+// passes reports whether the chain accepts all that comes from an interface, and the answers.
+func (c chain) passes(name string) bool {
+	return slices.Contains(c.rules, `iifname "`+name+`" accept`) && slices.ContainsFunc(c.rules, acceptsKnown.MatchString)
+}
+
+// forwardChains reads the output of nft list ruleset.
+func forwardChains(ruleset string) (found []chain) {
+	var c chain
+	forwards := false
+	for line := range strings.Lines(ruleset) {
+		line = strings.TrimSpace(line)
+		switch fields := strings.Fields(line); {
+		case len(fields) >= 4 && fields[0] == "table":
+			c = chain{family: fields[1], table: fields[2]}
+		case len(fields) >= 3 && fields[0] == "chain":
+			c = chain{family: c.family, table: c.table, name: fields[1]}
+		case line == "}" && forwards:
+			found, forwards = append(found, c), false
+		default:
+			forwards = forwards || strings.Contains(line, "hook forward") && (c.family == "ip" || c.family == "inet")
+			c.rules, c.drops = append(c.rules, line), c.drops || dropsAll.MatchString(line)
+		}
+	}
+	return found
+}

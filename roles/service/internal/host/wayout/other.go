@@ -1,0 +1,24 @@
+// Other systems than Linux have no network namespaces, so no container is checked there.
+
+//go:build !linux
+
+package wayout
+
+import (
+	"errors"
+	"net/netip"
+)
+
+// InNetworkOf returns errors.ErrUnsupported.
+func InNetworkOf(int, func()) error { return errors.ErrUnsupported }
+
+type tunnel struct{}
+
+func openTunnel() (*tunnel, error) { return nil, errors.ErrUnsupported }
+
+func (*tunnel) close()         {}
+func (*tunnel) isRouted() bool { return false }
+
+func (*tunnel) probe(int) (netip.Addr, bool, error) {
+	return netip.Addr{}, false, errors.ErrUnsupported
+}

@@ -1,0 +1,48 @@
+// This file reads the probe's first packet, and writes the answer of a machine on which the port is closed.
+
+package wayout
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+)
+
+// probePort is that of HTTPS, which a firewall that admits only some ports is the most likely to admit.
+const probePort = 443
+
+const (
+	headerSize  = 20 // headerSize is that of IPv4 and of TCP, without options.
+	protocolTCP = 6
+	versionIPv4 = 0x45 // versionIPv4 is the first byte of a header without options.
+
+	flagSYN, flagRST, flagACK = 0x02, 0x04, 0x10
+)
+
+// refuse returns the source of a packet that opens a TCP connection, and the packet that refuses it. For other packets, answer is nil.
+func refuse(packet []byte) (source netip.Addr, answer []byte) {
+	if len(packet) < 2*headerSize || packet[0] != versionIPv4 || packet[9] != protocolTCP || packet[headerSize+13]&(flagSYN|flagACK) != flagSYN {
+		return source, nil
+	}
+	from, to, request := packet[12:16], packet[16:20], packet[headerSize:]
+	const timeToLive, dataOffset = 64, headerSize / 4 << 4
+	ip := slices.Concat([]byte{versionIPv4, 0, 0, 2 * headerSize, 0, 0, 0, 0, timeToLive, protocolTCP, 0, 0}, to, from)
+	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
+
+	tcp := make([]byte, headerSize)
+	copy(tcp, slices.Concat(request[2:4], request[0:2])) // the ports
+	binary.BigEndian.PutUint32(tcp[8:], binary.BigEndian.Uint32(request[4:])+1)
+	tcp[12], tcp[13] = dataOffset, flagRST|flagACK
+	binary.BigEndian.PutUint16(tcp[16:], checksum(slices.Concat(to, from, []byte{0, protocolTCP, 0, headerSize}, tcp)))
+	return netip.AddrFrom4([4]byte(from)), append(ip, tcp...)
+}
+
+// checksum returns the Internet checksum of an even number of bytes.
+func checksum(data []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(data, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+		sum = sum&0xffff + sum>>16
+	}
+	return ^uint16(sum)
+}

@@ -1,0 +1,173 @@
+// Package wayout finds out whether a container can connect to other machines, and names the rule that is missing if it cannot.
+//
+// No packet leaves the machine. A tunnel device stands for another machine: the container connects to an address behind it, so the
+// connection and its answer pass the host's forwarding, firewall and masquerading as real ones do.
+package wayout
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Fault is the reason why a container reaches no other machine.
+type Fault int
+
+// These are the faults. None is also the result if the way out cannot be tested.
+const (
+	None           Fault = iota
+	NoIPv6               // The host has only IPv6, and the container only IPv4.
+	NotForwarding        // The kernel forwards no packets.
+	Dropped              // The firewall drops the connection or its answer.
+	NotMasqueraded       // The connection would leave with the container's private address.
+)
+
+// Finding is the result of a check.
+type Finding struct {
+	Fault Fault
+	// Advice describes the fault and its remedy. It is empty for None.
+	Advice string
+}
+
+// Container is a running container of a runtime with root.
+type Container struct {
+	PID    int
+	Docker bool
+}
+
+// network describes how a container is connected.
+type network struct {
+	docker bool
+	bridge string       // bridge is the host's interface that is the container's gateway.
+	subnet netip.Prefix // subnet is the network of that interface.
+	uplink string       // uplink is the interface of the host's default route.
+}
+
+// These addresses are reserved for documentation, so only a default route leads to them. Nothing is sent there.
+var (
+	anyIPv4 = netip.MustParseAddr("203.0.113.1")
+	anyIPv6 = netip.MustParseAddr("2001:db8::1")
+)
+
+// Checker checks containers. Its zero value is ready for use, and it is safe for concurrent use.
+type Checker struct {
+	mu     sync.Mutex
+	tunnel *tunnel // tunnel stays open between checks, because network managers log each new device.
+}
+
+// Close removes the tunnel device.
+func (c *Checker) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tunnel.close()
+	c.tunnel = nil
+}
+
+// Check tests a container's way out. It finds no fault if the host itself has no default route, or is not the container's gateway.
+func (c *Checker) Check(ctx context.Context, container Container) Finding {
+	routes, _ := os.ReadFile("/proc/" + strconv.Itoa(container.PID) + "/net/route") // A container that has exited has none.
+	gateway := defaultGateway(string(routes))
+	n := network{docker: container.Docker}
+	var ownAddress netip.Prefix
+	if n.bridge, ownAddress = InterfaceOf(gateway); !gateway.IsValid() || ownAddress.Addr() != gateway {
+		return Finding{}
+	}
+	n.subnet = ownAddress.Masked()
+	source := SourceFor(anyIPv4)
+	onlyIPv6 := !source.IsValid()
+	if onlyIPv6 {
+		if source = SourceFor(anyIPv6); !source.IsGlobalUnicast() {
+			return Finding{}
+		}
+		var inside netip.Addr
+		if InNetworkOf(container.PID, func() { inside = SourceFor(anyIPv6) }) == nil && !inside.IsGlobalUnicast() {
+			return Finding{NoIPv6, n.ipv6Advice()}
+		}
+	}
+	n.uplink, _ = InterfaceOf(source)
+	// The probe always uses IPv4. The usual firewalls treat the forwarding of both families alike.
+	switch seen, answered, err := c.probe(container.PID); {
+	case err != nil:
+		return Finding{}
+	case !answered && !isForwarding():
+		return Finding{NotForwarding, forwardingAdvice}
+	case !answered:
+		return readFirewall(ctx).explainDrop(n)
+	case n.subnet.Contains(seen) && seen.IsPrivate() && !onlyIPv6:
+		return readFirewall(ctx).explainSource(n)
+	}
+	return Finding{}
+}
+
+// probe connects from a process's network to the tunnel. It returns the source address that has arrived there, and whether the
+// answer has come back.
+func (c *Checker) probe(pid int) (seen netip.Addr, answered bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.tunnel == nil || !c.tunnel.isRouted() { // A restart of the host's network can remove its address.
+		c.tunnel.close()
+		if c.tunnel, err = openTunnel(); err != nil {
+			return seen, false, err
+		}
+	}
+	const attempts = 2 // A packet can get lost while a container's link comes up.
+	for range attempts {
+		if seen, answered, err = c.tunnel.probe(pid); answered || err != nil {
+			break
+		}
+	}
+	return seen, answered, err
+}
+
+func isForwarding() bool {
+	setting, _ := os.ReadFile("/proc/sys/net/ipv4/ip_forward") // If it is unknown, the firewall is the likelier cause.
+	return strings.TrimSpace(string(setting)) != "0"
+}
+
+// defaultGateway reads /proc/net/route. It returns the zero address if there is no default route.
+func defaultGateway(routes string) netip.Addr {
+	const destination, gateway, mask, zero = 1, 2, 7, "00000000"
+	for line := range strings.Lines(routes) {
+		fields := strings.Fields(line)
+		if len(fields) <= mask || fields[destination] != zero || fields[mask] != zero {
+			continue
+		}
+		if word, err := hex.DecodeString(fields[gateway]); err == nil && len(word) == 4 {
+			binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word)) // The kernel prints it in the machine's byte order.
+			return netip.AddrFrom4([4]byte(word))
+		}
+	}
+	return netip.Addr{}
+}
+
+// SourceFor returns the address from which a connection to the given one would come, or the zero address if there is no route.
+// It sends no packet.
+func SourceFor(address netip.Addr) netip.Addr {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(address, probePort)))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}
+
+// InterfaceOf returns the host's interface in whose network an address lies, and that interface's own address. It prefers an
+// interface that has the address itself. The name is "" if there is none.
+func InterfaceOf(address netip.Addr) (name string, own netip.Prefix) {
+	interfaces, _ := net.Interfaces() // The result is then that there is none.
+	for _, i := range interfaces {
+		networks, _ := i.Addrs()
+		for _, network := range networks {
+			if prefix, err := netip.ParsePrefix(network.String()); err == nil && prefix.Contains(address) && own.Addr() != address {
+				name, own = i.Name, prefix
+			}
+		}
+	}
+	return name, own
+}
