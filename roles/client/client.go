@@ -202,6 +202,14 @@ func parse(name string, s Security, dialer *net.Dialer) (*endpoint, error) {
 	return e, nil
 }
 
+// ResolveWith makes the client look up its endpoints' names with resolve, in place of the system's resolver. Certificates are still
+// checked against the names. Call it before the first request.
+func (c *Client) ResolveWith(resolve func(ctx context.Context, host string) ([]string, error)) {
+	for _, e := range c.endpoints {
+		e.names.Resolve = resolve
+	}
+}
+
 // Close drops idle connections.
 func (c *Client) Close() {
 	for _, e := range c.endpoints {

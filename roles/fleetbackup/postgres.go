@@ -69,7 +69,7 @@ func chooseTools(installed []clientTools, least, server int) (clientTools, error
 	if len(installed) > 0 {
 		have = fmt.Sprint("pg_dump and pg_restore ", installed[0].major)
 	}
-	return clientTools{}, fmt.Errorf("this machine has %s; install version %d or later, for example with: apt install postgresql-client-%[2]d", have, least)
+	return clientTools{}, fmt.Errorf("this machine has %s; install version %d or later, such as Debian's package postgresql-client-%[2]d", have, least)
 }
 
 func (f *toolFinder) onPath() []clientTools {

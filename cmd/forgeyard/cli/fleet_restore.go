@@ -58,7 +58,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			if err := f.checkRestore(c.Context(), &o, userinput.Path(given[0])); err != nil {
 				return err
 			}
-			onThisServer := o.Database.Admin == setup.LocalPostgres && !o.dryRun && !o.folderOnly
+			o.OnThisServer = o.Database.Admin == setup.LocalPostgres && !o.dryRun && !o.folderOnly
 			err = f.withAdmin(c.Context(), &o.Database, func() error {
 				r, err := installer.NewRestore(in, o.RestoreOptions)
 				if err != nil {
@@ -70,8 +70,9 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 				}
 				return r.Close()
 			})
-			if err == nil && onThisServer {
+			if err == nil && o.OnThisServer {
 				f.rememberFleet(in.Folder.Dir)
+				err = installer.RetainPrograms(c.Context(), in)
 			}
 			return err
 		},

@@ -4,6 +4,7 @@ package cli
 
 import (
 	"context"
+	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/ospackage"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -29,15 +31,41 @@ type gap struct {
 
 type serverDocument struct {
 	initDocument
-	Missing []gap `json:"missing"`
+	Missing []gap      `json:"missing"`
+	Ports   []openPort `json:"ports"`
 }
+
+// openPort is a port on which a server listens at all of its addresses.
+type openPort struct {
+	Port    string `json:"port"`
+	Purpose string `json:"purpose"`
+}
+
+// openPorts returns the ports that the world reaches unless a firewall closes them. A listener that the settings keep on
+// loopback or on one address is left out.
+func openPorts(settings config.Config) []openPort {
+	ports := []openPort{{"80,443/tcp", "visitors, once an environment has a domain; a firewall must admit these"}}
+	add := func(listen, protocols, purpose string) {
+		if host, port, err := net.SplitHostPort(listen); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+			ports = append(ports, openPort{port + protocols, purpose})
+		}
+	}
+	add(settings.HTTP.Listen, "/tcp", "the API and the console, for colleagues and CI; they need a token or a certificate")
+	add(settings.Cluster.Listen, "/tcp+udp", "further daemons; they need a certificate of this fleet")
+	add(settings.Agents.Listen, "/udp", "further hosts and agents; they need a certificate of this fleet")
+	return ports
+}
+
+// dockerWarning is for a server whose only runtime is Docker.
+const dockerWarning = "Docker runs the services here, because it is installed already. Unlike Podman, it gives an environment no user " +
+	"namespace, so treat whoever may deploy an image as root on this server"
 
 // initServer can be repeated: each of its steps does only what is missing.
 func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	if err := a.ensureSudo(ctx); err != nil {
 		return err
 	}
-	if err := installer.CheckServer(ctx, f.Dir, name); err != nil {
+	if err := installer.CheckServer(ctx, f.Dir, name, a.Note); err != nil {
 		return err
 	}
 	written, err := a.writeServer(ctx, f)
@@ -51,6 +79,9 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	}
 	a.rememberFleet(f.Dir)
 	if _, err := in.ApplyAll(ctx, setup.Fleet{}); err != nil {
+		return err
+	}
+	if err := installer.RetainPrograms(ctx, in); err != nil {
 		return err
 	}
 	if err := installer.LabelIfBare(ctx, in, name, []string{serverLabel}); err != nil {
@@ -77,6 +108,10 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 	doc := serverDocument{
 		initDocument: initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written},
 		Missing:      gaps(name, settings, in.Folder.Backup().HasRecoveryFile(), installed),
+		Ports:        openPorts(settings),
+	}
+	if installed("docker") && !installed("podman") {
+		doc.Warnings = append(doc.Warnings, dockerWarning)
 	}
 	for i := range doc.Missing {
 		doc.Missing[i].Command = a.Advice(doc.Missing[i].Command)
@@ -162,9 +197,9 @@ func gaps(name string, settings config.Config, backedUp bool, installed func(pro
 			missing = append(missing, gap{what, command})
 		}
 	}
-	add(installed("podman") || installed("docker"), "Podman, which runs images", "sudo apt-get install podman")
+	add(installed("podman") || installed("docker"), "Podman, which runs images", ospackage.Local().Install(ospackage.Podman))
 	add(settings.ACME.Directory != "", "an account for certificates", again+" --acme-email ADDRESS")
-	add(installed("restic"), "restic, which takes backups", "sudo apt-get install restic")
+	add(installed("restic"), "restic, which takes backups", ospackage.Local().Install(ospackage.Restic))
 	add(backedUp, "backups", "forgeyard fleet backup --init REPOSITORY --secrets FILE --recovery-file FILE")
 	add(len(settings.Notify.Receivers) > 0, "a chat for alarms", again+" --chat-url URL")
 	add(!settings.Notify.Heartbeat.IsZero(), "a heartbeat, so that a monitor notices a dead server", again+" --heartbeat-url URL")
@@ -177,6 +212,10 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 		p.Prose("warning: %s", w)
 	}
 	p.Prose("%s: %s runs Forgeyard. Its keys and settings are in %s; keep that folder private.", p.Good("ready"), name, d.Dir)
+	p.Line("open to the world, unless a firewall closes them:")
+	for _, port := range d.Ports {
+		p.Line("  %-12s  %s", port.Port, port.Purpose)
+	}
 	p.Line("to deploy an application:")
 	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
 	if len(d.Missing) > 0 {

@@ -43,7 +43,7 @@ type Program struct {
 // Find returns the path and the version of restic. For a restic that is too old it returns the version and an error.
 func (p *Program) Find() (path string, v Version, err error) {
 	if path, err = exec.LookPath("restic"); err != nil {
-		return "", v, errors.New("this machine has no restic; install it, for example with: apt install restic")
+		return "", v, errors.New("this machine has no restic; install the package restic")
 	}
 	if v, err = p.versionOf(path); err != nil {
 		return "", v, fmt.Errorf("%s does not tell its version: %w", path, err)

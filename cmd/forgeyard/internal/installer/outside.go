@@ -104,7 +104,11 @@ func Connect(folder setup.Fleet, hosts []string) (*client.Client, error) {
 	for _, host := range hosts {
 		endpoints = append(endpoints, "https://"+net.JoinHostPort(host, "7480"))
 	}
-	return client.NewSecured(endpoints, security)
+	c, err := client.NewSecured(endpoints, security)
+	if err == nil {
+		c.ResolveWith(setup.ResolveDaemon)
+	}
+	return c, err
 }
 
 // Database has the methods of setup.Tickets and setup.Database that need PostgreSQL.

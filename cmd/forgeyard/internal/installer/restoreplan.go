@@ -36,6 +36,8 @@ type RestoreOptions struct {
 	Store         string            // Store is the new cas.url. It defaults to the snapshot's.
 	Replace       map[string]string // see setup.Progress
 	Binary        string            // Binary defaults to the snapshot's.
+	// OnThisServer says that the fleet's daemon is expected to be this machine, because the database is.
+	OnThisServer bool
 }
 
 // RestorePlan describes a snapshot, and what its restore would do.
@@ -259,6 +261,11 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 	}
 	if err := r.replaceMachines(p); err != nil {
 		return f, err
+	}
+	if daemons := r.in.Folder.Hosts; r.opts.OnThisServer && len(daemons) == 1 {
+		if err := claimName(ctx, daemons[0], r.in.Note); err != nil { // The daemon may still be reached over ssh.
+			p.Notes = append(p.Notes, err.Error())
+		}
 	}
 	if f.Facts, err = (observer{r.in}).facts(ctx, r.in.Folder.Machines()); err != nil {
 		return f, err

@@ -1,4 +1,4 @@
-// This file checks that this machine can become a fleet of one server, for forgeyard init --server.
+// This file checks and prepares this machine as a fleet of one server, for forgeyard init --server and fleet restore.
 
 package installer
 
@@ -6,13 +6,18 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-006", Message: "this machine cannot become the server"}
@@ -21,42 +26,123 @@ var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-
 var serverPorts = []string{"tcp 80", "tcp 443", "tcp 7443", "tcp 7480", "udp 7443", "udp 7444"}
 
 // CheckServer refuses a name that does not lead to this machine, a name or a folder other than the installed one, and a machine
-// on which the first installation would fail.
-func CheckServer(ctx context.Context, dir, name string) error {
+// on which the first installation would fail. If it accepts a name behind NAT, it records the address and says so with note.
+func CheckServer(ctx context.Context, dir, name string, note func(format string, args ...any)) error {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return errServer.Because("systemd does not run on this machine").
 			Hinted("run the command on a Linux server; to try Forgeyard here, use forgeyard dev or forgeyard standalone")
 	}
-	if !setup.IsThisMachine(ctx, name) {
-		addresses, _ := net.DefaultResolver.LookupHost(ctx, name) // The message covers every failure.
-		return foreignName(name, addresses)
-	}
-	owner, _ := os.ReadFile("/opt/forgeyard/owner") // A new machine has none.
-	if err := setup.CheckServerFolder(dir, name, strings.TrimSpace(string(owner))); err != nil {
+	if _, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses()); err != nil {
 		return err
 	}
-	if len(owner) > 0 { // The ports are Forgeyard's own.
-		return nil
+	owner := installedAs()
+	if err := setup.CheckServerFolder(dir, name, owner); err != nil {
+		return err
 	}
-	sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output() // Without ss, the daemon or the keeper reports a taken port.
-	if taken := takenPorts(string(sockets)); taken != nil {
-		return errServer.Because("%s; nothing was changed", strings.Join(taken, ", and ")).
-			Hinted("move that program to other ports, or turn it off with sudo systemctl disable --now UNIT; then repeat the command")
+	if owner == "" { // Otherwise the ports are Forgeyard's own.
+		sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output() // Without ss, the daemon or the keeper reports a taken port.
+		if taken := takenPorts(string(sockets)); taken != nil {
+			return errServer.Because("%s; nothing was changed", strings.Join(taken, ", and ")).
+				Hinted("move that program to other ports, or turn it off with sudo systemctl disable --now UNIT; then repeat the command")
+		}
 	}
+	return claimName(ctx, name, note)
+}
+
+// installedAs returns what this machine has recorded of setup.HostFiles.Owner, or "" if nothing is installed.
+func installedAs() string {
+	owner, _ := os.ReadFile("/opt/forgeyard/owner") // A new machine has none.
+	return strings.TrimSpace(string(owner))
+}
+
+// claimName makes sure that setup.IsThisMachine accepts a name, or says why the name is another machine's.
+func claimName(ctx context.Context, name string, note func(format string, args ...any)) error {
+	address, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses())
+	if err != nil || !address.IsValid() {
+		return err
+	}
+	// Nothing listens on these ports of a new server, so whatever answers is another machine.
+	if installedAs() == "" && answersAt(ctx, address, 80, 443, 7480) {
+		return errServer.Because("%s leads to %s, where another machine answers", name, address).Hinted("%s", foreignHint(address))
+	}
+	if err := setup.RecordPublicAddress(ctx, address); err != nil {
+		return errServer.Because("%v", err).Hinted("fix the cause, and repeat the command")
+	}
+	note("this machine has no public IPv4 address, so %s is taken to lead here through NAT; %s now has that address", address, setup.PublicAddressFile)
 	return nil
 }
 
-func foreignName(name string, addresses []string) error {
-	switch {
-	case net.ParseIP(name) != nil:
-		return errServer.Because("%s is not an address of this machine", name).Hinted("give --server a DNS name that points at this machine")
+// translatedAddress returns the address of a name that may lead to this machine through NAT, or the zero address if all of them are
+// known to be its own. It returns an error for a name that leads elsewhere.
+func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddresses) (address netip.Addr, err error) {
+	notOnInterface := setup.OwnAddresses{Interfaces: own.Interfaces}.Foreign(addresses)
+	switch foreign := own.Foreign(addresses); {
+	case net.ParseIP(name) != nil && len(notOnInterface) > 0: // A daemon listens on the address by which it is known.
+		return address, errServer.Because("%s is not an address of this machine", name).Hinted("give --server a DNS name that points at this machine")
 	case len(addresses) == 0:
-		return errServer.Because("no DNS record was found for %s", name).
+		return address, errServer.Because("no DNS record was found for %s", name).
 			Hinted("create an A record with this machine's public address, and repeat the command when this prints it: getent hosts %s", name)
+	case len(foreign) == 0:
+		return address, nil
+	case own.MayBeTranslated(foreign):
+		return foreign[0], nil
+	default:
+		return address, errServer.Because("%s must lead only to this machine, but it leads to %s", name, joinAddresses(foreign, " and ")).
+			Hinted("%s", foreignHint(foreign...))
 	}
-	return errServer.Because("%s must lead only to this machine, but it leads to %s", name, strings.Join(addresses, " and ")).
-		Hinted("correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates "+
-			"the public address (NAT), first run: echo '127.0.1.1 %s' | sudo tee -a /etc/hosts", name)
+}
+
+func foreignHint(foreign ...netip.Addr) string {
+	return fmt.Sprintf("correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates "+
+		"the public address (NAT), first run: echo %s | sudo install -D -m 644 /dev/stdin %s", joinAddresses(foreign, " "), setup.PublicAddressFile)
+}
+
+func joinAddresses(addresses []netip.Addr, separator string) string {
+	var texts []string
+	for _, address := range addresses {
+		texts = append(texts, address.String())
+	}
+	return strings.Join(texts, separator)
+}
+
+// answersAt reports whether any of an address's TCP ports accepts a connection.
+func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
+	var answered atomic.Bool
+	var attempts tasks.Children
+	for _, port := range ports {
+		attempts.Go(func() {
+			if conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", netip.AddrPortFrom(address, port).String()); err == nil {
+				answered.Store(true)
+				_ = conn.Close()
+			}
+		})
+	}
+	attempts.Wait()
+	return answered.Load()
+}
+
+// RetainPrograms makes the programs that a fleet needs start at boot, and survive the removal of the package that
+// has brought them. It does nothing unless this machine is one of the daemons.
+func RetainPrograms(ctx context.Context, in Installer) error {
+	folder, err := setup.Open(in.Folder.Dir) // A restore has only just written it.
+	if err != nil {
+		return err
+	}
+	var args []string
+	if folder.UsesLocalPostgres() {
+		args = append(args, "postgresql")
+	}
+	for _, host := range folder.Hosts {
+		if !setup.IsThisMachine(ctx, host) {
+			continue
+		}
+		changes, err := in.change(ctx, host, machine.Retain, nil, args...)
+		for change := range strings.Lines(changes) {
+			in.Note("%s", strings.TrimSpace(change))
+		}
+		return err
+	}
+	return nil
 }
 
 var socketOwner = regexp.MustCompile(`users:\(\("([^"]+)"`)

@@ -4,10 +4,8 @@ package setup
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -25,7 +23,6 @@ const localAddress = "local"
 // privateAddress returns the host's entry in private_addresses, or else the address by which the fleet knows the machine if that is
 // a private IP address. Otherwise it returns "", so that a database never listens on a public address by accident.
 func (f Fleet) privateAddress(host string) string {
-	sharedRange := netip.MustParsePrefix("100.64.0.0/10") // VPNs use this range.
 	switch address, err := netip.ParseAddr(host); {
 	case f.privateAddresses[host] == localAddress:
 		return services.LocalAddress
@@ -100,16 +97,6 @@ func (f Fleet) AddressNotes() []string {
 		return nil
 	}
 	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}
-}
-
-// IsThisMachine reports whether a name or an address leads to the machine on which this program runs.
-func IsThisMachine(ctx context.Context, host string) bool {
-	addresses, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // ssh reports an unknown name
-	own, _ := net.InterfaceAddrs()
-	// All addresses must be this machine's, because a name with several may also lead to another one.
-	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(ip net.IP) bool {
-		return !ip.IsLoopback() && !slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), ip.String()+"/") })
-	})
 }
 
 // DomainsAddress returns the address at which a deploy host reaches its own HTTP port for domains.

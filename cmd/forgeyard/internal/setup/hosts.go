@@ -72,6 +72,20 @@ func (h HostFiles) page(host string) page {
 	return p
 }
 
+// Endpoints returns the addresses at which the machine's agents and its link find the daemons. A daemon on the same machine comes
+// first, over loopback, because its name may lead to a translated address, or a name server may be down.
+func (p page) Endpoints() string {
+	hosts := p.Hosts
+	if p.Daemon && p.Listen != p.Host {
+		hosts = append([]string{"127.0.0.1"}, hosts...)
+	}
+	var endpoints []string
+	for _, host := range hosts {
+		endpoints = append(endpoints, net.JoinHostPort(host, "7444"))
+	}
+	return strings.Join(endpoints, ",")
+}
+
 // MountUnits names the systemd units of every mount that the store could be on. systemd ignores those that do not exist.
 func (p page) MountUnits() (units []string) {
 	for dir := p.Store; dir != "/" && dir != "."; dir = filepath.Dir(dir) {

@@ -3,16 +3,22 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/ospackage"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+	"github.com/forgeyard/forgeyard/migrations"
 )
 
 // LocalPostgres stands for this machine's own PostgreSQL where an administrator's URL is expected.
@@ -27,7 +33,37 @@ const (
 
 var errLocalPostgres = &cluster.Error{
 	Kind: cluster.StorageFailure, Code: "FY-INIT-005", Message: "this machine's PostgreSQL cannot be used",
-	Hint: "start it with: sudo systemctl start postgresql; if it is not installed, run: sudo apt-get install postgresql",
+	Hint: "start it, or give --postgres the URL of another server",
+}
+
+// startPostgresHint returns the commands that start PostgreSQL now and at each boot.
+func startPostgresHint(manager ospackage.Manager) string {
+	const start = "sudo systemctl enable --now postgresql"
+	install := manager.Install(ospackage.PostgreSQL)
+	if manager == ospackage.DNF { // Its package creates no database.
+		return "start it with: " + start + "; a new server first needs: " + install + " && sudo postgresql-setup --initdb"
+	}
+	return "start it with: " + start + "; if it is not installed: " + install
+}
+
+// loginHint returns the advice for a failed login over TCP. The line for pg_hba.conf names only Forgeyard's roles, so that other
+// programs log in as before. It avoids the word localhost, which PostgreSQL compares with the first name of the client's address.
+func loginHint(failure error, hbaFile string) string {
+	if _, refused := errors.AsType[*pgconn.PgError](failure); !refused {
+		return "add localhost to listen_addresses in its postgresql.conf, and run: sudo systemctl restart postgresql"
+	}
+	return fmt.Sprintf(`put "host all %s,%s,%s samehost scram-sha-256" first in %s, and run: sudo -u postgres psql -c 'SELECT pg_reload_conf()'`,
+		setupRole, migrations.OwnerRole, migrations.AppRole, hbaFile)
+}
+
+// UsesLocalPostgres reports whether each daemon looks for its database on its own machine.
+func (f Fleet) UsesLocalPostgres() bool {
+	dsn, err := readDSN(appFile(f.Dir))
+	if err != nil {
+		return false
+	}
+	cfg, err := pgconn.ParseConfig(dsn)
+	return err == nil && isLocal(cfg.Host)
 }
 
 // AsUser returns a command that runs as another user of this machine. Unless this process is root's, it uses sudo, without a prompt.
@@ -60,7 +96,7 @@ func superuserSQL(ctx context.Context, sql string) (string, error) {
 func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err error) {
 	if _, err := exec.LookPath("psql"); err != nil {
 		return "", nil, errLocalPostgres.Because("PostgreSQL is not installed on this machine").
-			Hinted("give --postgres the URL of another server, or install it: sudo apt-get install postgresql")
+			Hinted("give --postgres the URL of another server, or install it: %s", ospackage.Local().Install(ospackage.PostgreSQL))
 	}
 	var port, version int
 	out, err := superuserSQL(ctx, "SELECT current_setting('port'), current_setting('server_version_num')::int / 10000")
@@ -68,7 +104,7 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 		_, err = fmt.Sscan(out, &port, &version)
 	}
 	if err != nil {
-		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL does not answer")
+		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL does not answer").Hinted("%s", startPostgresHint(ospackage.Local()))
 	}
 	if version < minServerVersion {
 		return "", nil, errLocalPostgres.Because("this machine has PostgreSQL %d, and Forgeyard needs %d or later", version, minServerVersion).
@@ -89,8 +125,9 @@ func BorrowLocalAdmin(ctx context.Context) (url string, drop func() error, err e
 	conn, err := connect(ctx, url)
 	if err != nil {
 		_ = drop() // The failed login is the more useful error.
+		hbaFile, _ := superuserSQL(ctx, "SHOW hba_file")
 		return "", nil, errLocalPostgres.Wrap(err, "this machine's PostgreSQL accepts no password on localhost").
-			Hinted("let it listen on localhost, put \"host all all localhost scram-sha-256\" first in its pg_hba.conf, and restart it")
+			Hinted("%s", loginHint(err, cmp.Or(strings.TrimSpace(hbaFile), "its pg_hba.conf")))
 	}
 	_ = conn.Close(ctx) // No transaction is open.
 	return url, drop, nil

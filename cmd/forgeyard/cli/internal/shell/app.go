@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -107,6 +108,7 @@ func (a *App) Client(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, Usagef("an endpoint is http(s)://host:port or unix:///path", "%s", err.Error())
 	}
+	c.ResolveWith(setup.ResolveDaemon)
 	a.api = c
 	return c, nil
 }

@@ -32,6 +32,7 @@ const (
 	Reboot    Script = "reboot"
 	Record    Script = "record"
 	Restart   Script = "restart"
+	Retain    Script = "retain"
 	SetAside  Script = "setaside"
 	Stage     Script = "stage"
 	Stop      Script = "stop"

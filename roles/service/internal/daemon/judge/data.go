@@ -63,7 +63,7 @@ func (p Place) BackupProblems(service model.Service, hosts []string) (problems [
 		} else if wire.Can(p.Host(name), wire.HasOldRestic) {
 			problems = append(problems, name+" has a restic that is too old, so backups and restores fail there; install restic 0.14 or later")
 		} else if !wire.Can(p.Host(name), wire.HasRestic) {
-			problems = append(problems, name+" has no restic, so backups and restores fail there; install it, for example with: apt install restic")
+			problems = append(problems, name+" has no restic, so backups and restores fail there; install the package restic")
 		} else if !wire.Can(p.Host(name), wire.CanVerifyBackups) {
 			problems = append(problems, "the keeper of "+name+" is too old to verify its backups; run: forgeyard fleet upgrade BINARY")
 		}

@@ -1,0 +1,109 @@
+// This file decides whether a name leads to the machine on which this program runs, also if a provider translates the machine's
+// public address (NAT).
+
+package setup
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+)
+
+// PublicAddressFile lists the addresses that lead to this machine without being on any of its interfaces. Unlike a line in
+// /etc/hosts, it survives cloud-init, and affects no other program.
+const PublicAddressFile = "/opt/forgeyard/public-address"
+
+var (
+	// sharedRange is used by VPNs and by providers' NAT.
+	sharedRange = netip.MustParsePrefix("100.64.0.0/10")
+	// probeRange has the addresses of the device with which a keeper tests its containers' way out.
+	probeRange = netip.MustParsePrefix("198.51.100.0/24")
+)
+
+// OwnAddresses are the addresses of a machine.
+type OwnAddresses struct {
+	Interfaces []netip.Addr
+	Translated []netip.Addr // Translated has those of PublicAddressFile.
+}
+
+// ReadOwnAddresses returns the addresses of this machine.
+func ReadOwnAddresses() (own OwnAddresses) {
+	networks, _ := net.InterfaceAddrs() // Without them, only loopback counts as this machine.
+	for _, network := range networks {
+		if prefix, err := netip.ParsePrefix(network.String()); err == nil {
+			own.Interfaces = append(own.Interfaces, prefix.Addr())
+		}
+	}
+	text, _ := os.ReadFile(PublicAddressFile) // Most machines have none.
+	own.Translated = parseAddresses(strings.Fields(string(text)))
+	return own
+}
+
+// parseAddresses skips the words that are not addresses.
+func parseAddresses(words []string) (addresses []netip.Addr) {
+	for _, word := range words {
+		if address, err := netip.ParseAddr(word); err == nil {
+			addresses = append(addresses, address.Unmap().WithZone(""))
+		}
+	}
+	return addresses
+}
+
+// AddressesOf returns the addresses of a name, or none if it cannot be resolved.
+func AddressesOf(ctx context.Context, host string) []netip.Addr {
+	found, _ := net.DefaultResolver.LookupHost(ctx, host) // Callers treat every failure alike.
+	return parseAddresses(found)
+}
+
+// Foreign returns those of the addresses that are not the machine's.
+func (o OwnAddresses) Foreign(addresses []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool {
+		return a.IsLoopback() || slices.Contains(o.Interfaces, a) || slices.Contains(o.Translated, a)
+	})
+}
+
+// MayBeTranslated reports whether the foreign addresses of a name look like the machine's own behind NAT: they are one public IPv4
+// address, and the machine has none.
+func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
+	isPublic := func(a netip.Addr) bool {
+		return a.Is4() && a.IsGlobalUnicast() && !a.IsPrivate() && !sharedRange.Contains(a)
+	}
+	hasPublic := slices.ContainsFunc(o.Interfaces, func(a netip.Addr) bool { return isPublic(a) && !probeRange.Contains(a) })
+	return len(foreign) == 1 && isPublic(foreign[0]) && !hasPublic
+}
+
+// IsThisMachine reports whether a name or an address leads to the machine on which this program runs. All of its addresses must
+// be this machine's, because a name with several may also lead to another one.
+func IsThisMachine(ctx context.Context, host string) bool {
+	addresses := AddressesOf(ctx, host)
+	return len(addresses) > 0 && len(ReadOwnAddresses().Foreign(addresses)) == 0
+}
+
+// RecordPublicAddress writes PublicAddressFile as root.
+func RecordPublicAddress(ctx context.Context, address netip.Addr) error {
+	const script = `umask 022; mkdir -p "${0%/*}" && echo "$1" >"$0.new" && sync "$0.new" && mv "$0.new" "$0"`
+	if out, err := AsUser(ctx, "root", "sh", "-c", script, PublicAddressFile, address.String()).CombinedOutput(); err != nil {
+		return fmt.Errorf("cannot write %s: %s (%w)", PublicAddressFile, strings.TrimSpace(string(out)), err)
+	}
+	return nil
+}
+
+// ResolveDaemon returns the addresses at which to call a daemon. If that is this machine's own behind NAT, it is loopback, because
+// the provider's firewall may admit only visitors at the public address.
+func ResolveDaemon(ctx context.Context, host string) ([]string, error) {
+	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	return ReadOwnAddresses().shortCut(found), err
+}
+
+func (o OwnAddresses) shortCut(found []string) []string {
+	addresses := parseAddresses(found)
+	isTranslated := slices.ContainsFunc(addresses, func(a netip.Addr) bool { return slices.Contains(o.Translated, a) })
+	if isTranslated && len(o.Foreign(addresses)) == 0 {
+		return []string{"127.0.0.1"}
+	}
+	return found
+}
