@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/stretchr/testify/require"
 
@@ -21,8 +22,8 @@ var commandLine = regexp.MustCompile(`(?:.*(?:\\|\| *(?:#.*)?)\n)*.+\n`)
 
 func commandsOf(script string) []string { return commandLine.FindAllString(script, -1) }
 
-func (s *oneServer) readmeCommands() string {
-	return s.manual("../README", "From a new server to HTTPS", "sh")
+func (l *lab) readmeCommands() string {
+	return l.manual("../README", "From a new server to HTTPS", "sh")
 }
 
 func (s *oneServer) requireTenCommands() {
@@ -38,15 +39,33 @@ func (s *oneServer) requireTenCommands() {
 	require.Len(s.t, regexp.MustCompile("```(ini|yaml|ron)").FindAllString(s.page("server"), -1), 1, "files to write by hand")
 }
 
-// bringPackage replaces the server's binary by the package that make dist builds of it, which is not installed yet.
-func (s *oneServer) bringPackage() {
-	folder := filepath.Join(s.dir, "share", "dist")
-	if _, err := os.Stat(folder); err != nil {
-		dist := exec.Command("make", "-C", "../../..", "dist", "BINARY="+scenario.Binary(s.t), "FORMATS=deb", "DIST="+folder)
-		out, err := dist.CombinedOutput()
-		s.must(string(out), err)
+// deb holds the package, which all tests share because compressing it is slow.
+var deb struct {
+	sync.Mutex
+	content []byte
+}
+
+// buildPackage returns the package that make dist builds of the tests' binary.
+func (l *lab) buildPackage() []byte {
+	deb.Lock()
+	defer deb.Unlock()
+	if deb.content == nil {
+		folder := l.t.TempDir()
+		out, err := exec.Command("make", "-C", "../../..", "dist", "BINARY="+scenario.Binary(l.t), "FORMATS=deb", "DIST="+folder).CombinedOutput()
+		l.must(string(out), err)
+		files, err := filepath.Glob(filepath.Join(folder, "*.deb"))
+		require.NoError(l.t, err)
+		require.Len(l.t, files, 1)
+		deb.content, err = os.ReadFile(files[0])
+		require.NoError(l.t, err)
 	}
-	s.run("sudo rm -f /usr/local/bin/forgeyard; cp /srv/share/dist/*.deb .; if command -v go forgeyard; then exit 1; fi")
+	return deb.content
+}
+
+// bringPackage replaces the server's binary by the package, which is not installed yet.
+func (l *lab) bringPackage() {
+	require.NoError(l.t, os.WriteFile(filepath.Join(l.dir, "share", "forgeyard_lab.deb"), l.buildPackage(), 0o644))
+	l.run("sudo rm -f /usr/local/bin/forgeyard; cp /srv/share/*.deb .; if command -v go forgeyard; then exit 1; fi")
 }
 
 // firstHourWithMistakes runs each of the README's commands in a new shell, after the mistakes that can precede it.
@@ -56,6 +75,7 @@ func (s *oneServer) firstHourWithMistakes() {
 	install, initServer, ship := commands[0], commands[1], commands[2]
 	s.bringPackage()
 	s.run(install + `test -z "$(pgrep forgeyard)"; cd /usr/share; test -s doc/forgeyard/licenses/go/LICENSE; bash -n bash-completion/completions/forgeyard`)
+	s.run("command -v psql; command -v restic; if command -v podman; then exit 1; fi")
 
 	s.refuses(strings.Replace(initServer, serverName, "typo.example.org", 1), "create an A record")
 	s.refuses(strings.Replace(initServer, serverName, "second.example.org", 1), "correct its A and AAAA records")
@@ -64,9 +84,9 @@ func (s *oneServer) firstHourWithMistakes() {
 	s.root(s.shell, "systemctl stop other postgresql@17-main; mv /usr/bin/psql /usr/bin/psql.away")
 	s.refuses(initServer, "sudo apt-get install postgresql")
 	s.root(s.shell, "mv /usr/bin/psql.away /usr/bin/psql")
-	s.refuses(initServer, "sudo systemctl start postgresql")
+	s.refuses(initServer, "sudo systemctl enable --now postgresql")
 	s.root(s.shell, "systemctl start postgresql; until pg_isready -q; do sleep .2; done; test ! -e ~installer/fleet")
-	require.Regexp(s.t, `(?s)still missing for production:\n  backups:.*a chat.*a heartbeat`, s.run(initServer))
+	require.Regexp(s.t, `(?s)Docker runs the services here.*still missing for production:\n  backups:.*a chat.*a heartbeat`, s.run(initServer))
 	require.Equal(s.t, "forgeyard_app\nforgeyard_owner\n",
 		s.root(s.shell, `runuser -u postgres -- psql -Atc "SELECT rolname FROM pg_roles WHERE rolname ~ 'forgeyard' ORDER BY 1"`))
 
@@ -79,13 +99,24 @@ for image in none several; do podman save -q -o $image.tar localhost/$image; don
 	require.Empty(s.t, s.run("forgeyard env list -o name"))
 	require.Contains(s.t, s.run(ship), "answers at https://shop.example.org")
 	require.Equal(s.t, "first\n", s.outside.run(visit+"/up"))
+	s.run(pays)
 
 	s.t.Log("the commands can be repeated, also in another directory and after a reboot")
 	s.requireHarmless(install + initServer + ship + "cd /tmp\n" + initServer + "forgeyard fleet plan; test ! -e fleet")
-	s.powerOff(s.shell)
-	s.boot(s.shell)
+	s.cutPowerAndBoot()
 	s.outside.await(visit + "/up")
 	s.await("cd /; forgeyard host list | grep present")
+	s.run(pays)
+
+	s.t.Log("a reload of the firewall needs a restart of Docker, which is left to the user because of the foreign container")
+	s.run(reloadFirewall)
+	advice := s.awaitWarning("shop/production", "which also stops foreign")
+	s.requireForeignUntouched()
+	s.runAdvice(advice)
+	s.foreign = s.foreignStart()
+	s.await(pays)
+	s.awaitNoWarning("shop/production")
+	s.outside.await(visit + "/up")
 
 	s.t.Log("they also work for root, whose commands use the daemon's socket")
 	asRoot := s.root(s.shell, "cd ~installer; mkdir -p ~/.config; cp -r .config/forgeyard ~/.config\n"+ship+"forgeyard console")
@@ -94,7 +125,7 @@ for image in none several; do podman save -q -o $image.tar localhost/$image; don
 
 // requireHarmless checks that a script restarts neither a unit nor a container, and starts no rollout.
 func (s *oneServer) requireHarmless(script string) {
-	const state = `systemctl show -p InvocationID forgeyard forgeyard-keeper forgeyard-host; podman ps -q | sort
+	const state = `systemctl show -p InvocationID forgeyard forgeyard-keeper forgeyard-host; docker ps -q | sort
 for name in $(forgeyard env list -o name); do forgeyard env history $name -o name; done`
 	before := s.root(s.shell, state)
 	s.run(script)
@@ -108,8 +139,8 @@ func (s *oneServer) repeatGuide() {
 	s.refuses("cd /tmp; forgeyard ship shop/production --image ~/shop.tar --domain shop.example.org", "run the command in the folder that has it")
 }
 
-// removePackage leaves the server without the package, so the test's next reboot shows that nothing depends on it.
+// removePackage leaves the server without the package, and with Podman. The test's next reboot shows that neither matters.
 func (s *oneServer) removePackage() {
-	s.requireHarmless("sudo apt-get purge -y forgeyard; test ! -e /usr/bin/forgeyard")
+	s.requireHarmless("sudo apt-get purge forgeyard; sudo apt-get autoremove; test ! -e /usr/bin/forgeyard; command -v restic; sudo apt-get install podman")
 	require.Equal(s.t, "1\n", s.outside.run(visit+"/cgi-bin/orders"))
 }

@@ -42,6 +42,7 @@ base) # makes BASE a minimal Debian 13. That takes minutes, so the folder is kep
 	touch "$BASE/ready"
 	;;
 extend) # extend FOLDER PACKAGE...: makes BASE a copy of the Debian FOLDER with further packages, and keeps it too
+	# A package written as cached:NAME is only downloaded, with those that it recommends, so that a host can install it later.
 	exec 9>"$BASE.lock"
 	flock 9
 	[ ! -e "$BASE/ready" ] || exit 0
@@ -56,8 +57,15 @@ extend) # extend FOLDER PACKAGE...: makes BASE a copy of the Debian FOLDER with 
 install) # runs in a mount namespace of its own, in which BASE borrows this machine's way to the Debian mirror
 	mount -t proc proc "$BASE/proc"
 	for file in resolv.conf nsswitch.conf hosts; do mount --bind "/etc/$file" "$BASE/etc/$file"; done
-	DEBIAN_FRONTEND=noninteractive LC_ALL=C chroot "$BASE" sh -ec 'apt-get update
-		apt-get install -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io "$@"; apt-get clean' - "${@:2}"
+	installed=() cached=()
+	for package in "${@:2}"; do
+		if [[ $package = cached:* ]]; then cached+=("${package#cached:}"); else installed+=("$package"); fi
+	done
+	apt() { DEBIAN_FRONTEND=noninteractive LC_ALL=C chroot "$BASE" apt-get -y "$@"; }
+	apt update
+	apt install --no-install-recommends -o Dpkg::Options::=--force-unsafe-io "${installed[@]}"
+	apt clean
+	apt install --download-only "${cached[@]}"
 	;;
 net)
 	mkdir -p "$LAB/run" "$LAB/share" "$cgroups"
@@ -66,8 +74,9 @@ net)
 	await has_own_network $!
 	hub sh -ec 'ip link set lo up; ip link add br0 address 02:00:00:00:00:01 type bridge; ip addr add 10.0.0.1/24 dev br0; ip link set br0 up'
 	;;
-boot) # boot N: the host 10.0.0.N. Its disk is $LAB/hosts/N, and survives a reboot
+boot) # boot N: the host 10.0.0.N. Its disk is $LAB/hosts/N, and survives a reboot. It keeps the BASE of its first boot
 	mkdir -p "$LAB/hosts/$2"/{upper,work,root} "$cgroups/$2"
+	[ -e "$LAB/hosts/$2/base" ] || ln -s "$BASE" "$LAB/hosts/$2/base"
 	setsid bash -c "echo \$\$ >$cgroups/$2/cgroup.procs; exec unshare -n -m -u -i -C -p -f --kill-child bash $0 inside $2" </dev/null >"$LAB/run/$2.log" 2>&1 &
 	echo $! >"$LAB/run/$2.pid"
 	await has_own_network $!
@@ -78,7 +87,7 @@ boot) # boot N: the host 10.0.0.N. Its disk is $LAB/hosts/N, and survives a rebo
 	;;
 inside)
 	disk=$LAB/hosts/$2 root=$LAB/hosts/$2/root
-	mount -t overlay overlay -o "lowerdir=$BASE,upperdir=$disk/upper,workdir=$disk/work" "$root"
+	mount -t overlay overlay -o "lowerdir=$disk/base,upperdir=$disk/upper,workdir=$disk/work" "$root"
 	cd "$root"
 	mount -t proc proc proc
 	mount --bind -o ro proc/sys proc/sys # systemd must not set the machine's sysctls
@@ -98,8 +107,11 @@ inside)
 	mkdir -m 700 run/lab run/lab/proc
 	mount -t proc proc run/lab/proc
 	mount --bind run/lab/proc/sys/net proc/sys/net
-	mkdir -p mnt/shared srv/share .old var/lib/containers "$disk/containers"
-	mount --bind "$disk/containers" var/lib/containers # Podman's overlays cannot be stored on an overlay
+	mkdir -p mnt/shared srv/share .old
+	for store in containers docker; do # The runtimes' overlays cannot be stored on an overlay.
+		mkdir -p "var/lib/$store" "$disk/$store"
+		mount --bind "$disk/$store" "var/lib/$store"
+	done
 	mount --bind "$LAB/share" srv/share # stands for a file server; fstab mounts it
 	hostname "h$2"
 	echo "h$2" >etc/hostname
@@ -137,8 +149,8 @@ disk) # runs in a mount namespace of its own. The disk has the Debian folder, an
 	cp -r "$LAB/share" srv/
 	mke2fs -q -t ext4 -E lazy_itable_init=0 -d . "$disk/disk" 6G
 	;;
-on) # on N COMMAND...
-	exec nsenter -t "$(init_of "$2")" -a env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "${@:3}"
+on) # on N COMMAND...: like a login, the command has a session of its own, so sudo and apt leave the caller's terminal alone
+	exec setsid --wait nsenter -t "$(init_of "$2")" -a env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "${@:3}"
 	;;
 hub)
 	exec nsenter -t "$(cat "$LAB/run/hub.pid")" -n "${@:2}"

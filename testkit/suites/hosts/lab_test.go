@@ -51,6 +51,14 @@ func newLab(t *testing.T, packages ...string) *lab {
 
 // newBareLab makes a lab that has only the host of the operator's shell.
 func newBareLab(t *testing.T, shell int, packages ...string) *lab {
+	l := newEmptyLab(t, shell, packages...)
+	l.boot(shell)
+	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
+	return l
+}
+
+// newEmptyLab makes a lab in which no host has booted yet.
+func newEmptyLab(t *testing.T, shell int, packages ...string) *lab {
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
@@ -63,8 +71,6 @@ func newBareLab(t *testing.T, shell int, packages ...string) *lab {
 			assert.NoError(t, os.RemoveAll(dir))
 		}
 	})
-	l.boot(shell)
-	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
 	return l
 }
 

@@ -1,4 +1,4 @@
-// This file follows the guides "One server in production" and "Deploy from your own CI": from an empty server to HTTPS,
+// This file follows the guides "One server in production" and "Deploy from your own CI": from a server in use to HTTPS,
 // through two losses of that server, and on to a second host.
 
 //go:build hosts
@@ -27,6 +27,7 @@ const (
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
     -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p 3000 -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
 	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
+	openAPI           = "sudo ufw allow 7480/tcp\n"
 	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
 )
 
@@ -37,13 +38,21 @@ type oneServer struct {
 	outside *lab
 	inLab   *strings.Replacer
 	saved   []string // the orders that were acknowledged before a backup
+	// foreign is the start of the present server's foreign container. It is empty unless the server is a rented one with Docker.
+	foreign string
 
 	withoutVolume bool
 	withNode      bool // the application is that of the package neighbours, and not the CGI scripts
 }
 
 func TestOneServerByTheGuide(t *testing.T) {
-	s := newOneServer(newLab(t, serverPackages))
+	t.Parallel()
+	l := newEmptyLab(t, operator, serverPackages)
+	l.rent(operator, dockerServer)
+	l.startPayments()
+	s := newOneServer(l)
+	s.startForeign()
+	s.foreign = s.foreignStart()
 	s.requireTenCommands()
 	s.firstHourWithMistakes()
 	s.addDatabaseAndAlarms()
@@ -54,13 +63,14 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.removePackage()
 
 	t.Log("everything starts again after a power cut")
-	s.powerOff(s.shell)
-	s.boot(s.shell)
+	s.cutPowerAndBoot()
 	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
 	s.await("forgeyard host list | grep present")
+	s.run(pays)
+	s.requireDockerStays()
 
 	t.Log("a CI job and a colleague have only their tokens")
-	s.run(s.manual("ci", "A token for the job", "sh") + s.guide("Let a colleague in") +
+	s.run(openAPI + s.manual("ci", "A token for the job", "sh") + s.guide("Let a colleague in") +
 		"sudo install -m 644 shop-ci.token colleague.token fleet/pki/api-ca.crt service.yaml /srv/share")
 	s.runJob("second", s.gitlabJob(), serverName)
 	colleague := "cd /srv/share\n" + s.guide("On the colleague's machine")
@@ -94,6 +104,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
+	s.root(s.shell, "sed -i 's/^10.0.0.4 new.example.org/203.0.113.4 new.example.org\\n10.0.0.4/' /etc/hosts") // It is behind NAT.
 	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(s.run(restoreFleet+" --replace "+serverName+"="+s.name), -1)
 	require.Len(t, printed, 2)
 	s.requireHomesWait()
@@ -101,11 +112,40 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireApplication("third", certificate)
 	s.requireWatched()
 	s.addSecondHost()
+
+	t.Log("the fleet is uninstalled")
+	s.run("forgeyard fleet remove --all --yes")
+	require.Equal(t, "foreign\n", s.root(s.shell, "docker ps --format '{{.Names}}'"))
+	s.requireForeignUntouched()
 }
 
-// newOneServer prepares the first server. The lab has no internet access, so the guide's packages are installed
-// already, and its addresses and the image of PostgreSQL are replaced by the lab's. replacements has further pairs of
-// texts, which take precedence.
+func (s *oneServer) requireForeignUntouched() { require.Equal(s.t, s.foreign, s.foreignStart()) }
+
+func (s *oneServer) cutPowerAndBoot() {
+	s.requireForeignUntouched()
+	s.powerOff(s.shell)
+	s.boot(s.shell)
+	s.foreign = s.foreignStart()
+}
+
+// requireDockerStays needs a server on which Podman was installed later. A keeper of 0.9.0 has not recorded its runtime.
+func (s *oneServer) requireDockerStays() {
+	const onlyDocker = `test -z "$(podman ps --all --quiet)"; grep -x docker /var/lib/forgeyard-host/container-runtime`
+	s.root(s.shell, onlyDocker)
+	s.root(s.shell, "rm /var/lib/forgeyard-host/container-runtime; systemctl restart forgeyard-keeper")
+	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
+	s.root(s.shell, onlyDocker)
+}
+
+// admitToDatabase runs the rule that an environment needs on a rented server. Other servers have the rules of their guide.
+func (s *oneServer) admitToDatabase(environment string) {
+	if s.foreign != "" {
+		s.followWarning(environment, "answers this host, but not its containers")
+	}
+}
+
+// newOneServer prepares the first server. The lab has no internet access, so the guide's addresses and the image of
+// PostgreSQL are replaced by the lab's. replacements has further pairs of texts, which take precedence.
 func newOneServer(l *lab, replacements ...string) *oneServer {
 	l.boot(outside)
 	l.startOutside()
@@ -151,7 +191,8 @@ func (s *oneServer) guide(heading string) string {
 func (s *oneServer) prepare() {
 	s.pointDNS(s.name, s.shell, s.shell, outside)
 	s.root(s.shell, labPodman+`
-systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt; until pg_isready -q; do sleep .2; done`)
+systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.crt
+! command -v pg_isready || until pg_isready -q; do sleep .2; done`)
 }
 
 // writeFiles writes the files that a page shows, each of which begins with its name in a comment. For the page server, it also
@@ -186,6 +227,7 @@ func (s *oneServer) addDatabaseAndAlarms() {
 sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml
 echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 ` + database[1] + createTable + s.guide("Deploy"))
+	s.admitToDatabase("shop/production")
 	s.outside.await(visit + "/up")
 	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
 	s.saved = []string{"1"}
@@ -198,6 +240,7 @@ func (s *oneServer) drill() {
 	if s.withoutVolume {
 		s.run("forgeyard ship shop/drill")
 	}
+	s.admitToDatabase("shop/drill")
 	copied := strings.Fields(s.run("curl -sSf 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders"))
 	if s.withoutVolume { // the page of orders lists only those with an upload
 		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
@@ -205,6 +248,9 @@ func (s *oneServer) drill() {
 	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
 	require.Equal(s.t, "0\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM orders WHERE id = 2' 2>/dev/null"))
 	s.run(s.guide("End the drill"))
+	if s.foreign != "" { // A stopped service drains after its host has confirmed.
+		s.await("! sudo docker ps | grep drill")
+	}
 }
 
 // destroyUnderWrites first backs up the data, so that its newest snapshots are unknown to the fleet's last backup.
@@ -213,6 +259,7 @@ func (s *oneServer) destroyUnderWrites() {
 	s.saved = append(s.saved, acknowledged(visitors.awaitMore())...)
 	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
 	visitors.awaitMore()
+	s.requireForeignUntouched()
 	s.powerOff(s.shell)
 	require.NoError(s.t, os.RemoveAll(filepath.Join(s.dir, "hosts", fmt.Sprint(s.shell))))
 	visitors.stop()
@@ -221,10 +268,12 @@ func (s *oneServer) destroyUnderWrites() {
 // replaceServer prepares a new server, which gets the package and the first server's recovery file.
 func (s *oneServer) replaceServer(host int, name string) {
 	s.lab, s.name = s.at(host), name
-	s.boot(host)
+	s.rent(host, dockerServer)
+	s.startForeign()
+	s.foreign = s.foreignStart()
 	s.bringPackage()
 	s.prepare()
-	s.run("install -m 600 /srv/share/shop.recovery .")
+	s.run(openAPI + "install -m 600 /srv/share/shop.recovery .")
 }
 
 // requireHomesWait checks that nothing runs on empty volumes or backs them up, and that the status names the next step.
@@ -233,11 +282,12 @@ func (s *oneServer) requireHomesWait() {
 		s.await("forgeyard env status " + name + " | tr -s ' \n' ' ' | grep 'forgeyard env restore " + name + "'")
 		s.refuses("forgeyard env status "+name+"; forgeyard env backup "+name+" --timeout 1m", "forgeyard env restore")
 	}
-	require.Empty(s.t, s.root(s.shell, "podman ps --all --quiet"))
+	require.Empty(s.t, s.root(s.shell, "docker ps --all --quiet --filter label=forgeyard.keeper"))
 }
 
 // requireApplication checks the version, the certificate, and the orders, which need their rows, their uploads and the secret.
 func (s *oneServer) requireApplication(version, certificate string) {
+	s.admitToDatabase("shop/production")
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
 	require.Equal(s.t, certificate, s.outside.run(servedCertificate))
 	require.Subset(s.t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), s.saved)
@@ -290,6 +340,7 @@ func (s *oneServer) addSecondHost() {
 	s.boot(12)
 	s.pointDNS(s.name, s.shell, 12)
 	s.root(12, labPodman)
+	s.run(s.availabilityGuide("Open the ports") + "sudo ufw allow from 10.0.0.12 to any port 5432 proto tcp")
 	keeper, _ := s.process(s.shell, "forgeyard-keeper")
 	visitors := s.startVisitors(100_000)
 	said := s.run(fmt.Sprintf("sed -i -E 's/(%s): local/\\1: 10.0.0.%d/' fleet/fleet.yaml\n", s.name, s.shell) +

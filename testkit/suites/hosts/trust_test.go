@@ -23,7 +23,7 @@ const rootlessPodman = `printf '[storage]\ndriver = "vfs"\nrunroot = "/run/conta
 
 // packTree writes the files of a small image to /srv/tree.tar.
 const packTree = `mkdir -p /tmp/tree/bin; cp /bin/busybox /tmp/tree/bin; cp --parents -L $(ldd /bin/busybox | grep -o '/[^ ]*') /tmp/tree
-for name in sh cat httpd id ps sleep tr; do ln -s busybox /tmp/tree/bin/$name; done
+for name in sh cat httpd id ps sleep tr; do ln -sf busybox /tmp/tree/bin/$name; done
 tar -C /tmp/tree -cf /srv/tree.tar .; chmod 644 /srv/tree.tar`
 
 // protectedBuild keeps main's released job running until the branch's job has looked for it.
