@@ -161,10 +161,15 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
+	a.noteHostWarning(r)
+	return nil
+}
+
+// noteHostWarning prints the warning of the first host that has one, such as the firewall rule that the service needs.
+func (a *app) noteHostWarning(r model.Rollout) {
 	if i := slices.IndexFunc(r.Hosts, func(h model.HostStatus) bool { return h.Warning != "" }); i >= 0 {
 		a.Note("warning: %s: %s", r.Hosts[i].Name, r.Hosts[i].Warning)
 	}
-	return nil
 }
 
 // mayYetSwitch reports whether a host may still switch to a rollout that has been live for the given time.

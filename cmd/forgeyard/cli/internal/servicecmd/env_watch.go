@@ -126,6 +126,7 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 		return failure
 	}
 	a.progress("%s has passed its watch in %s", r.Version, r.Environment)
+	a.noteHostWarning(r)
 	return nil
 }
 
