@@ -121,7 +121,7 @@ func (f *Fleet) indexOf(name string) int {
 	return slices.IndexFunc(f.Nodes(), func(n *Node) bool { return n.Name == name })
 }
 
-// IsCut reports whether all of a daemon's links to other daemons are cut.
+// IsCut reports whether all of a daemon's links to other daemons are cut. A lone daemon has none, and is never cut.
 func (f *Fleet) IsCut(name string) bool {
 	var pairs [][2]int
 	if f.router != nil {
@@ -134,7 +134,7 @@ func (f *Fleet) IsCut(name string) bool {
 			return false
 		}
 	}
-	return true
+	return len(f.Nodes()) > 1
 }
 
 // openRouter sets up network namespaces if they are requested and the process is privileged.
