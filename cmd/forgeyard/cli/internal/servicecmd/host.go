@@ -36,7 +36,7 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 			}
 			disk := model.FullestDisk(h.Disks)
 			detail = cmp.Or(detail, diskTrouble(disk))
-			row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(strings.Join(h.Labels, ","), strings.Join(h.Environments, ","))...)
+			row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(strings.Join(h.Labels, ","), servedText(h.Environments))...)
 			rows = append(rows, append(append(row, freeCell(p, disk)), shell.Cells(detail, h.Build, h.Node)...))
 		}
 		if rows == nil {
@@ -47,12 +47,35 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 			{Head: "HOST"}, {Head: "STATE"}, {Head: "LABELS"}, {Head: "SERVES", Drop: 2}, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1},
 			{Head: "BUILD", Wide: true}, {Head: "NODE", Wide: true},
 		}, rows)
+		for _, h := range hosts {
+			if p.Wide && !fitsOneCell(h.Environments) {
+				p.Line("")
+				p.Line("%s serves:", h.Name)
+				for _, name := range h.Environments {
+					p.Line("  %s", name)
+				}
+			}
+		}
 		usage := usageTable{withEnvironment: true}
 		for _, h := range hosts {
 			usage.add(h.Name, h.Usage)
 		}
 		usage.draw(p)
 	}}
+}
+
+// fitsOneCell reports whether the column SERVES can name all of a host's environments.
+func fitsOneCell(environments []string) bool {
+	const width = 60
+	return len(environments) < 2 || len(strings.Join(environments, ",")) <= width
+}
+
+// servedText names a host's environments, or counts them if they are too many.
+func servedText(environments []string) string {
+	if fitsOneCell(environments) {
+		return strings.Join(environments, ",")
+	}
+	return render.Count(len(environments)) + " environments"
 }
 
 // freeCell shows the free space of a disk, which may be nil.
@@ -79,6 +102,7 @@ func diskTrouble(d *model.Disk) string {
 func (a *app) hostListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List hosts with their labels", Args: shell.NoArguments,
+		Long: "List hosts with their labels and environments. If a host serves many, the table counts them, and -o wide lists them below it.",
 		RunE: func(c *cobra.Command, _ []string) error {
 			l, err := shell.Call(c.Context(), a.App, (*client.Client).Hosts)
 			if err != nil {
