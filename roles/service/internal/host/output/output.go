@@ -75,6 +75,8 @@ type Writer struct {
 	log    *Log
 	source string
 	tail   *Tail
+	// Omit reports whether to leave out a line, which it gets without its colours. It may be nil, and must be set before the first Write.
+	Omit func(line string) bool
 
 	mu      sync.Mutex
 	partial []byte      // the start of a line whose line break has not come
@@ -119,7 +121,8 @@ func (w *Writer) addLines(p []byte) (ended bool) {
 		}
 		// PostgreSQL, which stores the last lines in receipts, takes no NUL.
 		line = bytes.ReplaceAll(bytes.TrimSuffix(line, []byte("\r")), []byte{0}, []byte("?"))
-		if len(line) > 0 || !w.logged {
+		omitted := w.Omit != nil && w.Omit(withoutColours(string(line)))
+		if !omitted && (len(line) > 0 || !w.logged) {
 			w.tail.add(line)
 			out = append(append(append(out, prefix...), line...), '\n')
 		}

@@ -60,6 +60,7 @@ type Target struct {
 	InContainer bool
 	Busy        func() bool  // reports whether the process has open requests; it may be nil
 	Answers     func() int64 // counts the answers that visitors have got; it may be nil
+	Lines       *Lines       // learns of each HTTP probe; it may be nil
 }
 
 func (t Target) visitorAnswers() int64 {
@@ -224,10 +225,11 @@ func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string
 	}
 	req.Host = cmp.Or(health.Host, req.Host)
 	req.Close = true // an idle connection would block a server that has one thread
-	req.Header.Set("User-Agent", "forgeyard-health")
+	req.Header.Set("User-Agent", userAgent)
 	if secure {
 		req.Header.Set("X-Forwarded-Proto", "https")
 	}
+	p.Lines.expect()
 	res, err := p.transport.RoundTrip(req)
 	if err != nil {
 		return 0, "", noAnswer{err}

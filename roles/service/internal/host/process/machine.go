@@ -80,6 +80,8 @@ type Command struct {
 	Interrupt func(why string)
 
 	Copy io.Writer // also gets the masked output; Runner takes care of it
+	// Omit reports whether to leave a line of the output out of the log. It may be nil, and Runner takes care of it.
+	Omit func(line string) bool
 }
 
 // Attachment connects a command to an interactive caller.

@@ -61,6 +61,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		maps.Copy(env, part)
 	}
 	lines := r.Output.Writer(output.Source(rev.Version, c.Name), last)
+	lines.Omit = c.Omit
 	if c.Purpose != Check { // checks repeat, and would fill the log
 		for _, warning := range masking.Warnings(values) {
 			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)

@@ -262,6 +262,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	target := probe.Target{
 		Address: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), Health: rev.Service.Health,
 		Protocol: rev.Service.Protocol, InContainer: rev.Service.Image != "",
+		Lines: probe.NewLines(rev.Service.Health, func(text string) { r.Output.Note(output.Source(rev.Version, u.processName()), text) }),
 	}
 
 	running, stop := context.WithCancel(context.Background())
@@ -276,7 +277,7 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		}
 		c.Interrupt = func(why string) { died(fmt.Errorf("%w, because %s", errInterrupted, why)) }
 		if listens {
-			c.Publish = port
+			c.Publish, c.Omit = port, target.Lines.Omit
 		}
 		// only the first copy is checked, because the result is the same for all
 		if _, number, _ := strings.Cut(u.worker, "."); number == "" || number == "1" {

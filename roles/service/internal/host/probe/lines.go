@@ -1,0 +1,96 @@
+// This file recognizes the lines with which a process logs successful probes, so that they do not fill its log.
+
+package probe
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const userAgent = "forgeyard-health"
+
+// Lines finds the access log's lines about one process's probes. It omits at most one line for each probe, so a visitor's
+// request that looks the same still leaves a line. It is safe for concurrent use.
+type Lines struct {
+	path string // health.http
+	note func(string)
+
+	mu         sync.Mutex
+	unlogged   int  // unlogged counts the probes whose line has not been seen.
+	logsAgents bool // logsAgents is set once a line has named userAgent.
+	omitted    bool
+}
+
+// NewLines returns the Lines of a process. It calls note once, when it omits the first line.
+func NewLines(health model.Health, note func(string)) *Lines {
+	return &Lines{path: health.HTTP, note: note}
+}
+
+// expect records that a probe is being sent. It does nothing on a nil value.
+func (l *Lines) expect() {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unlogged++
+}
+
+// Omit reports whether a line of the process's output records a successful probe.
+func (l *Lines) Omit(line string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	named := strings.Contains(line, userAgent)
+	if l.unlogged == 0 || !named && (l.logsAgents || strings.Contains(line, "Mozilla/")) {
+		return false
+	}
+	status := loggedStatus(line, cmp.Or(l.path, "/"))
+	if status == 0 {
+		return false
+	}
+	l.unlogged--
+	l.logsAgents = named
+	if !named { // Forget the probes that were never logged, except for the second request of one that was redirected.
+		l.unlogged = min(l.unlogged, 1)
+	}
+	passes := status < http.StatusBadRequest || l.path == "" && status < http.StatusInternalServerError
+	if passes && !l.omitted {
+		l.omitted = true
+		l.note("the lines about successful health probes (GET " + cmp.Or(l.path, "/") + ") are left out of this log")
+	}
+	return passes
+}
+
+// fieldLabels separates the labels of JSON and logfmt from their values.
+var fieldLabels = strings.NewReplacer(`":`, " ", "path=", " ", "method=", " ", "status=", " status ")
+
+// loggedStatus returns the status in a line that records a GET of path, or 0 for any other line. Formats differ, so it takes
+// the first number that could be a status, and prefers one that follows its label or else the path.
+func loggedStatus(line, path string) int {
+	const longest = 2000 // bytes
+	if len(line) > longest || !strings.Contains(line, http.MethodGet) {
+		return 0
+	}
+	words := strings.FieldsFunc(fieldLabels.Replace(line), func(r rune) bool {
+		return strings.ContainsRune(" \t\"',|{}[]()", r)
+	})
+	at := slices.Index(words, path)
+	if at < 0 || !slices.Contains(words, http.MethodGet) {
+		return 0
+	}
+	if label := slices.IndexFunc(words, func(w string) bool { return w == "status" || w == "statusCode" || w == "status_code" }); label >= 0 {
+		at = label
+	}
+	for _, word := range slices.Concat(words[at:], words[:at]) {
+		if status, err := strconv.Atoi(word); err == nil && status >= 200 && status < 600 {
+			return status
+		}
+	}
+	return 0
+}
