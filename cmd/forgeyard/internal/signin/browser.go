@@ -31,6 +31,8 @@ const (
 
 	flowCookie = "forgeyard_signin_" // The state is appended, so that several tabs can sign in at once.
 	flowLife   = 10 * time.Minute
+	// nextCookie holds the page that a browser asked for before it had a session.
+	nextCookie = "forgeyard_next"
 )
 
 var errNoProvider = &access.Fault{
@@ -71,11 +73,31 @@ func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 	session, err := s.verify(link, linkAudience)
 	if err == nil {
-		err = s.enter(w, r, session, "")
+		err = s.enter(w, r, session, s.takeNext(w, r))
 	}
 	if err != nil {
 		s.refuse(w, "", err)
 	}
+}
+
+// rememberNext makes the next sign-in by link lead to a page. The requests of an open page's script do not count.
+func (s *Sessions) rememberNext(w http.ResponseWriter, r *http.Request, next string) {
+	if next != "" && r.Header.Get("Sec-Fetch-Mode") == "navigate" {
+		s.setCookie(w, r, nextCookie, signInPath, url.QueryEscape(next), flowLife)
+	}
+}
+
+// takeNext returns and forgets the page of rememberNext. It returns "" if there is none.
+func (s *Sessions) takeNext(w http.ResponseWriter, r *http.Request) string {
+	cookie, err := r.Cookie(nextCookie)
+	if err != nil {
+		return ""
+	}
+	s.setCookie(w, r, nextCookie, signInPath, "", -time.Second)
+	if next, err := url.QueryUnescape(cookie.Value); err == nil && isConsolePage(next) {
+		return next
+	}
+	return ""
 }
 
 // enter sets the session's cookie, and sends the browser on to next.

@@ -263,6 +263,7 @@ func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Method == http.MethodGet && isConsolePage(r.URL.RequestURI()) {
 		next = r.URL.RequestURI()
 	}
+	h.sessions.rememberNext(w, r, next)
 	if status, _ := access.Explain(err); errors.Is(err, errSession) {
 		h.sessions.setCookie(w, r, cookieName, "/console", "", -time.Second)
 	} else if status == http.StatusUnauthorized {
