@@ -28,8 +28,11 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "service" {
 		fmt.Println("\x1b[32mlistening\x1b[0m", markup)
 		log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/fail" {
+			switch r.URL.Path {
+			case "/fail":
 				w.WriteHeader(http.StatusInternalServerError)
+			case "/up":
+				fmt.Printf("%s \"GET /up HTTP/1.1\" \x1b[32m200\x1b[0m\n", r.RemoteAddr)
 			}
 			fmt.Fprint(w, os.Getenv("FORGEYARD_VERSION"))
 		})))

@@ -25,7 +25,7 @@ func TestRunningService(t *testing.T) {
 	require.NoError(t, err)
 	crash, page := filepath.Join(m.Dir(), "crash"), m.home+"environments/shop/staging"
 	release := func(version, run, more string) {
-		service := fmt.Appendf(nil, "run: %q\nhealth: {steady: 200ms}\ndrain: 1s\n%s", run, more)
+		service := fmt.Appendf(nil, "run: %q\nhealth: {http: /up, steady: 200ms}\ndrain: 1s\n%s", run, more)
 		m.cli(m.api, "release", "create", "shop", version, "--file", m.file("service.yaml", service))
 	}
 	setSecret := func(value string) {
@@ -71,10 +71,16 @@ func TestRunningService(t *testing.T) {
 	t.Log("maintenance comes first on the page")
 	t.Log(m.cli(m.api, "env", "maintenance", "on", "shop/staging", "--reason", markup, "--allow", "203.0.113.7"))
 	b.open(page)
-	b.await(".banner.outage", "shop/staging is in maintenance")
+	b.await(".banner.outage", "shop/staging is in site maintenance")
 	b.noMarkup()
 	b.picture("running-maintenance")
-	m.cli(m.api, "env", "maintenance", "off", "shop/staging")
+	b.act("end-maintenance", "End site maintenance of shop/staging?")
+	m.serves("1")
+	b.click(`#variable-GREETING button`)
+	b.await("form.card", "GREETING is")
+	require.Equal(t, markup, b.eval(`document.querySelector("[name=value]").value`))
+	b.noMarkup()
+	b.inspect("running-variable")
 
 	t.Log("a deployment that crashes says why on its own page")
 	release("2", fmt.Sprintf("%s service & until [ -e %s ]; do sleep 0.1; done; echo out of coupons; exit 7", exe, crash), "")
@@ -99,6 +105,8 @@ func TestRunningService(t *testing.T) {
 	b.await("#logbar", "The last 500 lines")
 	b.until(`(log => log.scrollTop > 0 && log.scrollHeight - log.scrollTop - log.clientHeight < 2)(document.getElementById("log"))`)
 	b.await("#log", "listening "+markup)
+	b.await("#log", "successful health probes (GET /up) are left out")
+	require.NotContains(t, b.eval(`document.getElementById("log").innerText`), "GET /up HTTP")
 	b.noMarkup()
 	b.picture("running-log")
 	b.follow("#older")

@@ -6,10 +6,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
@@ -39,6 +42,40 @@ type question struct {
 	List    []string // List describes what will change.
 	Changes *changes
 	Reason  bool // Reason is set if the user may enter a reason.
+
+	Variable *variableInput // Variable is set if the user types a variable.
+	Choices  []choice
+	// AskAgain shows the question again below a refusal, so that the user can correct the form.
+	AskAgain bool
+	// Result is shown after a confirmed action, together with Warning, before the user continues.
+	Result string
+	// Once is set by an action on an environment that the API does not always recognize when it is repeated.
+	Once bool
+}
+
+// choice is a checkbox with which the user accepts a risk.
+type choice struct {
+	Name, Label       string
+	Required, Checked bool
+}
+
+// actedKeys remembers the keys of the last confirmations that have succeeded on this daemon.
+type actedKeys struct {
+	mu      sync.Mutex
+	digests [][sha256.Size]byte // oldest first
+}
+
+func (a *actedKeys) has(key string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return key != "" && slices.Contains(a.digests, sha256.Sum256([]byte(key)))
+}
+
+func (a *actedKeys) add(key string) {
+	const most = 1024
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.digests = append(a.digests[max(0, len(a.digests)-most+1):], sha256.Sum256([]byte(key)))
 }
 
 // key returns the idempotency key, so that a form submitted twice acts once.
@@ -69,6 +106,7 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	}
 	v, confirmed := c.visit(r), r.PostFormValue("confirmed") != ""
 	q.Fields = r.PostForm
+	q.Fields.Del("confirmed")
 	if !confirmed {
 		q.Fields.Set("key", rand.Text())
 	}
@@ -81,17 +119,27 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 		return
 	case !known:
 		problem = problemOf(access.ErrNotFound)
+	case confirmed && c.acted.has(q.key()):
+		q.Next = pagePath("environments", q.Fields.Get("environment"))
 	default:
-		problem = do(v, q, confirmed)
+		if problem = do(v, q, confirmed); problem == nil && confirmed && q.Once {
+			c.acted.add(q.key())
+		}
 	}
 	s := section{Title: "Confirm", Path: q.Back, template: "confirm"}
 	switch {
 	case problem != nil:
-		s.Title, q.Title, v.problems = "Refused", "", append(v.problems, *problem)
+		s.Title, v.problems = "Refused", append(v.problems, *problem)
+		if !q.AskAgain {
+			q.Title = ""
+		}
 		if problem.OutcomeUnknown {
 			s.Title = "Outcome unknown"
 		}
 		c.render(w, http.StatusConflict, v.view(s, q, false))
+	case q.Result != "":
+		s.Title = "Sent"
+		c.render(w, http.StatusOK, v.view(s, q, false))
 	case confirmed:
 		http.Redirect(w, r, cmp.Or(q.Next, q.Back), http.StatusSeeOther)
 	default:
@@ -136,7 +184,8 @@ func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	}
 	plan, err := v.console.api.SetMaintenance(v.request.Context(), req)
 	q.Fields.Set("epoch", fmt.Sprint(plan.Before.Epoch))
-	q.Title, q.Lines = fmt.Sprintf("Change maintenance from %s to %s?", plan.Before.State, req.State), []string{maintenanceEffect(req.State)}
+	q.Title = fmt.Sprintf("Change cluster maintenance from %s to %s?", plan.Before.State, req.State)
+	q.Lines = []string{maintenanceEffect(req.State)}
 	if req.Reason != "" {
 		q.Lines = append(q.Lines, "Reason: "+req.Reason)
 	}

@@ -67,6 +67,7 @@ type Console struct {
 	report   reportCache
 	lag      lagHistory
 	logs     logIndexes
+	acted    actedKeys
 }
 
 // New makes a console.
@@ -85,38 +86,6 @@ func New(cfg Config) *Console {
 // VerifyLogin returns the caller that a token from forgeyard login authenticates. Its errors are *access.Fault.
 func (c *Console) VerifyLogin(ctx context.Context, text string) (access.Caller, error) {
 	return c.sessions.VerifyLogin(ctx, text)
-}
-
-// section is one entry of the navigation.
-type section struct {
-	Group, Title, Path, Key string
-	template                string
-	load                    func(*visit) any // its result is the template's .Data
-}
-
-func sections() []section {
-	return []section{
-		{"Work", "Home", "/console/", "h", "home", (*visit).home},
-		{"Work", "Repositories", "/console/repositories", "s", "repositories", (*visit).repositories},
-		{"Work", "Builds", "/console/builds", "b", "builds", (*visit).builds},
-		{"Work", "Runs", "/console/runs", "u", "runs", (*visit).runs},
-		{"Work", "Releases", "/console/releases", "e", "releases", (*visit).releases},
-		{"Work", "Environments", "/console/environments", "v", "environments", (*visit).environments},
-		{"Work", "Secrets", "/console/secrets", "k", "secrets", (*visit).secrets},
-		{"Work", "Agents", "/console/agents", "x", "agents", (*visit).agents},
-		{"Work", "Queues", "/console/queues", "w", "queues", (*visit).queues},
-		{"Fleet", "Overview", "/console/fleet", "o", "overview", (*visit).overview},
-		{"Fleet", "Members", "/console/members", "m", "members", (*visit).members},
-		{"Fleet", "Leadership", "/console/leadership", "l", "leadership", (*visit).leadership},
-		{"Fleet", "Roles and epochs", "/console/roles", "r", "roles", (*visit).roles},
-		{"Fleet", "Quorum", "/console/quorum", "q", "quorum", (*visit).quorum},
-		{"Fleet", "Replication lag", "/console/lag", "p", "lag", (*visit).lag},
-		{"Fleet", "Actors", "/console/actors", "t", "actors", (*visit).actors},
-		{"Operate", "Policy modules", "/console/deployments", "d", "deployments", (*visit).deployments},
-		{"Operate", "Maintenance", "/console/maintenance", "n", "maintenance", (*visit).maintenance},
-		{"Operate", "Recovery", "/console/recovery", "c", "recovery", (*visit).recovery},
-		{"Operate", "Audit", "/console/audit", "a", "audit", (*visit).audit},
-	}
 }
 
 // Routes returns the pages, their stream and assets, the actions, and the sign-in.
@@ -187,7 +156,7 @@ func asset(w http.ResponseWriter, r *http.Request) {
 // view is what every template gets.
 type view struct {
 	Section  section
-	Sections []section
+	Nav      []navEntry
 	Status   health.ClusterStatus
 	Caller   access.Caller
 	CSRF     string

@@ -32,6 +32,8 @@ func (v *visit) environments() any {
 // that has failed, then trouble on a host.
 func environmentState(e model.Environment) string {
 	switch {
+	case e.Maintenance != nil && len(e.AwaitingRules) > 0:
+		return "pending"
 	case e.Maintenance != nil:
 		return "maintenance"
 	case e.Outage() != nil:
@@ -48,6 +50,8 @@ func environmentState(e model.Environment) string {
 		return "stopped"
 	case e.HealthState() == model.Degraded:
 		return "degraded"
+	case len(e.AwaitingRules) > 0:
+		return "pending"
 	}
 	return "live"
 }
@@ -78,6 +82,7 @@ type environmentPage struct {
 	Chart       *trafficChart
 	SecretRows  []secretRow
 	commandsPart
+	variablesPart
 }
 
 // StateOf is a rollout's state. The stored one stays "live" after a later rollout has taken its place.
@@ -94,7 +99,9 @@ func (p environmentPage) StateOf(r model.Rollout) string {
 }
 
 // Serves reports whether the environment runs a service that could be restarted or stopped.
-func (p environmentPage) Serves() bool { return p.Live != nil && p.Live.Action != model.Stop }
+func (p environmentPage) Serves() bool { return serves(p.Environment) }
+
+func serves(e model.Environment) bool { return e.Live != nil && e.Live.Action != model.Stop }
 
 // afterwards is the last column of a rollout that has failed its watch or was rolled back.
 const afterwards model.Step = "afterwards"
@@ -136,7 +143,7 @@ func (v *visit) environment() any {
 			page.markUndone(r)
 		}
 	}
-	page.commandsPart = v.commands(page.Name)
+	page.commandsPart, page.variablesPart = v.commands(page.Name), v.variables(page.Environment)
 	return page
 }
 

@@ -42,7 +42,8 @@ func (c *Console) visit(r *http.Request) *visit {
 func (v *visit) view(s section, data any, live bool) view {
 	s.Title = cmp.Or(v.title, s.Title)
 	return view{
-		Section: s, Sections: sections(), Status: v.status, Caller: access.CallerOf(v.request.Context()), CSRF: signin.CSRFToken(v.request),
+		Section: s, Nav: navigation(s.Path, v.usesBuilds()), Status: v.status,
+		Caller: access.CallerOf(v.request.Context()), CSRF: signin.CSRFToken(v.request),
 		Live: live && !v.still, Problems: v.problems, Data: data, Query: v.request.URL.Query(), Now: v.console.cfg.Now(),
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
@@ -23,7 +24,7 @@ func functions() template.FuncMap {
 		"memberState": memberState, "findingsOf": findingsOf, "clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
 		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
-		"buildName": buildName, "attemptState": attemptState,
+		"canEndMaintenance": canEndMaintenance, "keptRule": keptRule, "buildName": buildName, "attemptState": attemptState,
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
@@ -82,7 +83,10 @@ func verdict(s health.ClusterStatus) string {
 	case health.Unknown:
 		return "No leader has confirmed what this node knows. An election may be running."
 	case health.Degraded:
-		return "The fleet has a quorum, but needs attention."
+		return "The fleet works, but needs attention."
+	}
+	if s.Quorum.VotersTotal == 1 {
+		return "The fleet works."
 	}
 	if s.Quorum.CanLose == 0 {
 		return "The fleet works, but would not survive the loss of a voter."
@@ -118,12 +122,19 @@ func quorumTrouble(s health.ClusterStatus) string {
 	switch q := s.Quorum; {
 	case s.Headline != health.Degraded:
 		sentences = append(sentences, verdict(s))
+	case q.VotersTotal == 1: // A fleet of one daemon is not meant to survive its loss.
 	case q.CanLose == 0:
 		sentences = append(sentences, "The fleet stops if one more daemon fails.")
 	default:
 		sentences = append(sentences, fmt.Sprintf("The fleet can still lose %s.", count(q.CanLose, "daemon")))
 	}
 	return strings.Join(sentences, " ")
+}
+
+// keptRule says what a host enforces in place of a restored rule, and what to do about it.
+func keptRule(k service.KeptRule, environment string) string {
+	state, fix := k.Explain(environment)
+	return state + "; " + fix
 }
 
 func duration(d time.Duration) string { return units.Span(max(0, d.Milliseconds())) }

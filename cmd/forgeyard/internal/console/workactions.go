@@ -30,6 +30,8 @@ func workActions() map[string]action {
 		"approve":       approve, "reject": reject, "promote": promote, "rollback-channel": rollBackChannel,
 		"deploy": rollOut(service.Deploy), "rollback": rollOut(service.Rollback), "abort": abortRollout, "run-task": runTask, "set-secret": setSecret,
 		"restart": restartOrStop(service.Restart), "stop": restartOrStop(service.Stop), "cancel-task": cancelTask,
+		"begin-maintenance": beginSiteMaintenance, "end-maintenance": endSiteMaintenance,
+		"set-variable": changeVariable(false), "unset-variable": changeVariable(true),
 	}
 }
 
@@ -276,6 +278,9 @@ func rollOut(what service.Action) action {
 		if len(plan.Absent) > 0 {
 			q.Warning = []string{"Left out, because they are away: " + strings.Join(plan.Absent, ", ")}
 		}
+		if e := readAllowed(v, with(api.Environment, name)); e.Live != nil && e.Live.Revision != plan.Revision {
+			q.warnOfUnkept(e)
+		}
 		project, _, _ := strings.Cut(name, "/")
 		failures, _ := v.failuresOf(project, plan.Version)
 		for _, o := range failures {
@@ -292,7 +297,7 @@ func restartOrStop(what service.Action) action {
 		ctx, name := v.request.Context(), q.Fields.Get("environment")
 		q.Back = pagePath("environments", name)
 		e, err := v.console.api.Environment(ctx, name)
-		if err == nil && (e.Live == nil || e.Live.Action == service.Stop) {
+		if err == nil && !serves(e) {
 			err = service.ErrState.Because("the environment %s runs nothing", name).Hinted("deploy a version to start it")
 		}
 		if err != nil {
@@ -319,7 +324,14 @@ func restartOrStop(what service.Action) action {
 		if e.Changed {
 			q.Warning = []string{"A restart does not apply the changed settings. A deployment does."}
 		}
+		q.warnOfUnkept(e)
 		return nil
+	}
+}
+
+func (q *question) warnOfUnkept(e service.Environment) {
+	if loss := unkeptLoss(e); loss != "" {
+		q.Warning = append(q.Warning, loss)
 	}
 }
 
