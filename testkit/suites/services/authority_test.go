@@ -7,6 +7,7 @@ package services
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
@@ -104,13 +105,13 @@ func (a *authority) with(change func()) {
 	change()
 }
 
-// ServeDNS names the three hosts in turn. Pebble validates three times, so every host is asked.
+// ServeDNS names the hosts in turn. Pebble validates three times, so every host is asked.
 func (a *authority) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	answer := new(dns.Msg).SetReply(question)
 	if q := question.Question[0]; q.Qtype == dns.TypeA && q.Name != unreachable+"." {
 		a.with(func() {
 			a.lookups++
-			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, byte(11+a.lookups%3))}}
+			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, byte(11+a.lookups%cmp.Or(a.options.Hosts, 3)))}}
 		})
 	}
 	_ = w.WriteMsg(answer)

@@ -1,0 +1,150 @@
+//go:build e2e
+
+// This file tests the console at its public name in Chromium, on a fleet of one server.
+
+package services
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+)
+
+// tab is a page of a Chromium that trusts Pebble's root, and reaches nothing but port 443 of the console's name.
+type tab struct {
+	named
+	ctx context.Context
+}
+
+func newTab(m named) tab {
+	home := m.t.TempDir()
+	require.NoError(m.t, os.MkdirAll(home+"/.pki/nssdb", 0o700))
+	m.output(nil, "certutil", "-d", "sql:"+home+"/.pki/nssdb", "-A", "-t", "C,,", "-n", "pebble", "-i", writeCertificate(m.t, m.root))
+	rules := fmt.Sprintf("MAP %s:443 %s:%d, MAP * ~NOTFOUND", publicConsole, m.Hosts()[0].Address, m.options.HTTPSPort)
+	ctx, exit := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.Env("HOME="+home), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.WSURLReadTimeout(patience),
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", rules))...)
+	ctx, closeTab := chromedp.NewContext(ctx)
+	m.t.Cleanup(func() { closeTab(); exit() })
+	require.NoError(m.t, chromedp.Do(ctx))
+	return tab{m, ctx}
+}
+
+func inTab[T any](b tab, action chromedp.Action[T]) T {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	defer cancel()
+	result, err := chromedp.Run(ctx, action)
+	require.NoError(b.t, err)
+	return result
+}
+
+// open fails if Chromium does not trust the certificate.
+func (b tab) open(url string) { b.t.Helper(); inTab(b, chromedp.Navigate(url)) }
+
+// when waits until a loaded page has an element e for which the expression is true.
+func (b tab) when(selector, expression string) {
+	b.t.Helper()
+	script := fmt.Sprintf(`(e => document.readyState == "complete" && Boolean(e && (%s)))(document.querySelector(%q))`, expression, selector)
+	b.await(selector+": "+expression, func() bool {
+		holds, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool](script)) // It fails during a navigation.
+		return holds
+	})
+}
+
+func (b tab) shows(selector, text string) {
+	b.t.Helper()
+	b.when(selector, fmt.Sprintf("e.innerText.includes(%q)", text))
+}
+
+func (b tab) click(selector string) { b.t.Helper(); b.when(selector, "setTimeout(() => e.click())") }
+
+// look checks that the page fits a laptop and a phone, and leaves it at the phone's size. It saves pictures in the folder
+// FORGEYARD_SCREENSHOTS, if that is set.
+func (b tab) look(page string) {
+	b.t.Helper()
+	for _, width := range []int64{1280, 390} {
+		inTab(b, chromedp.EmulateViewport(width, 660))
+		b.when("html", "e.scrollWidth <= innerWidth")
+		if dir := os.Getenv("FORGEYARD_SCREENSHOTS"); dir != "" {
+			require.NoError(b.t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("public-%s-%d.png", page, width)), inTab(b, chromedp.FullScreenshot(100)), 0o644))
+		}
+	}
+}
+
+func TestChromiumFollowsAChatLinkAndEndsAMaintenance(t *testing.T) {
+	links := make(chan string, 16)
+	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // A truncated body has no link.
+		if link := regexp.MustCompile(`database upgrade.*(https://[^"\\]+)`).FindSubmatch(body); link != nil {
+			links <- string(link[1])
+		}
+	}))
+	t.Cleanup(chat.Close)
+	a := startAuthority(t)
+	a.with(func() { a.options.Nodes, a.options.Hosts = 1, 1 })
+	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
+	a.options.Receivers = []string{fmt.Sprintf(`Slack(name: "team", url: %q)`, chat.URL)}
+	m := newNamedWith(t, a)
+	m.setDomains(production, "shop.test")
+	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait")
+	m.awaitReady(publicConsole, "shop.test")
+	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--out", m.dir+"/colleague.token", "--permission",
+		"cluster.read,env.read:shop,env.deploy:shop,release.read:shop,release.create:shop,secret.manage:env/shop")
+	site := func() int {
+		resp, err := (&http.Client{Transport: m.transport(m.Hosts()[0], true), Timeout: patience}).Get(m.url("shop.test", "/"))
+		require.NoError(t, err)
+		require.NoError(t, resp.Body.Close())
+		return resp.StatusCode
+	}
+	b := newTab(m)
+
+	t.Log("the chat's link asks for a sign-in, which leads back to the linked page")
+	m.run("env", "maintenance", "on", production, "--reason", "database upgrade")
+	m.await("the chat has a link", func() bool { return len(links) > 0 })
+	link := <-links
+	require.Equal(t, "https://"+publicConsole+consolePage, link)
+	b.open(link)
+	b.shows("main", "forgeyard console")
+	b.look("signin")
+	printed := newLaptop(m).does("FORGEYARD_ENDPOINTS=https://" + publicConsole + " FORGEYARD_TOKEN=$(cat colleague.token) forgeyard console")
+	b.open(regexp.MustCompile(`https://\S+token=\S+`).FindString(printed))
+	b.when("main", fmt.Sprintf("isSecureContext && location.href == %q", link))
+	b.shows("#outages", "shop/production is in site maintenance")
+	b.look("maintenance")
+
+	t.Log("the colleague ends the maintenance on a phone")
+	require.Equal(t, http.StatusServiceUnavailable, site())
+	b.click(`form[action$="/end-maintenance"] button`)
+	b.shows("form.card", "database upgrade")
+	b.look("end-maintenance")
+	b.click("button[name=confirmed]")
+	b.shows("#title .badge", "live")
+	require.Equal(t, http.StatusOK, site())
+
+	t.Log("and sets a variable")
+	b.click(`form[action$="/set-variable"] button`)
+	b.when("form.card", `e.elements.name.value = "PRICE", e.elements.value.value = "$5\nor less"`)
+	b.look("set-variable")
+	b.click("button[name=confirmed]")
+	b.shows("#variable-PRICE .badge", "live")
+	require.Contains(t, m.run("env", "var", "list", production), `"$5\nor less"`)
+	b.look("environment")
+
+	t.Log("a phone's first screen has the environments")
+	b.open("https://" + publicConsole)
+	b.when("#running li", "e.getBoundingClientRect().bottom < innerHeight")
+	b.when("body", "!/voter|Quorum/.test(e.innerText)")
+	b.shows("nav", "Agents") // The test's fleet has one.
+	b.when("main", `!e.innerText.includes("Builds")`)
+	b.look("home")
+}
