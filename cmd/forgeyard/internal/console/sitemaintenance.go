@@ -77,7 +77,8 @@ func endSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	var since time.Time
 	if m := e.Maintenance; m != nil {
 		since = m.Since
-		q.Lines = append(q.Lines, strings.TrimSuffix(fmt.Sprintf("It was begun at %s by %s: %s", since.UTC().Format("2006-01-02 15:04 UTC"), m.By, m.Reason), ": "))
+		begun := fmt.Sprintf("It was begun at %s by %s: %s", since.UTC().Format("2006-01-02 15:04 UTC"), m.By, m.Reason)
+		q.Lines = append(q.Lines, strings.TrimSuffix(begun, ": "))
 	}
 	if problem := q.expect(confirmed, since.UTC().Format(time.RFC3339Nano)); problem != nil || !confirmed {
 		return problem
