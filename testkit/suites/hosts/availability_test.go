@@ -74,7 +74,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.run("cp -r /srv/share/shop.recovery .; sudo cp -r /srv/share/patroni .; sudo chown -R installer: patroni")
 	m.follow("A second operator")
 	m.requireNoSinglePoint()
-	m.runJob("grown", m.githubJob(), m.endpoints()...)
+	m.runJob("grown", m.githubJob(m.endpoints()...))
 
 	m.visitors.overlap()
 	t.Log("the first server is Raft's leader and PostgreSQL's primary, and the first in every list")
@@ -256,7 +256,7 @@ func (m *threeMachines) place(leader, primary int) {
 	if m.primary() != primary {
 		m.t.Log(m.root(primary, fmt.Sprintf("%s switchover --force --candidate 10.0.0.%d", patronictl, primary)))
 		m.reportFirstWrite("the switchover")
-		m.runJob(fmt.Sprint("switched-", time.Now().Unix()), m.githubJob(), m.endpoints()...)
+		m.runJob(fmt.Sprint("switched-", time.Now().Unix()), m.githubJob(m.endpoints()...))
 		m.awaitStandbys()
 	}
 	leads := "forgeyard cluster status | grep -E '^ *leader +" + machineNames[leader] + "'"
@@ -279,7 +279,7 @@ func (m *threeMachines) cutPower(host int) {
 	for _, other := range others {
 		require.Equal(m.t, before+"\n", m.run(visitAt(other)))
 	}
-	m.ship(m.githubJob(), m.endpoints()...)
+	m.ship(m.githubJob(m.endpoints()...))
 	shipped, failover := time.Since(cut), time.Duration(0)
 	if wasPrimary {
 		failover = m.promotedAt().Sub(cut)
@@ -343,7 +343,7 @@ func (m *threeMachines) replaceFirstServer() {
 	m.requireBack("without-13")
 	m.requireProxyStartedFirst(11)
 	require.Equal(m.t, "stored\n", m.run(visit+"/cgi-bin/order?11 --resolve shop.example.org:443:10.0.0.11"))
-	m.runJob("replaced", m.gitlabJob(), m.endpoints()...)
+	m.runJob("replaced", m.gitlabJob(m.endpoints()...))
 	m.requireNoSinglePoint()
 }
 

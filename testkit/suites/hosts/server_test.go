@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
@@ -27,7 +26,6 @@ const (
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
     -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p 3000 -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
 	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
-	openAPI           = "sudo ufw allow 7480/tcp\n"
 	servedCertificate = "echo | openssl s_client -connect shop.example.org:443 2>/dev/null | openssl x509 -noout -fingerprint"
 )
 
@@ -69,14 +67,13 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.run(pays)
 	s.requireDockerStays()
 
-	t.Log("a CI job and a colleague have only their tokens")
-	s.run(openAPI + s.manual("ci", "A token for the job", "sh") + s.guide("Let a colleague in") +
-		"sudo install -m 644 shop-ci.token colleague.token fleet/pki/api-ca.crt service.yaml /srv/share")
-	s.runJob("second", s.gitlabJob(), serverName)
-	colleague := "cd /srv/share\n" + s.guide("On the colleague's machine")
-	require.Contains(t, s.outside.run(colleague), "https://server.example.org:7480/console/")
+	t.Log("a CI job and a colleague have only their tokens and port 443")
+	s.nameConsole()
+	s.run(s.manual("ci", "A token for the job", "sh") + "sudo install -m 644 shop-ci.token service.yaml /srv/share")
+	s.workAsColleague()
+	s.runJob("second", s.gitlabJob())
 	s.run(s.guide("When the colleague leaves"))
-	refusal := s.outside.refuses(colleague, "FY-AUTH")
+	refusal := s.outside.refuses(colleagueAsks, "FY-AUTH")
 	s.outside.await("grep '^10.0.0.2 ' /srv/ping")
 	certificate := s.outside.run(servedCertificate)
 
@@ -91,10 +88,10 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireHomesWait()
 	s.run(restoreData)
 	s.requireApplication("second", certificate)
-	require.Equal(t, refusal, s.outside.refuses(colleague, "FY-AUTH"))
+	require.Equal(t, refusal, s.outside.refuses(colleagueAsks, "FY-AUTH"))
 	s.run("forgeyard env rollback shop/production --wait")
 	require.Equal(t, "first\n", s.outside.run(visit+"/up"), "the release of before the loss")
-	s.runJob("third", s.githubJob(), serverName)
+	s.runJob("third", s.githubJob())
 	s.drill()
 	s.requireWatched()
 
@@ -105,11 +102,13 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
 	s.root(s.shell, "sed -i 's/^10.0.0.4 new.example.org/203.0.113.4 new.example.org\\n10.0.0.4/' /etc/hosts") // It is behind NAT.
-	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(s.run(restoreFleet+" --replace "+serverName+"="+s.name), -1)
+	restored := s.run(restoreFleet + " --replace " + serverName + "=" + s.name)
+	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(restored, -1)
 	require.Len(t, printed, 2)
 	s.requireHomesWait()
 	s.run(strings.Join(printed, " --yes\n") + " --yes")
 	s.requireApplication("third", certificate)
+	s.renameConsole(restored)
 	s.requireWatched()
 	s.addSecondHost()
 
@@ -273,7 +272,7 @@ func (s *oneServer) replaceServer(host int, name string) {
 	s.foreign = s.foreignStart()
 	s.bringPackage()
 	s.prepare()
-	s.run(openAPI + "install -m 600 /srv/share/shop.recovery .")
+	s.run("install -m 600 /srv/share/shop.recovery .")
 }
 
 // requireHomesWait checks that nothing runs on empty volumes or backs them up, and that the status names the next step.
@@ -298,40 +297,6 @@ func (s *oneServer) requireWatched() {
 	s.await("forgeyard cluster doctor")
 	s.run("forgeyard cluster doctor; forgeyard notify test; forgeyard notify list")
 	s.outside.await(fmt.Sprintf("grep '^10.0.0.%d ' /srv/hook && grep '^10.0.0.%[1]d ' /srv/ping", s.shell))
-}
-
-// githubJob and gitlabJob return what follows the build in the jobs that the guide's recipes write.
-func (s *oneServer) githubJob() string {
-	var workflow struct {
-		Jobs map[string]struct{ Steps []struct{ Run string } }
-	}
-	require.NoError(s.t, yaml.Unmarshal(s.jobFile("GitHub Actions", ".github/workflows/ship.yml"), &workflow))
-	return workflow.Jobs["ship"].Steps[2].Run
-}
-
-func (s *oneServer) gitlabJob() string {
-	var jobs map[string]struct{ Script []string }
-	require.NoError(s.t, yaml.Unmarshal(s.jobFile("GitLab CI", ".gitlab-ci.yml"), &jobs))
-	return strings.Join(jobs["ship"].Script[1:], "\n")
-}
-
-func (s *oneServer) jobFile(heading, file string) []byte {
-	return []byte(s.root(outside, "cd $(mktemp -d); {\n"+s.manual("ci", heading, "sh")+"} >/dev/null; cat "+file))
-}
-
-// runJob ships a version with the token and the authority that the first server has handed out.
-func (s *oneServer) runJob(version, script string, daemons ...string) {
-	s.root(outside, s.build(version))
-	s.ship(script, daemons...)
-	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
-}
-
-// ship runs a job whose image is built.
-func (s *oneServer) ship(script string, daemons ...string) {
-	s.t.Log(s.root(outside, `cd $(mktemp -d); cp /srv/share/service.yaml .
-export FORGEYARD_ENDPOINTS=https://`+strings.Join(daemons, ":7480,https://")+`:7480
-export FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token) FORGEYARD_CA_BASE64=$(base64 -w0 /srv/share/api-ca.crt)
-`+script))
 }
 
 // addSecondHost gives the server a private address in place of its local one, so that another host reaches the database.
