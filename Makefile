@@ -116,7 +116,7 @@ vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its 
 
 hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
-		+ qemu-system-x86_64 qemu-system-x86
+		+ qemu-system-x86_64 qemu-system-x86 + qemu-system-aarch64 qemu-system-arm + mmdebstrap mmdebstrap + depmod kmod
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)

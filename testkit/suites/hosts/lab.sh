@@ -12,7 +12,7 @@ has_own_network() { [ "$(readlink "/proc/$1/ns/net")" != "$(readlink /proc/self/
 remove_cgroup() { [ ! -d "$1" ] || find "$1" -depth -type d -exec rmdir {} + 2>/dev/null; }
 
 case $1 in
-base) # makes BASE a minimal Debian 13. That takes minutes, so the folder is kept
+base) # base [RELEASE]: makes BASE a minimal Debian, by default 13. That takes minutes, so the folder is kept
 	mkdir -p "$(dirname "$BASE")"
 	exec 9>"$BASE.lock"
 	flock 9
@@ -21,7 +21,7 @@ base) # makes BASE a minimal Debian 13. That takes minutes, so the folder is kep
 	mkdir -p "$BASE"
 	mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -1)
 	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,openssh-server,openssh-client,sudo,iproute2,procps,curl,ca-certificates,libpam-systemd,busybox,git \
-		trixie "$BASE" $mirror >"$BASE.log"
+		"${2:-trixie}" "$BASE" $mirror >"$BASE.log"
 	# These units would change the machine itself, or fail without its devices.
 	for unit in systemd-{sysctl,binfmt,modules-load,pstore,random-seed,remount-fs}.service proc-sys-fs-binfmt_misc.automount \
 		sys-kernel-{debug,tracing,config}.mount sys-fs-fuse-connections.mount dev-hugepages.mount systemd-journald-audit.socket \

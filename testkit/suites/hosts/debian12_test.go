@@ -1,0 +1,59 @@
+// This file takes Debian 12 through the guide "One server in production". Its PostgreSQL 15, Podman 4.3 and restic 0.14 stand
+// for the older programs of other systems.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// debian12Packages are those that Forgeyard's package recommends, with those that apt adds for Podman on Debian 12.
+const debian12Packages = "postgresql restic podman crun uidmap slirp4netns dbus-user-session netavark aardvark-dns fuse-overlayfs catatonit " +
+	"containernetworking-plugins iptables nftables"
+
+func TestDebian12(t *testing.T) {
+	t.Parallel()
+	s := newOneServer(newBareLab(t, operator, serverPackages))
+	s.powerOff(operator)
+	s.lab = s.at(3)
+	s.env = append(slices.Clone(s.env), "BASE="+debian12(t))
+	s.boot(s.shell)
+	s.root(s.shell, "grep -x VERSION_CODENAME=bookworm /etc/os-release")
+	s.prepare()
+	s.install()
+	s.run(s.guide("Back up"))
+	s.drill()
+
+	t.Log("everything starts again after a power cut")
+	s.powerOff(s.shell)
+	s.boot(s.shell)
+	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
+	s.await("forgeyard cluster doctor")
+
+	t.Log("the recipe for Patroni refuses this system")
+	s.run(commandsOf(s.manual("patroni", "Install Patroni", "sh"))[0])
+	s.refuses("sudo patroni/machine/setup.sh 10.0.0.3 new", "has Debian GNU/Linux 12 (bookworm), and the recipe needs Debian 13")
+	s.refuses("sudo patroni/machine/setup.sh 10.0.0.3 update", "patroni has the version 3.")
+	s.run("test ! -e /etc/patroni")
+}
+
+// debian12 returns a folder with Debian 12 and debian12Packages. It is made once, and kept in the user's cache.
+func debian12(t *testing.T) string {
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	plain := filepath.Join(cache, "forgeyard", "debian-12")
+	build := func(dir string, args ...string) string {
+		l := &lab{t: t, env: append(os.Environ(), "BASE="+dir)}
+		l.must(l.script(args...))
+		return dir
+	}
+	return build(plain+"-server", append([]string{"extend", build(plain, "base", "bookworm")}, strings.Fields(debian12Packages)...)...)
+}
