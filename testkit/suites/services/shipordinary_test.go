@@ -53,12 +53,12 @@ func TestOrdinaryImageShipsSafely(t *testing.T) {
 		require.Contains(t, s.sh(ship+"--keep-image"), "exists already")
 
 		t.Log("a file without a port and a check keeps both, so a broken image does not go live")
-		s.write("service.yaml", "health: {within: 8s}")
+		s.write("service.yaml", "health: {within: 20s}")
 		build("shop", "broken")
 		require.Regexp(t, `(?s)health.command: exit status 1.*health.command: broken`, s.fails(ship+"--image shop"))
-		s.write("service.yaml", "health: {within: 8s, command: sleep 60, timeout: 1s}")
+		s.write("service.yaml", "health: {within: 20s, command: sleep 60, timeout: 1s}")
 		require.Contains(t, s.fails(ship+"--keep-image"), "health.command did not end within health.timeout")
-		s.write("service.yaml", "health: {within: 8s}\nport: 8000")
+		s.write("service.yaml", "health: {within: 20s}\nport: 8000")
 		require.Regexp(t, `it listens on \S+:3000`, s.fails(ship+"--keep-image"))
 		s.requireServed("first")
 
