@@ -42,7 +42,7 @@ func newLaptop(m named) laptop {
 			http.Error(w, "closed", http.StatusForbidden)
 			return
 		}
-		host, err := net.Dial("tcp", fmt.Sprintf("%s:%d", m.Hosts()[0].Address, m.options.HTTPSPort))
+		host, err := net.Dial("tcp", net.JoinHostPort(m.Hosts()[0].Address.String(), fmt.Sprint(m.options.HTTPSPort)))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 			return
