@@ -113,5 +113,19 @@ func TestStagingIsKeptFromThePortOfProduction(t *testing.T) {
 				require.NotContains(t, said, "hidden")
 			}
 		}
+
+		t.Log("the right port ends the warnings, and a wrong variable or a new name brings them back")
+		warnings := func(uses, env map[string]string) string {
+			w.set(func(s *model.Settings) { s.Name, s.Uses, s.Env = "shop/web", uses, env })
+			var status model.Environment
+			var plan model.Plan
+			w.via.Call(http.MethodGet, "/v1/environments/shop/web", nil, &status)
+			w.via.Call(http.MethodGet, "/v1/environments/shop/web/plan?version="+version, nil, &plan)
+			return fmt.Sprint(status.Data, plan.Notes)
+		}
+		staging := map[string]string{"db": "shop/staging"}
+		require.NotContains(t, warnings(staging, map[string]string{"REPORTS": "db:5433"}), "check the port")
+		require.Equal(t, 2, strings.Count(warnings(staging, map[string]string{"REPORTS": "db:5432"}), "check the port: db:5432"))
+		require.Equal(t, 2, strings.Count(warnings(map[string]string{"db": "shop/staging", "old": "shop/staging"}, nil), "check the port"))
 	})
 }

@@ -30,11 +30,15 @@ func noBackupNote(s model.Service) string {
 		strings.Join(s.VolumeNames(), ", "))
 }
 
-// portNotes warns of the ports with which the names under `uses` would reach other environments.
+// portNotes warns of the ports with which the names under `uses` would reach other environments. Once a rollout has
+// checked the variables and secrets for a name, only a variable that has such a port keeps its warning.
 func (p place) portNotes(uses map[string]string) (notes []string) {
 	_, likely := p.OtherPorts(p.Name, uses)
 	for _, port := range likely {
-		notes = append(notes, "check the port: "+port.String())
+		checked := p.Served != nil && p.Served.Revision.Uses[port.Name] == port.Used
+		if !checked || wire.CheckPorts([]wire.OtherPort{port}, p.Served.Revision, p.Settings.Env) != nil {
+			notes = append(notes, "check the port: "+port.String())
+		}
 	}
 	return notes
 }
