@@ -17,7 +17,7 @@ import (
 type Restored struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
 	Finished bool                `json:"finished"` // Finished is false if the daemons run but a later step has failed.
-	Commands []string            `json:"commands"` // Commands lists, in order, the commands that restore the data of lost homes.
+	Commands []string            `json:"commands"` // Commands lists, in order, the commands that start lost homes again.
 	Notes    []string            `json:"notes,omitempty"`
 }
 

@@ -23,8 +23,8 @@ func (h Hosts) hasFiles(host, environment string) bool {
 	return slices.Contains(h.Volumes[host], environment)
 }
 
-// Losses returns the commands that bring back the data of lost homes, in order, and notes on all other losses. No command
-// overwrites files that a host has.
+// Losses returns the commands that start the environments of lost homes again, in order, and notes on the data that stays
+// lost. No command overwrites files that a host has.
 func Losses(environments []service.Environment, hosts Hosts) (commands, notes []string) {
 	commands = []string{}
 	for _, e := range usedFirst(environments) {
@@ -66,7 +66,12 @@ func (h Hosts) lossOfHome(e service.Environment) (command, note string) {
 		return "", fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
 			successor, e.Name, restore)
 	case e.Settings.Backup == nil:
-		return "", fmt.Sprintf("%s had no backup, so its volumes are lost; see: forgeyard env status %[1]s", e.Name)
+		host := home
+		if replaced {
+			host = cmp.Or(successor, "HOST")
+		}
+		return fmt.Sprintf("forgeyard env home %s %s", e.Name, host),
+			e.Name + " had no backup, so its volumes are lost; the command below starts it on empty ones, unless you first copy its files to " + host
 	case replaced:
 		return restore + " --to " + cmp.Or(successor, "HOST"), ""
 	}

@@ -232,9 +232,16 @@ func TestLostHomesAreListedWithDatabasesFirst(t *testing.T) {
 		Volumes:    map[string][]string{"empty": {"kept-disk"}, "survivor": {"fine"}, "new": {"moved-disk"}},
 		Successors: map[string]string{"old": "new"}, Empty: []string{"empty", "new"},
 	})
-	require.Equal(t, []string{"forgeyard env restore db --to new", "forgeyard env restore app", "forgeyard env restore lost-disk"}, commands)
+	require.Equal(t, []string{
+		"forgeyard env restore db --to new", "forgeyard env restore app", "forgeyard env home cache empty", "forgeyard env restore lost-disk",
+	}, commands)
 	require.Len(t, notes, 4)
 	for i, want := range []string{"blog had no backup", "cache had no backup", "env home moved-disk new", "env restore silent --to HOST"} {
 		require.Contains(t, notes[i], want)
 	}
+
+	t.Log("a cache without a backup starts before the application that needs it, on the successor of its home")
+	unprotected.Data.Home = "old"
+	commands, _ = Losses([]service.Environment{at("app", "old", "cache"), unprotected}, Hosts{Successors: map[string]string{"old": "new"}})
+	require.Equal(t, []string{"forgeyard env home cache new", "forgeyard env restore app --to new"}, commands)
 }
