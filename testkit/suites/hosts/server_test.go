@@ -112,9 +112,18 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireWatched()
 	s.addSecondHost()
 
-	t.Log("the fleet is uninstalled")
-	s.run("forgeyard fleet remove --all --yes")
-	require.Equal(t, "foreign\n", s.root(s.shell, "docker ps --format '{{.Names}}'"))
+	s.uninstall()
+}
+
+// uninstall also runs the printed commands that remove what is left on the server.
+func (s *oneServer) uninstall() {
+	said := s.run("forgeyard fleet remove --all --yes")
+	for _, advice := range regexp.MustCompile(`(?m)`+s.name+`: kept .*: (sudo .*)$`).FindAllStringSubmatch(said, -1) {
+		s.run(advice[1])
+	}
+	require.NotContains(s.t, s.root(s.shell, "ls /var/lib"), "forgeyard-host")
+	require.NotContains(s.t, s.root(s.shell, "docker images"), "localhost/forgeyard-")
+	require.Equal(s.t, "foreign\n", s.root(s.shell, "docker ps --format '{{.Names}}'"))
 	s.requireForeignUntouched()
 }
 

@@ -9,6 +9,7 @@ for role; do
 	deploy_hosts) units="forgeyard-host.service forgeyard-keeper.service $units" users="$users forgeyard-host" ;;
 	esac
 done
+address=$(sed -n 's|^ExecStartPre=.* ip address replace \([^ ]*\) dev lo .*|\1|p' "$root/etc/systemd/system/forgeyard-keeper.service" 2>/dev/null) || true
 for unit in $units; do
 	[ -e "$root/etc/systemd/system/$unit" ] || continue
 	systemctl disable --quiet --now $unit
@@ -57,4 +58,13 @@ else
 	[ "$(readlink "$root/usr/local/bin/forgeyard")" != "$home/current" ] || rm "$root/usr/local/bin/forgeyard"
 	empty "$home"
 fi
-[ ! -e "$root/var/lib/forgeyard-host" ] || echo "kept /var/lib/forgeyard-host, which has the services' data and secrets"
+case $units in *forgeyard-keeper.service*) ;; *) exit 0 ;; esac
+[ -z "$address" ] || echo "kept the private address until the next reboot; to remove it now: sudo ip address delete $address dev lo"
+runtime=$(grep -sxE 'docker|podman' "$root/var/lib/forgeyard-host/container-runtime") || true
+# Removing an image by this name keeps it if it also has a name of the user's.
+list="images --format {{.Repository}} | grep ^localhost/forgeyard-"
+if [ -n "$runtime" ] && sh -c "$runtime $list" >/dev/null 2>&1; then
+	echo "kept the services' images; to remove them: sudo $runtime $list | xargs sudo $runtime rmi"
+fi
+[ ! -e "$root/var/lib/forgeyard-host" ] ||
+	echo "kept /var/lib/forgeyard-host, which has the services' data and secrets; to delete them for good: sudo rm -r --one-file-system /var/lib/forgeyard-host"
