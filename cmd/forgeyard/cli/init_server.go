@@ -33,6 +33,7 @@ type serverDocument struct {
 	initDocument
 	Missing []gap      `json:"missing"`
 	Ports   []openPort `json:"ports"`
+	Console string     `json:"console,omitempty"` // Console is the URL of the console's public name, if it has one.
 }
 
 // openPort is a port on which a server listens at all of its addresses.
@@ -50,7 +51,11 @@ func openPorts(settings config.Config) []openPort {
 			ports = append(ports, openPort{port + protocols, purpose})
 		}
 	}
-	add(settings.HTTP.Listen, "/tcp", "the API and the console, for colleagues and CI; they need a token or a certificate")
+	api := "the API and the console, for colleagues and CI; they need a token or a certificate"
+	if settings.Console.Name != "" {
+		api = "the API with a token or a certificate; colleagues and CI do not need this port"
+	}
+	add(settings.HTTP.Listen, "/tcp", api)
 	add(settings.Cluster.Listen, "/tcp+udp", "further daemons; they need a certificate of this fleet")
 	add(settings.Agents.Listen, "/udp", "further hosts and agents; they need a certificate of this fleet")
 	return ports
@@ -109,6 +114,9 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 		initDocument: initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written},
 		Missing:      gaps(name, settings, in.Folder.Backup().HasRecoveryFile(), installed),
 		Ports:        openPorts(settings),
+	}
+	if settings.Console.Name != "" {
+		doc.Console = "https://" + settings.Console.Name
 	}
 	if installed("docker") && !installed("podman") {
 		doc.Warnings = append(doc.Warnings, dockerWarning)
@@ -218,6 +226,10 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 	}
 	p.Line("to deploy an application:")
 	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
+	if d.Console != "" {
+		p.Line("to let a colleague in at %s:", d.Console)
+		p.Line("  forgeyard token create NAME --developer PROJECT --out NAME.token")
+	}
 	if len(d.Missing) > 0 {
 		p.Line("still missing for production:")
 	}
