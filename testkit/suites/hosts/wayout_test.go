@@ -100,7 +100,7 @@ systemctl disable --now postgresql; systemctl stop postgresql@17-main`)
 	c.must(c.script("hub", "ip", "address", "add", "2001:db8:1::1/64", "dev", "br0", "nodad"))
 	c.root(c.shell, "nft delete table inet own; iptables -D FORWARD -j REJECT; ip route del default\n"+
 		"ip address add 2001:db8:1::2/64 dev eth0 nodad; ip route add default via 2001:db8:1::1")
-	advice = c.awaitWarning("shop/production", "add --container-args=--network=forgeyard to keeper_flags")
+	advice = c.awaitWarning("shop/production", "the entry --container-args=--network=forgeyard")
 	c.run(`sed -i 's/^keeper_flags:.*/keeper_flags: [--container-args=--network=forgeyard]/' fleet/fleet.yaml`)
 	c.runAdvice(advice)
 	c.followWarning("shop/production", "sudo ufw route allow in on podman1")

@@ -29,7 +29,7 @@ func (n network) ipv6Advice() string {
 		needs, create = "install Docker 27 or later, ", "docker network create --ipv6"
 	}
 	return fmt.Sprintf("containers reach no other machine, because they have only IPv4, and this host has only IPv6; give the host an IPv4 "+
-		"address, or %sadd --container-args=--network=forgeyard to keeper_flags in fleet.yaml, and run: "+
+		"address, or %sgive keeper_flags in fleet.yaml the entry --container-args=--network=forgeyard, and run: "+
 		"sudo %s forgeyard && forgeyard fleet apply && sudo systemctl restart forgeyard-keeper", needs, create)
 }
 
