@@ -44,12 +44,12 @@ func (s *oneServer) workAsColleague() {
 	require.Contains(s.t, does("curl -sSfL -b /dev/null --cacert /srv/share/visitors.crt '"+link+"'"), "shop/production")
 
 	s.root(outside, s.build("colleague")+"podman save -q -o /srv/share/colleague.tar localhost/shop:ci; chmod 644 /srv/share/colleague.tar")
-	does("forgeyard ship shop/production --image /srv/share/colleague.tar --wait-for-watch")
+	does("forgeyard ship shop/production --image /srv/share/colleague.tar")
 	require.Equal(s.t, "colleague\n", s.outside.run(visit+"/up"))
 	require.Equal(s.t, "42\n", does("echo 'echo $((6 * 7))' | forgeyard env exec -i shop/production -- sh 2>/dev/null"))
 	does("forgeyard env logs shop/production\nforgeyard env rollback shop/production --wait")
 	require.Equal(s.t, "first\n", s.outside.run(visit+"/up"))
-	does("forgeyard env var set shop/production LOG_LEVEL=debug\nforgeyard env exec shop/production -- env | grep -x LOG_LEVEL=debug")
+	does("forgeyard env var set shop/production LOG_LEVEL=debug\nforgeyard env exec shop/production -- sh -c 'test $LOG_LEVEL = debug'")
 	s.outside.refuses(likeABrowser+"forgeyard env exec db/production -- true", "FY-AUTH-006")
 }
 
