@@ -28,7 +28,7 @@ touch ready`
 // bootARM boots the folder $1 with the files of $LAB/arm on top of it. The guest reaches the lab's PostgreSQL through QEMU.
 const bootARM = `cd $LAB; mkdir arm-root
 unshare -m sh -ec 'mount -t overlay overlay -o "lowerdir=arm:$0" arm-root; mke2fs -q -t ext4 -d arm-root arm-disk 3G' "$1"
-exec timeout 6m qemu-system-aarch64 -machine virt -cpu neoverse-n1 -accel tcg -smp 2 -m 2048 -nodefaults -display none -serial stdio -no-reboot \
+exec timeout 14m qemu-system-aarch64 -machine virt -cpu neoverse-n1 -accel tcg -smp 2 -m 2048 -nodefaults -display none -serial stdio -no-reboot \
 	-kernel "$1"/boot/vmlinuz-* -append 'root=/dev/nvme0n1 rw rootwait init=/init quiet panic=-1 mitigations=off' \
 	-drive file=arm-disk,format=raw,if=none,id=disk,cache=unsafe -device nvme,drive=disk,serial=lab \
 	-netdev user,id=net -device virtio-net-pci,netdev=net,romfile=`
@@ -41,7 +41,7 @@ busybox mkdir -p /proc /sys /run /root /var/tmp /image/bin /image/www
 busybox mount -t proc proc /proc
 busybox --install -s /usr/bin
 mount -t sysfs sysfs /sys; mount -t cgroup2 cgroup2 /sys/fs/cgroup; mount -t tmpfs tmpfs /run
-mountpoint -q /dev || mount -t devtmpfs devtmpfs /dev
+grep -q ' /dev ' /proc/mounts || mount -t devtmpfs devtmpfs /dev
 mkdir -p /dev/shm; mount -t tmpfs tmpfs /dev/shm
 echo root:x:0:0::/root:/bin/sh >/etc/passwd; echo 127.0.0.1 localhost >/etc/hosts; : >/etc/resolv.conf
 printf '[engine]\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\n' >/etc/containers/containers.conf
@@ -49,6 +49,8 @@ modprobe -a virtio_net overlay
 ip link set lo up; ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0; ip route add default via 10.0.2.2
 cd /root; trap 'tail -n 30 log' EXIT; set -x
 
+# The emulated processor needs minutes to compile the modules.
+export FORGEYARD_DEPLOY_STAGE_TIMEOUT=10m FORGEYARD_DEPLOY_TIMEOUT=30s FORGEYARD_DEPLOY_TRANSACTION_TTL=4m
 FORGEYARD_DEPLOY_ALLOW=admission.,hook. forgeyard standalone --host --postgres postgres://admin:PASSWORD@10.0.0.1/postgres >log 2>&1 &
 cp /usr/bin/busybox /image/bin; ln -s busybox /image/bin/sh
 tar -C /image -c . | podman import -q -c 'CMD ["sh", "-c", "busybox uname -m >/www/index.html; exec busybox httpd -f -p 80 -h /www"]' - localhost/shop
@@ -56,13 +58,14 @@ until forgeyard host list 2>/dev/null | grep present; do kill -0 $!; sleep 3; do
 forgeyard version
 forgeyard run exec -- sh -c 'echo "the job runs on $(uname -m)"'
 
-forgeyard deploy apply /modules.tar
-forgeyard run exec -- sudo true || true
-
 forgeyard host label local web
 echo '{name: shop/production, hosts: [web], listen: "127.0.0.1:8080", rollout: {watch: 2s}}' | forgeyard env set -
 forgeyard ship shop/production --image shop --port 80
 echo "the service runs on $(wget -qO- http://127.0.0.1:8080)"
+forgeyard env stop shop/production --yes --wait
+
+forgeyard deploy apply /modules.tar
+forgeyard run exec -- sudo true || true
 `
 
 func TestARM64(t *testing.T) {
