@@ -95,6 +95,7 @@ type Phase string
 const (
 	Stage   Phase = "stage"
 	Prepare Phase = "prepare"
+	BackUp  Phase = "backup"
 	Before  Phase = "before"
 	Canary  Phase = "canary"
 	Soak    Phase = "soak"
@@ -123,6 +124,8 @@ type RolloutRequest struct {
 	// version in the release channel that the environment follows. For a rollback it defaults to the previous version.
 	Version string `json:"version,omitempty"`
 	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
+	// SkipBackup lets a deployment migrate without the backups of Policy.BackupFirst.
+	SkipBackup bool `json:"skip_backup,omitempty"`
 }
 
 // Rollout is one attempt to change what an environment runs.
@@ -153,6 +156,9 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
+	// Backups are those that the rollout took before its migration. A rollback has those of the version that it leaves,
+	// except in lists.
+	Backups []MigrationBackup `json:"backups,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
@@ -218,6 +224,8 @@ type Receipt struct {
 	StartedAt     time.Time     `json:"started_at"`
 	FinishedAt    time.Time     `json:"finished_at"`
 	Epoch         uint64        `json:"epoch,string"` // the epoch (ownership number) of the role that coordinated the rollout
+
+	Backups []MigrationBackup `json:"backups,omitempty"` // the backups that were taken before the migration
 }
 
 // HostOutcome is the outcome of a rollout on one host.

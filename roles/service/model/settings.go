@@ -52,6 +52,9 @@ type Policy struct {
 	// Watch is the period after a revision goes live in which its failure causes an automatic rollback. It defaults to
 	// DefaultWatch.
 	Watch *Duration `json:"watch,omitempty"`
+	// BackupFirst lists the environments that are backed up before the service's `before` runs. An entry ENV:TASK runs
+	// that task instead. It is a pointer so that a Policy stays comparable.
+	BackupFirst *[]string `json:"backup_first,omitempty"`
 }
 
 // These are the defaults of a Policy.
@@ -203,6 +206,9 @@ func (p Policy) validate() error {
 		return fmt.Errorf("max_errors: %.20q is not a percentage; write it like 1%%", string(p.MaxErrors))
 	case p.Batch != "" && (!batchOK || batch == 0 || !batchPercent && batch != math.Trunc(batch)):
 		return fmt.Errorf("batch: %.20q is neither a number of hosts nor a percentage, like 25%%", string(p.Batch))
+	}
+	if err := p.checkBackupFirst(); err != nil {
+		return err
 	}
 	if err := within("soak", p.Soak, 24*time.Hour); err != nil {
 		return err

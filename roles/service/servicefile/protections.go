@@ -36,6 +36,10 @@ func Protections() []Protection {
 		Field: "follow", Loss: "versions no longer come through the channel, with its gate and approvals",
 		IsSet: func(s model.Settings) bool { return s.Follow != "" },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Follow = from.Follow },
+	}, {
+		Field: "rollout.backup_first", Loss: "migrations run without a backup",
+		IsSet: func(s model.Settings) bool { return s.Rollout.BackupFirst != nil },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Rollout.BackupFirst = from.Rollout.BackupFirst },
 	}}
 }
 

@@ -175,6 +175,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
 				" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
 		}
+		facts = append(facts, backupFacts(r)...)
 		receipt := r.Receipt
 		if receipt == nil {
 			if !r.State.Final() {

@@ -75,11 +75,14 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 }
 
 func (a *app) envDeployCommand() *cobra.Command {
-	return a.rolloutCommand(model.Deploy, &cobra.Command{
+	var in model.RolloutRequest
+	c := a.rolloutCommand(model.Deploy, &cobra.Command{
 		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: shell.Args(1, 2, "ENV [VERSION]"),
 		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the one that is live, or was until a stop, with the current settings.",
 		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
-	}, &model.RolloutRequest{})
+	}, &in)
+	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false, "migrate without the backups of rollout.backup_first; the audit log records that")
+	return c
 }
 
 func (a *app) envRollbackCommand() *cobra.Command {

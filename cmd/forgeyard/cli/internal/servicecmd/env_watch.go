@@ -282,7 +282,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
 		message += quoteLastLines(lines)
 	}
-	return errWatch.Because("%s", message).Hinted("see: %s", logsCommand(r))
+	return errWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(r))
 }
 
 // quoteLastLines formats a candidate's output for an error message, which is printed without colours.

@@ -76,9 +76,9 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 func notLive(r model.Rollout) error {
 	failure := errNotLive.Because("the rollout has ended as %s: %s", r.State, r.Reason)
 	if r.Receipt != nil && len(r.Receipt.Log) > 0 {
-		return failure.Hinted("see: %s", logsCommand(r))
+		return failure.Hinted("see: %s%s", logsCommand(r), undoHints(r))
 	}
-	return failure.Hinted("see: forgeyard env status %s", r.Environment)
+	return failure.Hinted("see: forgeyard env status %s%s", r.Environment, undoHints(r))
 }
 
 // logsCommand returns the command that prints all output since a rollout was requested. It begins a little earlier, because

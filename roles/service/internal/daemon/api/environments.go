@@ -187,6 +187,9 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.checkDataSettings(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
+	if err := a.checkBackupFirst(r.Context(), settings); err != nil {
+		return 0, model.Environment{}, err
+	}
 	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {
 		return 0, model.Environment{}, model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")
 	} else if err != nil {

@@ -88,6 +88,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)
 		problems, notes := p.planData(revision, selector, present, a.View().Feature)
 		plan.Problems, plan.Notes = slices.Compact(append(problems, plan.Problems...)), append(plan.Notes, notes...)
+		problems, notes = a.planBackups(r.Context(), p, revision)
+		plan.Problems, plan.Notes = append(plan.Problems, problems...), append(plan.Notes, notes...)
 	}
 	if err == nil && back == nil && p.Settings.Follow != "" {
 		var published bool

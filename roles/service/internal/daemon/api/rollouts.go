@@ -62,7 +62,11 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 		return 0, model.Rollout{}, err
 	}
 	doc, err := a.rollout(ctx, id)
-	access.Describe(ctx, "environment/"+nameOf(r), fmt.Sprintf("rollout %s %s", id, doc.Version))
+	detail := fmt.Sprintf("rollout %s %s", id, doc.Version)
+	if in.SkipBackup {
+		detail += ", without a backup before its migration"
+	}
+	access.Describe(ctx, "environment/"+nameOf(r), detail)
 	return http.StatusCreated, doc, err
 }
 
@@ -77,6 +81,9 @@ func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key,
 	}
 	request.ID, request.By, request.Key, request.Summary = ulid.Make().String(), caller(r), key, summary
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
+	if in.SkipBackup {
+		request.Policy.BackupFirst = nil
+	}
 	err = a.Store.Batch(r.Context(), request.Queue)
 	if query.State(err) == record.ReleaseDeleted {
 		err = model.ErrState.Because("the release of that revision has been deleted").
@@ -243,6 +250,11 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	}
 	r, doc := rows[0], rows[0].Document()
 	doc.UndoneBy = undoneBy
+	if r.Undoes != "" {
+		if doc.Backups, err = a.undoneBackups(ctx, r); err != nil {
+			return doc, err
+		}
+	}
 	if len(watchFailures) > 0 {
 		failure := watchFailures[0]
 		doc.WatchFailureHost = failure.Host
@@ -272,6 +284,7 @@ func fromReceipt(r model.Receipt) model.Rollout {
 	return model.Rollout{
 		Meta: meta("Rollout"), ID: r.Rollout, Environment: r.Environment, Action: r.Action, Version: r.Version, Revision: r.Revision, State: r.Outcome,
 		Reason: r.Reason, RequestedBy: r.RequestedBy, RequestedAt: r.StartedAt, FinishedAt: &r.FinishedAt, Snapshot: r.Snapshot, Receipt: &r,
+		Backups: r.Backups,
 	}
 }
 

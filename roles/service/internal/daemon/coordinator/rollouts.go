@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -117,6 +118,10 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
+// requestBackupSQL does nothing if another run of the task has begun meanwhile. A later step then asks again.
+const requestBackupSQL = `
+INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
+
 // storeStep stores what was planned for an environment, with the orders that follow from it.
 func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step) error {
 	e := step.After
@@ -153,6 +158,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
 			}
 		}
+		for _, x := range step.Backups { // Extra snapshots count separately, so that a busy CI cannot push out the scheduled ones.
+			b.Queue(requestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
+		}
 		if step.Orders != nil {
 			b.Queue(stampSQL, e.Name, step.Orders)
 		}
@@ -168,8 +176,8 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 	if step.HomeChanged {
 		r.rolloutsWake.Notify() // other environments may use its address
 	}
-	if step.Receipt != nil {
-		r.tasksWake.Notify() // the live revision may have other tasks
+	if step.Receipt != nil || step.Backups != nil {
+		r.tasksWake.Notify() // The live revision may have other tasks, or a backup needs a host.
 	}
 	for _, x := range step.Rollouts {
 		if x.State.Final() {

@@ -24,8 +24,12 @@ func runsBefore(r *record.Rollout) bool {
 // ordersBefore reports whether the order of the rollout's i-th host includes `before`. That stops once the candidate starts,
 // because the first host may be left out from then on, and the next one must not repeat the command.
 func ordersBefore(r *record.Rollout, i int) bool {
-	notPassed := slices.Contains([]model.Phase{model.Stage, model.Prepare, model.Before}, r.Progress.Phase)
-	return i == 0 && runsBefore(r) && notPassed
+	return i == 0 && runsBefore(r) && (hasRunNothing(r) || r.Progress.Phase == model.Before)
+}
+
+// hasRunNothing reports whether the rollout has yet to run any command of its candidate.
+func hasRunNothing(r *record.Rollout) bool {
+	return slices.Contains([]model.Phase{model.Stage, model.Prepare, model.BackUp}, r.Progress.Phase)
 }
 
 // lease is how long `before` may run after its order was stored. A host that receives the order late can still start the

@@ -150,6 +150,7 @@ func (p admission) claim(r *record.Rollout) {
 	if p.term.Feature >= fsm.Feature7 {
 		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
 	}
+	r.Progress.Backups = p.chooseBackups(r)
 	if t := r.Restore; t != nil {
 		r.Progress.Hosts, r.Progress.Absent = []string{t.To}, nil
 		if old := p.hosts[p.Home.Host]; p.Waits(t.To) && p.Member(old) {

@@ -43,7 +43,7 @@ func (p *Planner) mayHarmNextCanary(r *record.Rollout) bool {
 // stoppingBeforeStart returns a stopping host of a rollout that has not run anything yet, or "".
 func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	i := slices.IndexFunc(r.Progress.Hosts, func(host string) bool { return p.hosts[host].Stopping })
-	if i < 0 || r.Progress.Phase != model.Stage && r.Progress.Phase != model.Prepare {
+	if i < 0 || !hasRunNothing(r) {
 		return ""
 	}
 	return r.Progress.Hosts[i]

@@ -36,6 +36,7 @@ type phase struct {
 var deploymentPhases = []phase{
 	{name: model.Stage, step: model.Staged},
 	{name: model.Prepare, step: model.Prepared},
+	{name: model.BackUp, step: model.Prepared, needed: backsUpFirst},
 	{name: model.Before, step: model.Ready, hosts: firstHost, needed: runsBefore, begin: grantLease},
 	{name: model.Canary, step: model.Applied, hosts: applyingHosts, begin: startCanaries},
 	{name: model.Soak, step: model.Applied, hosts: applyingHosts, needed: soaks},

@@ -66,11 +66,13 @@ type Step struct {
 	Narrowed *record.Rollout
 	Orders   []Order  // the orders that need a new stamp
 	Done     []string // the hosts whose order is no longer needed
+	// Backups are those of the running rollout whose runs must be requested now.
+	Backups []model.MigrationBackup
 }
 
 // Empty reports whether there is nothing to store.
 func (s Step) Empty() bool {
-	return len(s.Rollouts)+len(s.Orders)+len(s.Done) == 0 && !s.HomeChanged && s.Narrowed == nil
+	return len(s.Rollouts)+len(s.Orders)+len(s.Done)+len(s.Backups) == 0 && !s.HomeChanged && s.Narrowed == nil
 }
 
 // MayContinue reports whether the next step may be due at once. Otherwise the hosts' reports will wake the coordinator.
@@ -98,7 +100,7 @@ func (p *Planner) Step() Step {
 	}
 	homes.chooseFirst() // a first rollout and the choice of its host are stored together
 	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
-	step.Narrowed, step.Variables = narrowed, next.variables
+	step.Narrowed, step.Variables, step.Backups = narrowed, next.variables, next.backups
 	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
 	return step
 }

@@ -26,6 +26,7 @@ type rolloutPlanner struct {
 	changed   []record.Rollout
 	receipt   *model.Receipt
 	variables *record.VariableUpdate
+	backups   []model.MigrationBackup
 }
 
 func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
@@ -87,6 +88,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
 		return
+	case r.Progress.Phase == model.BackUp && p.awaitBackups(r):
+		return
 	default:
 		p.next(r)
 		if p.passedAhead(r) {
@@ -141,6 +144,7 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 			ofFleet.reason = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
 		}
 	}
+	ofFleet.reason = cmp.Or(ofFleet.reason, p.backupFailure(r))
 	if ofFleet.reason == "" && p.yieldsToDeployment(r) {
 		ofFleet.reason = "a deployment was requested meanwhile, and goes first; repeat the change of variables"
 	}
@@ -270,7 +274,7 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 		Rollout: r.ID, Environment: p.Name, Action: r.Action, Outcome: state, Version: r.Revision.Version,
 		Revision: r.Revision.ID, Hosts: []model.HostOutcome{},
 		Reason: r.Progress.Reason, Log: r.Progress.Log, RequestedBy: r.RequestedBy,
-		StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.term.Epoch,
+		StartedAt: r.Progress.Phases[0].At, FinishedAt: p.now(), Epoch: p.term.Epoch, Backups: r.Progress.BackupsTaken(),
 	}
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {

@@ -86,11 +86,21 @@ type Progress struct {
 	Addresses map[string]string `json:"addresses,omitempty"`
 	// OtherPorts are those that the variables and secrets must not name; from feature version 7.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
+	// Backups are those that precede the migration; from feature version 10.
+	Backups []model.MigrationBackup `json:"backups,omitempty"`
 
 	// A restore or a move has the following. OldHome is "" unless the data leaves a host that runs the service.
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
+}
+
+// BackupsTaken returns the backups that precede the migration once all of them have succeeded, and otherwise nil.
+func (p Progress) BackupsTaken() []model.MigrationBackup {
+	if len(p.Backups) == 0 || p.Backups[0].At.IsZero() {
+		return nil
+	}
+	return p.Backups
 }
 
 // Replaced names the prior revision of a receipt.
@@ -121,7 +131,7 @@ func (r Rollout) Document() model.Rollout {
 		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
-		SkippedSecrets: r.Skipped, Commit: r.Commit,
+		SkippedSecrets: r.Skipped, Commit: r.Commit, Backups: r.Progress.BackupsTaken(),
 	}
 	if r.VariableChange != nil {
 		doc.Variables = r.VariableChange.Names
@@ -286,7 +296,8 @@ type Snapshot struct {
 	// Generation is the current generation. Read does not set it, so the caller must.
 	Generation uint64
 
-	Used []UsedEnvironment // see readUsed
+	Used          []UsedEnvironment       // see readUsed
+	BackupSources map[string]BackupSource // by the id of the backup's run
 }
 
 // CertificateExpired begins the KeeperError of a host that is absent and cannot return, because its certificate has expired.
@@ -330,7 +341,19 @@ const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
 
 // Read reads one environment, or all if name is "", in the transaction that batch runs. Each statement has its own
 // snapshot, so only the loop of rollouts, which writes the rollouts and orders itself, sees them all at one moment.
-func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err error) {
+func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
+	s, err := readEnvironments(batch, name)
+	if err == nil {
+		err = s.readUsed(batch)
+	}
+	if err == nil {
+		err = s.readBackupSources(batch)
+	}
+	return s, err
+}
+
+// readEnvironments is like Read, but leaves out what the environments need to know about others.
+func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err error) {
 	var rollouts []Rollout
 	var orders []Order
 	var reports []Report
@@ -392,9 +415,6 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (s Snapshot, err erro
 	}
 	for _, e := range s.Environments {
 		e.NoteSelected(s.Hosts)
-	}
-	if err == nil {
-		err = s.readUsed(batch)
 	}
 	return s, err
 }

@@ -17,6 +17,9 @@ domains: {{list .Domains}}
 
 # Its containers reach this environment under the host name db.
 uses: {db: {{.Database}}}
+
+# If that environment has a backup, take one before each migration, so that the migration can be undone:
+# rollout: {backup_first: [{{.Database}}]}
 {{- end}}
 {{- if .Repository}}
 

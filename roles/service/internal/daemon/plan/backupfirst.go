@@ -1,0 +1,90 @@
+// This file implements the phase in which a rollout backs up data before its migration.
+//
+// The rollout stores the ids of the runs when it begins. In this phase it requests each one as soon as no other run of its
+// task is open. A new coordinator therefore continues with the same runs, and a run that began before the phase never counts.
+
+package plan
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// chooseBackups returns the backups that a rollout has to take, each with the id of its run.
+func (p *Planner) chooseBackups(r *record.Rollout) []model.MigrationBackup {
+	if !runsBefore(r) {
+		return nil
+	}
+	backups := p.BackupsFirst(r.Policy)
+	for i := range backups {
+		backups[i].Version, backups[i].Command = r.Revision.Version, ulid.Make().String()
+	}
+	return backups
+}
+
+func backsUpFirst(r *record.Rollout) bool { return len(r.Progress.Backups) > 0 }
+
+// backupFailure returns why a backup of the present phase has failed or cannot run, or "".
+func (p *Planner) backupFailure(r *record.Rollout) string {
+	if r.Progress.Phase != model.BackUp {
+		return ""
+	}
+	for _, b := range r.Progress.Backups {
+		if cause := p.whyNoBackup(b); cause != "" {
+			return fmt.Sprintf("nothing was migrated, because %s was not backed up: %s; to go on without a backup: forgeyard env deploy %s %s --skip-backup",
+				b.Environment, cause, p.Name, r.Revision.Version)
+		}
+	}
+	return ""
+}
+
+func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
+	source := p.snapshot.BackupSources[b.Command]
+	e, run := source.Environment, source.Run
+	if obstacle := record.BackupObstacle(e, b); obstacle != "" {
+		return obstacle
+	}
+	present, absent := p.snapshot.Place(e, e.Live.Selector)
+	switch {
+	case run != nil && run.State == model.CommandSucceeded:
+		// A later backup may have taken the place of this one. That is as good, because the migration has not begun.
+		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
+			return "its present repository has no new snapshot"
+		}
+	case run != nil && run.State.Final():
+		return fmt.Sprintf("its task %s has ended as %s: %s", b.Task, run.State, run.Reason)
+	case len(present)+len(absent) == 0:
+		return "it has no host"
+	case len(present) == 0 && !slices.ContainsFunc(absent, func(host string) bool { return !p.lost(host) }):
+		return fmt.Sprintf("%s has been absent for %s", record.Names(absent), record.TokenTTL)
+	}
+	return ""
+}
+
+// awaitBackups requests the runs that are due, and reports whether the rollout must still wait. Otherwise it records their
+// results. backupFailure must have found no failure.
+func (p *rolloutPlanner) awaitBackups(r *record.Rollout) (waits bool) {
+	taken := slices.Clone(r.Progress.Backups)
+	for i, b := range taken {
+		switch source := p.snapshot.BackupSources[b.Command]; {
+		case source.Run == nil && source.Environment.OpenStart(b.Task) == nil:
+			p.backups = append(p.backups, b)
+			waits = true
+		case source.Run == nil || !source.Run.State.Final():
+			waits = true
+		case b.Task == model.BackupTask:
+			taken[i].At, taken[i].Snapshot = source.Environment.LastBackup.At, source.Environment.LastBackup.Taken.ID
+		default:
+			taken[i].At = source.Run.RequestedAt
+		}
+	}
+	if !waits {
+		r.Progress.Backups = taken
+	}
+	return waits
+}

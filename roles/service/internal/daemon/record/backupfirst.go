@@ -1,0 +1,75 @@
+// This file reads what a rollout needs to know about the backups that precede its migration.
+
+package record
+
+import (
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// BackupSource is the state of one backup that a rollout waits for.
+type BackupSource struct {
+	Environment *Environment // nil if it does not exist, or cannot be read
+	Run         *Command     // nil until the run has been requested
+}
+
+// readBackupSources costs nothing unless a rollout is in the phase of its backups.
+func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
+	s.BackupSources = map[string]BackupSource{}
+	for _, e := range s.Environments {
+		if e.Running == nil || e.Running.Progress.Phase != model.BackUp {
+			continue
+		}
+		for _, backup := range e.Running.Progress.Backups {
+			var source BackupSource
+			// Read the run first. If it has succeeded, the environment's row then has its snapshot.
+			err := batch(func(b *pgx.Batch) {
+				query.Row(b, &source.Run, `SELECT (SELECT `+CommandJSON+` FROM forge.commands c WHERE id = $1)`, backup.Command)
+			})
+			if err != nil {
+				return err
+			}
+			other, err := readEnvironments(batch, backup.Environment)
+			if err != nil {
+				return err
+			}
+			if len(other.Environments) > 0 {
+				source.Environment = other.Environments[0]
+			}
+			s.BackupSources[backup.Command] = source
+		}
+	}
+	return nil
+}
+
+// BackupObstacle returns the reason why an environment cannot take a backup even if its hosts are present, or "". e may be nil.
+func BackupObstacle(e *Environment, backup model.MigrationBackup) string {
+	if e == nil || e.Deleted {
+		return "there is no such environment"
+	}
+	switch _, has := e.Tasks()[backup.Task]; {
+	case e.Served == nil:
+		return "it has never been deployed"
+	case !has && backup.Task == model.BackupTask:
+		return "its file has no backup"
+	case !has:
+		return fmt.Sprintf("its live version has no task %s", backup.Task)
+	case e.Reports[e.Home.Host].Refusal != "":
+		return e.Home.Host + " starts nothing: " + e.Reports[e.Home.Host].Refusal
+	}
+	return ""
+}
+
+// BackupsFirst lists the backups that a policy asks for. An environment has no volumes to back up before its first deployment.
+func (e *Environment) BackupsFirst(policy model.Policy) (backups []model.MigrationBackup) {
+	for _, b := range policy.Backups() {
+		if b.Environment != e.Name || b.Task != model.BackupTask || e.Served != nil {
+			backups = append(backups, b)
+		}
+	}
+	return backups
+}

@@ -1,0 +1,55 @@
+// This file defines the backups that a rollout takes before its migration.
+
+package model
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// MigrationBackup is a backup that precedes the command `before` of a rollout.
+type MigrationBackup struct {
+	Environment string `json:"environment"` // the environment whose data it has
+	Task        string `json:"task"`        // BackupTask, or a task of that environment's service
+	Version     string `json:"version"`     // the version whose migration it precedes
+	Command     string `json:"command"`     // the id of the task's run
+	// At is when the backup was requested, so the backup has all earlier writes. It is zero until the backup has succeeded.
+	At       time.Time `json:"at,omitzero"`
+	Snapshot string    `json:"snapshot,omitempty"` // set only for BackupTask
+}
+
+// maxBackupsFirst limits the entries of Policy.BackupFirst.
+const maxBackupsFirst = 8
+
+// Backups returns the environment and the task of each entry of BackupFirst.
+func (p Policy) Backups() (backups []MigrationBackup) {
+	if p.BackupFirst == nil {
+		return nil
+	}
+	for _, entry := range *p.BackupFirst {
+		environment, task, named := strings.Cut(entry, ":")
+		if !named {
+			task = BackupTask
+		}
+		backups = append(backups, MigrationBackup{Environment: environment, Task: task})
+	}
+	return backups
+}
+
+func (p Policy) checkBackupFirst() error {
+	backups := p.Backups()
+	if p.BackupFirst != nil && (len(backups) == 0 || len(backups) > maxBackupsFirst) {
+		return fmt.Errorf("backup_first: name 1 to %d environments, like [db/production]; to remove the setting, write none", maxBackupsFirst)
+	}
+	for i, b := range backups {
+		switch entry := (*p.BackupFirst)[i]; {
+		case !environmentName.MatchString(b.Environment) || b.Task != BackupTask && !processName.MatchString(b.Task):
+			return fmt.Errorf("backup_first: %.140q is neither an environment like db/production, nor a task like shop/production:dump", entry)
+		case slices.Contains(backups[:i], b):
+			return fmt.Errorf("backup_first: %s is listed twice", entry)
+		}
+	}
+	return nil
+}
