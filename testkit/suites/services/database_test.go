@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -87,25 +88,61 @@ func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 	return w
 }
 
+// database is the environment of docs/database.md.
+const database = "db/production"
+
+// guideDatabase is a fleet that has followed docs/database.md, except for its last command.
+type guideDatabase struct {
+	*team
+	image, service string // the image's archive, and the text of service.yaml
+	restore        string // the last command
+}
+
+func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
+	files, lines := guide(t, "database.md")
+	m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
+	image := postgresImage(t, rt)
+	service := strings.Replace(files["service.yaml"], "postgres:18", "image", 1) + "health: {steady: 500ms}\n"
+	m.write("service.yaml", service)
+	_, port, _ := strings.Cut(m.addresses[0], ":")
+	const hourly = `cron: "0 * * * *"`
+	require.Contains(t, files["database.yaml"], hourly)
+	local := strings.NewReplacer(":5432", ":"+port, exampleBucket, m.newBucket(), hourly, distantCron())
+	m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
+	m.write("password.txt", "only-for-the-shop")
+	for _, line := range lines[:len(lines)-1] {
+		m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
+	}
+	return guideDatabase{m, image, service, lines[len(lines)-1]}
+}
+
+func TestAdvisedRestoreBringsBackADroppedColumn(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := followDatabaseGuide(t, rt).team
+		url := "postgres://postgres:only-for-the-shop@" + m.addresses[0] + "/postgres"
+		m.sh("psql " + url + " -c 'ALTER TABLE orders ADD COLUMN paid boolean DEFAULT true'")
+		m.run("host", "label", m.Hosts()[1].Name, "mail")
+		m.run("env", "set", m.write("mail.yaml", "{name: mail/production, hosts: [mail], rollout: {backup_first: ["+database+"]}}"))
+		m.write("service.yaml", "run: [sleep, 600]\nbefore: psql "+url+" -c 'ALTER TABLE orders DROP COLUMN paid' && false")
+		writer := writeOrders(t, 0, url)
+		m.await("rows are committed", func() bool { return writer.count.Load() > 3 })
+		acknowledged := writer.count.Load()
+		out := m.fails("forgeyard ship mail/production --commit none")
+		writer.stop()
+		query := fmt.Sprintf("psql %s -Atc 'SELECT count(paid) FROM orders WHERE id <= %d'", url, writer.committed[acknowledged-1])
+		require.Contains(t, m.fails(query), `column "paid" does not exist`)
+
+		m.sh(regexp.MustCompile(`forgeyard env restore .*`).FindString(out) + " --yes")
+		require.Equal(t, fmt.Sprint(acknowledged), strings.TrimSpace(m.sh(query)))
+	}, runtimes.Podman)
+}
+
 func TestDatabaseOfTheGuide(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
-		files, lines := guide(t, "database.md")
-		const database = "db/production"
-		m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
-		image, address, h := postgresImage(t, rt), m.addresses[0], m.Hosts()[0]
-		service := strings.Replace(files["service.yaml"], "postgres:18", "image", 1) + "health: {steady: 500ms}\n"
-		m.write("service.yaml", service)
-		bucket := m.newBucket()
+		g := followDatabaseGuide(t, rt)
+		m, image, service, restore := g.team, g.image, g.service, g.restore
+		address, h := m.addresses[0], m.Hosts()[0]
 		_, port, _ := strings.Cut(address, ":")
-		const hourly = `cron: "0 * * * *"`
-		require.Contains(t, files["database.yaml"], hourly)
-		local := strings.NewReplacer(":5432", ":"+port, exampleBucket, bucket, hourly, distantCron())
-		m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
-		m.write("password.txt", "only-for-the-shop")
-		restore := lines[len(lines)-1]
-		for _, line := range lines[:len(lines)-1] {
-			m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
-		}
 		require.NotContains(t, m.run("env", "status", database), "VOLUME")
 		firstBackups := strings.Fields(m.run("env", "backup", database, "--list", "-o", "name"))
 		_, err := pgx.Connect(t.Context(), "postgres://postgres@"+address+"/postgres")
