@@ -52,6 +52,7 @@ func TestGitLabJobFollowsTheTests(t *testing.T) {
 		"stages: [check, deploy]":               "deploy",
 		"stages: [build, test]":                 ".post",
 		"stages: [check]":                       ".post",
+		"stages: [build, deploy, tests]":        ".post",
 		"stages: [deploy, test]":                ".post",
 		"stages: [[build, test]]":               ".post",
 		"\ufeffstages:\r\n  - test\r\n":         ".post",

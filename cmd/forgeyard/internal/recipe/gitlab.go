@@ -23,7 +23,10 @@ func (c CI) Stage() string {
 		return deploy
 	}
 	var stages []string
-	if list.Decode(&stages) == nil && slices.Index(stages, deploy) > slices.Index(stages, "test") {
+	if list.Decode(&stages) != nil {
+		return last
+	}
+	if i := slices.Index(stages, deploy); i >= 0 && (i == len(stages)-1 || slices.Contains(stages[:i], "test")) {
 		return deploy
 	}
 	return last
