@@ -155,7 +155,11 @@ func (c *containers) runtime() (_ *container.Runtime, err error) {
 	}
 	command := c.command
 	if len(command) == 0 {
-		command = []string{c.defaultRuntime()}
+		program, err := c.defaultRuntime()
+		if err != nil {
+			return nil, err
+		}
+		command = []string{program}
 	}
 	c.found, err = container.Open(context.Background(), command, c.runArgs)
 	switch missing := errors.Is(err, container.ErrNotInstalled); {

@@ -5,6 +5,7 @@ package machine
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,31 +43,40 @@ func (c *containers) recordRuntime(r *container.Runtime) error {
 	return atomicfile.Write(filepath.Join(c.dir, runtimeFile), []byte(name+"\n"), 0o644)
 }
 
-func (c *containers) defaultRuntime() string {
-	hasOwnImages := func(program string) bool {
+func (c *containers) defaultRuntime() (string, error) {
+	hasOwnImages := func(program string) (bool, error) {
 		if !c.hasRunAny() {
-			return false
+			return false, nil
 		}
 		r, err := container.Open(context.Background(), []string{program}, nil)
 		if err != nil {
-			return false
+			return false, err
 		}
-		found, _ := r.HasImages(context.Background(), ownImages) // A runtime that does not answer is not chosen.
-		return found
+		return r.HasImages(context.Background(), ownImages)
 	}
 	return chooseRuntime(c.usedRuntime(), container.Installed, hasOwnImages)
 }
 
 // chooseRuntime prefers Podman where nothing else decides, because it isolates environments from each other. Keepers up to 0.9.0
-// have recorded no runtime, so their images show which one they have used.
-func chooseRuntime(used string, installed, hasOwnImages func(program string) bool) string {
+// have recorded no runtime, so their images show which one they have used. The choice is recorded, so it must not be a guess.
+func chooseRuntime(used string, installed func(program string) bool, hasOwnImages func(program string) (bool, error)) (string, error) {
 	switch {
 	case used != "":
-		return used
+		return used, nil
 	case !installed(container.Docker):
-		return container.Podman
-	case !installed(container.Podman), hasOwnImages(container.Docker) && !hasOwnImages(container.Podman):
-		return container.Docker
+		return container.Podman, nil
+	case !installed(container.Podman):
+		return container.Docker, nil
 	}
-	return container.Podman
+	if inPodman, _ := hasOwnImages(container.Podman); inPodman { // After an error, Docker's images decide.
+		return container.Podman, nil
+	}
+	switch inDocker, err := hasOwnImages(container.Docker); {
+	case err != nil:
+		return "", fmt.Errorf("this host may have run its images with Docker, which does not answer: %w; "+
+			"start Docker, or name the runtime with the keeper's --container-runtime", err)
+	case inDocker:
+		return container.Docker, nil
+	}
+	return container.Podman, nil
 }

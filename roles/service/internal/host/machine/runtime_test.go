@@ -12,7 +12,7 @@ import (
 )
 
 func TestHostKeepsItsRuntime(t *testing.T) {
-	for name, c := range map[string]struct{ used, installed, withImages, want string }{
+	for name, c := range map[string]struct{ used, installed, withImages, down, want string }{
 		"a new host has neither":              {want: "podman"},
 		"a new host has Docker":               {installed: "docker", want: "docker"},
 		"a new host has both":                 {installed: "docker podman", want: "podman"},
@@ -20,11 +20,18 @@ func TestHostKeepsItsRuntime(t *testing.T) {
 		"Podman is removed":                   {used: "podman", installed: "docker", want: "podman"},
 		"an earlier keeper has used Docker":   {installed: "docker podman", withImages: "docker", want: "docker"},
 		"an earlier keeper has changed sides": {installed: "docker podman", withImages: "docker podman", want: "podman"},
+		"Docker is down, and may have them":   {installed: "docker podman", down: "docker"},
+		"Docker is down, and Podman has them": {installed: "docker podman", withImages: "podman", down: "docker", want: "podman"},
 	} {
-		among := func(list string) func(string) bool {
-			return func(program string) bool { return strings.Contains(list, program) }
-		}
-		require.Equal(t, c.want, chooseRuntime(c.used, among(c.installed), among(c.withImages)), name)
+		installed := func(program string) bool { return strings.Contains(c.installed, program) }
+		chosen, err := chooseRuntime(c.used, installed, func(program string) (bool, error) {
+			if program == c.down {
+				return false, os.ErrDeadlineExceeded
+			}
+			return strings.Contains(c.withImages, program), nil
+		})
+		require.Equal(t, c.want, chosen, name)
+		require.Equal(t, c.want == "", err != nil, name)
 	}
 }
 
