@@ -61,8 +61,11 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	if err != nil || !address.IsValid() {
 		return err
 	}
+	if installedAs() != "" { // The name may have moved to a successor, or belong to another fleet.
+		return errServer.Because("%s leads to %s, which this machine has not had before", name, address).Hinted("%s", foreignHint(address))
+	}
 	// Nothing listens on these ports of a new server, so whatever answers is another machine.
-	if installedAs() == "" && answersAt(ctx, address, 80, 443, 7480) {
+	if answersAt(ctx, address, 80, 443, 7480) || hasOtherHostKey(ctx, netip.AddrPortFrom(address, 22), "/etc/ssh") {
 		return errServer.Because("%s leads to %s, where another machine answers", name, address).Hinted("%s", foreignHint(address))
 	}
 	if err := setup.RecordPublicAddress(ctx, address); err != nil {

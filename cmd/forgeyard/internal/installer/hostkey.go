@@ -1,0 +1,54 @@
+// This file tells a rented server from the laptop of its owner. Both may lack a public address, and a new server answers only ssh.
+
+package installer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// hasOtherHostKey reports whether an ssh server answers at an address with a host key that is not in this machine's folder dir.
+func hasOtherHostKey(ctx context.Context, address netip.AddrPort, dir string) bool {
+	key := hostKeyAt(ctx, address)
+	files, _ := filepath.Glob(filepath.Join(dir, "*.pub")) // The pattern is valid.
+	return key != nil && !slices.ContainsFunc(files, func(file string) bool {
+		text, _ := os.ReadFile(file) // An unreadable file holds no key.
+		own, _, _, _, err := ssh.ParseAuthorizedKey(text)
+		return err == nil && bytes.Equal(own.Marshal(), key.Marshal())
+	})
+}
+
+// hostKeyAt returns the host key of the ssh server at an address, or nil if none answers. It does not log in.
+func hostKeyAt(ctx context.Context, address netip.AddrPort) (key ssh.PublicKey) {
+	const patience = 3 * time.Second
+	conn, err := (&net.Dialer{Timeout: patience}).DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(patience)) // It fails only on a closed connection.
+	presented := make(chan ssh.PublicKey, 1)
+	_, _, _, _ = ssh.NewClientConn(conn, address.String(), &ssh.ClientConfig{ // The callback makes the handshake fail.
+		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
+			presented <- key
+			return errors.New("only the host key is needed")
+		},
+	})
+	select {
+	case key = <-presented:
+	default:
+	}
+	if certificate, ok := key.(*ssh.Certificate); ok {
+		return certificate.Key
+	}
+	return key
+}
