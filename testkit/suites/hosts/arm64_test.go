@@ -49,7 +49,7 @@ modprobe -a virtio_net overlay
 ip link set lo up; ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0; ip route add default via 10.0.2.2
 cd /root; trap 'tail -n 30 log' EXIT; set -x
 
-# The emulated processor needs minutes to compile the modules.
+# The emulated processor needs minutes to compile the module.
 export FORGEYARD_DEPLOY_STAGE_TIMEOUT=10m FORGEYARD_DEPLOY_TIMEOUT=30s FORGEYARD_DEPLOY_TRANSACTION_TTL=4m
 FORGEYARD_DEPLOY_ALLOW=admission.,hook. forgeyard standalone --host --postgres postgres://admin:PASSWORD@10.0.0.1/postgres >log 2>&1 &
 cp /usr/bin/busybox /image/bin; ln -s busybox /image/bin/sh
@@ -68,6 +68,9 @@ forgeyard deploy apply /modules.tar
 forgeyard run exec -- sudo true || true
 `
 
+// patientPolicy gives the example policy the longest deadline, which its start needs under emulation.
+const patientPolicy = `(repository: "example", modules: [(name: "admission.policy", source: "policy.wasm", deadline: "5s")])`
+
 func TestARM64(t *testing.T) {
 	t.Parallel()
 	l := newBareLab(t, operator)
@@ -82,7 +85,11 @@ func TestARM64(t *testing.T) {
 	}
 	run(exec.Command("bash", "-euc", unpackARM, "-", base))
 	run(exec.Command("go", "build", "-ldflags", "-s -w", "-o", files+"/usr/local/bin/forgeyard", "./cmd/forgeyard"), "GOARCH=arm64", "CGO_ENABLED=0")
-	run(exec.Command(scenario.Binary(t), "deploy", "build", "cmd/forgeyard/examples/modules", "--out", files+"/modules.tar"))
+	modules := t.TempDir()
+	require.NoError(t, os.WriteFile(modules+"/modules.ron", []byte(patientPolicy), 0o644))
+	run(exec.Command("go", "build", "-ldflags", "-s -w", "-buildmode", "c-shared", "-o", modules+"/policy.wasm", "./cmd/forgeyard/examples/modules/policy"),
+		"GOOS=wasip1", "GOARCH=wasm")
+	run(exec.Command(scenario.Binary(t), "deploy", "build", modules, "--out", files+"/modules.tar"))
 	require.NoError(t, os.WriteFile(files+"/init", []byte(armInit), 0o755))
 
 	console := l.must(l.script("hub", "bash", "-euc", bootARM, "-", base))
