@@ -62,8 +62,6 @@ func (f Fleet) Same(other Fleet) bool {
 		return true
 	case f.Cluster != "" && other.Cluster != "" && f.Cluster != other.Cluster:
 		return false
-	case (f.ByName || other.ByName) && f.Cluster != "" && f.Cluster == other.Cluster:
-		return true
 	case hosts == nil || otherHosts == nil:
 		return f.Cluster != "" && f.Cluster == other.Cluster
 	}

@@ -20,6 +20,7 @@ var fleets = map[string]Fleet{
 	"urlA":     {Endpoints: []string{"https://A2./"}},
 	"urlB":     {Endpoints: []string{"b:7480"}},
 	"nameA":    {Cluster: "a", Endpoints: []string{"https://console"}, ByName: true},
+	"hostA":    {Cluster: "a", Endpoints: []string{"https://a1"}, ByName: true},
 	"socketA":  {Cluster: "a", Endpoints: []string{"unix:///admin.sock"}},
 }
 
@@ -37,7 +38,8 @@ const table = `
 -     -          -         namesake  -       A          | A        refused  namesake refused
 -     -          -         A         -       gone       | gone     gone     A        A
 -     -          -         -         -       nameA      | nameA    nameA    refused  refused
--     -          -         A         -       nameA      | nameA    nameA    A        A
+-     -          -         A         -       hostA      | hostA    hostA    A        A
+-     -          -         restored  -       nameA      | nameA    refused  restored refused
 -     -          -         B         -       nameA      | nameA    refused  B        refused
 -     -          B         -         -       nameA      | B        B!       B        refused
 B     -          -         -         -       nameA      | nameA    nameA    B        B
