@@ -45,20 +45,20 @@ func (a *app) warnOfUnknownProjects(ctx context.Context, projects []string) {
 }
 
 // colleagueAdvice tells how the holder of a token connects. file is where the token was written, or "".
-func (a *app) colleagueAdvice(ctx context.Context, file string) string {
+func (a *app) colleagueAdvice(ctx context.Context, file string) (text, command string) {
 	flags := ""
 	if file != "" {
 		flags = " --token-file " + render.Path(filepath.Base(file))
 	}
 	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains) // Without PostgreSQL, the daemon's own address still works.
 	if name := list.Console().Name; name != "" {
-		return "on the colleague's machine, run:\n  forgeyard connect https://" + name + flags
+		return "on the colleague's machine, run:", "forgeyard connect https://" + name + flags
 	}
 	address, folder := a.NetworkEndpoint()
 	if !strings.HasPrefix(address, "https://") {
-		return "on the colleague's machine, run:\n  forgeyard connect " + address + flags
+		return "on the colleague's machine, run:", "forgeyard connect " + address + flags
 	}
 	return "the console has no public name (init --console), so open the TCP port 7480, and pass on " +
-		render.Path(filepath.Join(folder, "pki", "api-ca.crt")) + " too. On the colleague's machine, run:\n" +
-		"  forgeyard connect " + address + " --ca api-ca.crt" + flags
+			render.Path(filepath.Join(folder, "pki", "api-ca.crt")) + " too. On the colleague's machine, run:",
+		"forgeyard connect " + address + " --ca api-ca.crt" + flags
 }

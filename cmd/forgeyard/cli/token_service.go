@@ -51,7 +51,9 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 				return err
 			}
 			a.warnOfUnknownProjects(c.Context(), projects)
-			a.Note("%s", a.colleagueAdvice(c.Context(), f.out))
+			text, command := a.colleagueAdvice(c.Context(), f.out)
+			a.Note("%s", text)
+			a.Note("  %s", command)
 			return nil
 		},
 	}

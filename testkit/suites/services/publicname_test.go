@@ -117,7 +117,7 @@ func TestColleagueWorksThroughThePublicName(t *testing.T) {
 
 	t.Log("a colleague runs one command, and then ships, follows the log, opens a shell, rolls back and sets variables")
 	advice := m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--developer", "shop", "--out", m.dir+"/colleague.token")
-	require.Contains(t, l.does(regexp.MustCompile(`forgeyard connect .*`).FindString(advice)), "connected to https://"+publicConsole)
+	require.Contains(t, l.does(regexp.MustCompile(`(?m)^  forgeyard connect .*`).FindString(advice)), "connected to https://"+publicConsole)
 	follow := l.command("exec forgeyard env logs shop/production --follow")
 	lines, err := follow.StdoutPipe()
 	require.NoError(t, errors.Join(err, follow.Start()))
