@@ -47,7 +47,9 @@ func (l *Lines) Omit(line string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	named := strings.Contains(line, userAgent)
-	if l.unlogged == 0 || !named && (l.logsAgents || strings.Contains(line, "Mozilla/")) {
+	// Visitors ask for the front page too. If the process logs no probes, their lines would be taken for those.
+	mayBeVisitor := l.path == "" || l.path == "/" || l.logsAgents || strings.Contains(line, "Mozilla/")
+	if l.unlogged == 0 || !named && mayBeVisitor {
 		return false
 	}
 	status := loggedStatus(line, cmp.Or(l.path, "/"))
