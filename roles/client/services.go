@@ -23,12 +23,12 @@ func (c *Client) Environment(ctx context.Context, name string) (service.Environm
 
 // SetEnvironment creates an environment, or changes its settings.
 func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
-	return post[service.Environment](ctx, c, v1("environments"), "", in)
+	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true", "", in)
 }
 
 // ReplaceEnvironment is like SetEnvironment, but also replaces an access rule that hosts have kept through a restore.
 func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
-	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true", "", in)
+	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true&replace_backup_first=true", "", in)
 }
 
 // DeleteEnvironment deletes a stopped environment.

@@ -187,6 +187,8 @@ func TestBackupFirstNeedsAPermissionOnTheDatabase(t *testing.T) {
 		set(&pipeline{w: w, admin: true}, "{backup_first: [db/production]}", 0, "")
 		set(manager, "{backup_first: [db/production], watch: 1s}", 0, "")
 		set(manager, "{watch: 2s}", 0, "keeping rollout.backup_first", "--keep-protections")
+		w.set(func(*model.Settings) {}) // This is the request of a client that does not know the setting.
+		require.NotNil(t, w.environment().Settings.Rollout.BackupFirst)
 		set(manager, "{backup_first: none}", 0, "")
 		require.Nil(t, w.environment().Settings.Rollout.BackupFirst)
 	})

@@ -75,6 +75,7 @@ func (a API) Routes() []access.Route {
 			Summary: "Store an environment's settings", Request: access.JSONOf[model.Settings](), Response: environmentDoc,
 			Parameters: []access.Parameter{
 				access.Query[bool]("replace_access", "Replace an access rule that hosts have kept through a restore, even if the stored one does not change."),
+				access.Query[bool]("replace_backup_first", "Remove rollout.backup_first if the settings lack it. By default it is kept."),
 			},
 		}),
 		manage(environment+"/delete", "env.delete", access.JSON(a.delete), access.Doc{Summary: "Delete a stopped environment", Response: environmentDoc}),

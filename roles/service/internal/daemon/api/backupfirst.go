@@ -17,21 +17,25 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// checkBackupFirst requires, for each new entry, the permission with which the caller could run that task.
-func (a API) checkBackupFirst(ctx context.Context, settings model.Settings) error {
+const storedBackupFirstSQL = `SELECT (SELECT settings->'rollout'->'backup_first' FROM forge.environments WHERE name = $1 AND NOT deleted)`
+
+// completeBackupFirst keeps the stored setting if the caller may not know it, as the CLI of 0.9.0 does not. For each new entry
+// it requires the permission with which the caller could run that task.
+func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, replace bool) error {
 	backups := settings.Rollout.Backups()
-	if backups == nil {
-		return nil
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil {
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
 		return err
 	}
-	var stored []model.MigrationBackup
-	if p, err := a.find(ctx, settings.Name); err == nil { // Otherwise every entry counts as new.
-		stored = p.Settings.Rollout.Backups()
+	var stored model.Policy
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &stored.BackupFirst, storedBackupFirstSQL, settings.Name) })
+	if err != nil {
+		return err
+	}
+	if backups == nil && !replace {
+		settings.Rollout.BackupFirst = stored.BackupFirst
 	}
 	for _, b := range backups {
-		if !slices.Contains(stored, b) && !access.CallerOf(ctx).MayOn(access.EnvDeploy, b.Environment) {
+		if !slices.Contains(stored.Backups(), b) && !access.CallerOf(ctx).MayOn(access.EnvDeploy, b.Environment) {
 			return access.ErrDenied.Because("rollout.backup_first requires the permission %s for %s", access.EnvDeploy, b.Environment)
 		}
 	}

@@ -187,7 +187,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	if err := a.checkDataSettings(r.Context(), settings); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := a.checkBackupFirst(r.Context(), settings); err != nil {
+	if err := a.completeBackupFirst(r.Context(), &settings, r.URL.Query().Get("replace_backup_first") == "true"); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {
