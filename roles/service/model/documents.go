@@ -162,6 +162,9 @@ type Rollout struct {
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
+	// EarlierBackups are those of the first failed attempt since the previous deployment. Backups may already have
+	// what that attempt's migration has changed.
+	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
 	// WatchFailure says on which host, and why, the revision failed during the period after the rollout in which a

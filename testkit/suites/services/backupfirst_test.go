@@ -53,10 +53,10 @@ func (w *world) backupsIn(state model.CommandState) int {
 	return w.count(`SELECT count(*) FROM forge.commands WHERE task = '@backup' AND state = $1`, state)
 }
 
-// undoAsAdvised deletes the database's rows, as a bad migration might, and runs the command that an output ends with.
+// undoAsAdvised deletes the database's rows, as a bad migration might, and runs the first command that an output advises.
 func (w *world) undoAsAdvised(admin *pipeline, output string) {
 	w.t.Helper()
-	advice := regexp.MustCompile(`discards every write to shop/production since .*: forgeyard (env restore .*)`).FindStringSubmatch(output)
+	advice := regexp.MustCompile(`discards every write to shop/production since \S+: forgeyard (env restore \S+ \w+)`).FindStringSubmatch(output)
 	require.NotNil(w.t, advice, output)
 	for _, row := range rowsOn(w.Hosts[0]) {
 		require.NoError(w.t, os.Remove(environmentDir(w.Hosts[0], "volumes/rows", row)))
@@ -78,6 +78,7 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 		failed := admin.exits(1, "is not undone", "env", "deploy", storefront, w.release("before: [false]\n"+good), "--wait")
 		require.Equal(t, 2, w.backupsIn(model.CommandSucceeded))
 		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.commands WHERE request ? 'extra'`))
+		require.NotContains(t, failed, "an earlier attempt")
 		w.undoAsAdvised(admin, failed)
 		require.Equal(t, []string{"first"}, rowsOn(database))
 
@@ -92,6 +93,11 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 		require.Equal(t, 3, w.backupsIn(model.CommandSucceeded))
 		w.undoAsAdvised(admin, rolledBack)
 		require.Equal(t, []string{"first", "second"}, rowsOn(database))
+
+		t.Log("it also names the backup from before the failed attempt")
+		_, earlier, _ := strings.Cut(rolledBack, "an earlier attempt")
+		w.undoAsAdvised(admin, earlier)
+		require.Equal(t, []string{"first"}, rowsOn(database))
 	})
 }
 

@@ -58,20 +58,40 @@ func (a API) planBackups(ctx context.Context, p place, revision model.Revision) 
 	return problems, notes
 }
 
-// undoneBackupsSQL selects the backups from before the version that the rollout $1 has served. Later rollouts of that version,
-// such as one with new settings, found its migration done. A rollback to the same version, $2, undoes no migration.
-const undoneBackupsSQL = `
-SELECT coalesce((
-  SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON (d.environment, d.version) = (u.environment, u.version)
-   WHERE u.id = $1 AND u.version <> $2 AND d.state = 'live' AND d.progress ? 'backups' AND d.ordinal <= u.ordinal AND d.ordinal > coalesce((
-           SELECT max(o.ordinal) FROM forge.rollouts o
-            WHERE o.environment = u.environment AND o.state = 'live' AND o.version <> u.version AND o.ordinal < u.ordinal), 0)
-   ORDER BY d.ordinal LIMIT 1), 'null')`
+// migratedBySQL selects the rollout that has migrated for the version which the rollout $1 has served. Later rollouts of that
+// version, such as one with new settings, found its migration done. A rollback to the same version, $2, undoes no migration.
+const migratedBySQL = `
+SELECT d.id, d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON (d.environment, d.version) = (u.environment, u.version)
+ WHERE u.id = $1 AND u.version <> $2 AND d.state = 'live' AND d.progress ? 'backups' AND d.ordinal <= u.ordinal AND d.ordinal > coalesce((
+         SELECT max(o.ordinal) FROM forge.rollouts o
+          WHERE o.environment = u.environment AND o.state = 'live' AND o.version <> u.version AND o.ordinal < u.ordinal), 0)
+ ORDER BY d.ordinal LIMIT 1`
 
-// undoneBackups returns the backups that precede the migration of the version which a rollback leaves.
-func (a API) undoneBackups(ctx context.Context, rollback record.Rollout) (backups []model.MigrationBackup, err error) {
-	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &backups, undoneBackupsSQL, rollback.Undoes, rollback.Revision.Version)
-	})
-	return backups, err
+// firstAttemptSQL selects the backups of the first rollout that has migrated and failed between the rollout $1 and the last
+// deployment that went live before it.
+const firstAttemptSQL = `
+SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON d.environment = u.environment
+         WHERE u.id = $1 AND d.progress->'backups'->0 ? 'at' AND d.ordinal < u.ordinal AND d.ordinal > coalesce((
+                 SELECT max(o.ordinal) FROM forge.rollouts o
+                  WHERE o.environment = u.environment AND (o.state, o.action) = ('live', 'deploy') AND o.ordinal < u.ordinal), 0)
+         ORDER BY d.ordinal LIMIT 1)`
+
+// addBackups completes the document of a rollout with the backups that other rollouts have taken.
+func (a API) addBackups(ctx context.Context, doc *model.Rollout, r record.Rollout) error {
+	migratedBy := r.ID
+	if r.Undoes != "" {
+		var found []struct {
+			ID      string
+			Backups []model.MigrationBackup
+		}
+		err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &found, migratedBySQL, r.Undoes, r.Revision.Version) })
+		if err != nil || len(found) == 0 {
+			return err
+		}
+		migratedBy, doc.Backups = found[0].ID, found[0].Backups
+	}
+	if doc.Backups == nil {
+		return nil
+	}
+	return a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &doc.EarlierBackups, firstAttemptSQL, migratedBy) })
 }

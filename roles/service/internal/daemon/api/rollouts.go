@@ -250,10 +250,8 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	}
 	r, doc := rows[0], rows[0].Document()
 	doc.UndoneBy = undoneBy
-	if r.Undoes != "" {
-		if doc.Backups, err = a.undoneBackups(ctx, r); err != nil {
-			return doc, err
-		}
+	if err := a.addBackups(ctx, &doc, r); err != nil {
+		return doc, err
 	}
 	if len(watchFailures) > 0 {
 		failure := watchFailures[0]

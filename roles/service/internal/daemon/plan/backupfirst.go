@@ -36,8 +36,8 @@ func (p *Planner) backupFailure(r *record.Rollout) string {
 	}
 	for _, b := range r.Progress.Backups {
 		if cause := p.whyNoBackup(b); cause != "" {
-			return fmt.Sprintf("nothing was migrated, because %s was not backed up: %s; to go on without a backup: forgeyard env deploy %s %s --skip-backup",
-				b.Environment, cause, p.Name, r.Revision.Version)
+			return fmt.Sprintf("nothing was migrated, because %s was not backed up: %s; fix that and deploy again, "+
+				"or go on without a backup: forgeyard env deploy %s %s --skip-backup", b.Environment, cause, p.Name, r.Revision.Version)
 		}
 	}
 	return ""
