@@ -220,7 +220,7 @@ func TestProviderSignIn(t *testing.T) {
 		defer api.Close()
 		code := to.Query().Get("code")
 		_, err = api.Login(t.Context(), model.LoginRequest{Code: code, Verifier: oauth2.GenerateVerifier()})
-		require.ErrorContains(t, err, "of another login")
+		require.ErrorContains(t, err, "belongs to another login")
 		_, err = console.VerifyLogin(t.Context(), code)
 		require.ErrorContains(t, err, "expired or was revoked", "a code is no token")
 		login, err := api.Login(t.Context(), model.LoginRequest{Code: code, Verifier: verifier})
