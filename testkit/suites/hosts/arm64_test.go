@@ -60,7 +60,8 @@ forgeyard run exec -- sh -c 'echo "the job runs on $(uname -m)"'
 
 forgeyard host label local web
 echo '{name: shop/production, hosts: [web], listen: "127.0.0.1:8080", rollout: {watch: 2s}}' | forgeyard env set -
-forgeyard ship shop/production --image shop --port 80
+echo '{port: 80, health: {within: 5m}}' >service.yaml
+forgeyard ship shop/production --image shop
 echo "the service runs on $(wget -qO- http://127.0.0.1:8080)"
 forgeyard env stop shop/production --yes --wait
 
