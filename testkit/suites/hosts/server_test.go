@@ -118,7 +118,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 // uninstall also runs the printed commands that remove what is left on the server.
 func (s *oneServer) uninstall() {
 	said := s.run("forgeyard fleet remove --all --yes")
-	for _, advice := range regexp.MustCompile(`(?m)`+s.name+`: kept .*: (sudo .*)$`).FindAllStringSubmatch(said, -1) {
+	for _, advice := range regexp.MustCompile(`(?m)`+s.name+`: kept .*: (grep -qx .*)$`).FindAllStringSubmatch(said, -1) {
 		s.run(advice[1])
 	}
 	require.NotContains(s.t, s.root(s.shell, "ls /var/lib"), "forgeyard-host")

@@ -43,14 +43,14 @@ func writeFiles(t *testing.T, files map[string]string) (root string) {
 
 func TestUninstallNamesWhatItLeavesOnAHost(t *testing.T) {
 	root := writeFiles(t, map[string]string{
-		"/bin/systemctl": "#!/bin/sh", "/var/lib/forgeyard-host/volume": "rows",
+		"/bin/systemctl": "#!/bin/sh", "/var/lib/forgeyard-host/volume": "rows", "/etc/machine-id": "4f2a\n",
 		"/etc/systemd/system/forgeyard-keeper.service": "ExecStartPre=-/usr/bin/env ip address replace 198.18.0.1/32 dev lo scope host",
 	})
 	t.Setenv("PATH", root+"/bin:"+os.Getenv("PATH"))
 	require.Empty(t, runIn(t, root, Uninstall, "", "agents"), "the host still runs")
 	said := runIn(t, root, Uninstall, "", "deploy_hosts")
-	require.Contains(t, said, "sudo ip address delete 198.18.0.1/32 dev lo\n")
-	require.Contains(t, said, "sudo rm -r --one-file-system /var/lib/forgeyard-host\n")
+	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && sudo ip address delete 198.18.0.1/32 dev lo\n")
+	require.Contains(t, said, ": grep -qx 4f2a /etc/machine-id && sudo rm -r --one-file-system /var/lib/forgeyard-host\n")
 	require.FileExists(t, root+"/var/lib/forgeyard-host/volume")
 }
 

@@ -59,12 +59,17 @@ else
 	empty "$home"
 fi
 case $units in *forgeyard-keeper.service*) ;; *) exit 0 ;; esac
-[ -z "$address" ] || echo "kept the private address until the next reboot; to remove it now: sudo ip address delete $address dev lo"
+# kept WHAT COMMAND: the operator may be on a host that still serves, so the command does nothing on any other machine.
+kept() {
+	id=$(cat "$root/etc/machine-id" 2>/dev/null) || true
+	echo "kept $1${id:+; to remove that, run on that machine: grep -qx $id /etc/machine-id && $2}"
+}
+[ -z "$address" ] || kept "the private address until the next reboot" "sudo ip address delete $address dev lo"
 runtime=$(grep -sxE 'docker|podman' "$root/var/lib/forgeyard-host/container-runtime") || true
 # Removing an image by this name keeps it if it also has a name of the user's.
 list="images --format {{.Repository}} | grep ^localhost/forgeyard-"
 if [ -n "$runtime" ] && sh -c "$runtime $list" >/dev/null 2>&1; then
-	echo "kept the services' images; to remove them: sudo $runtime $list | xargs sudo $runtime rmi"
+	kept "the services' images" "sudo $runtime $list | xargs sudo $runtime rmi"
 fi
 [ ! -e "$root/var/lib/forgeyard-host" ] ||
-	echo "kept /var/lib/forgeyard-host, which has the services' data and secrets; to delete them for good: sudo rm -r --one-file-system /var/lib/forgeyard-host"
+	kept "/var/lib/forgeyard-host, which has the services' data and secrets" "sudo rm -r --one-file-system /var/lib/forgeyard-host"
