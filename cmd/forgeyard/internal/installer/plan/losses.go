@@ -71,7 +71,7 @@ func (h Hosts) lossOfHome(e service.Environment) (command, note string) {
 			host = cmp.Or(successor, "HOST")
 		}
 		return fmt.Sprintf("forgeyard env home %s %s", e.Name, host),
-			e.Name + " had no backup, so its volumes are lost; the command below starts it on empty ones, unless you first copy its files to " + host
+			e.Name + " had no backup, so its volumes are lost; forgeyard env home starts it on empty ones"
 	case replaced:
 		return restore + " --to " + cmp.Or(successor, "HOST"), ""
 	}
