@@ -68,13 +68,17 @@ func chooseRuntime(used string, installed func(program string) bool, hasOwnImage
 	case !installed(container.Podman):
 		return container.Docker, nil
 	}
-	if inPodman, _ := hasOwnImages(container.Podman); inPodman { // After an error, Docker's images decide.
+	inPodman, podmanErr := hasOwnImages(container.Podman)
+	if inPodman {
 		return container.Podman, nil
 	}
 	switch inDocker, err := hasOwnImages(container.Docker); {
 	case err != nil:
 		return "", fmt.Errorf("this host may have run its images with Docker, which does not answer: %w; "+
 			"start Docker, or name the runtime with the keeper's --container-runtime", err)
+	case inDocker && podmanErr != nil: // The host may have changed sides.
+		return "", fmt.Errorf("this host may have run its images with Podman, which does not answer: %w; "+
+			"repair Podman, or name the runtime with the keeper's --container-runtime", podmanErr)
 	case inDocker:
 		return container.Docker, nil
 	}

@@ -20,6 +20,7 @@ func TestHostKeepsItsRuntime(t *testing.T) {
 		"Podman is removed":                   {used: "podman", installed: "docker", want: "podman"},
 		"an earlier keeper has used Docker":   {installed: "docker podman", withImages: "docker", want: "docker"},
 		"an earlier keeper has changed sides": {installed: "docker podman", withImages: "docker podman", want: "podman"},
+		"Podman is down, and may have them":   {installed: "docker podman", withImages: "docker", down: "podman"},
 		"Docker is down, and may have them":   {installed: "docker podman", down: "docker"},
 		"Docker is down, and Podman has them": {installed: "docker podman", withImages: "podman", down: "docker", want: "podman"},
 	} {
