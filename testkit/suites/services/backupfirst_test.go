@@ -128,6 +128,7 @@ func TestNothingIsMigratedWithoutItsBackup(t *testing.T) {
 		refused(production, "its task @backup has ended as failed")
 		w.Hosts[0].Stop()
 		refused(production, "web1 has been absent")
+		admin.exits(1, "none of its hosts is present", "env", "plan", storefront, w.release("before: [true]\n"+good))
 
 		t.Log("the advised flag migrates, and is audited")
 		_, advice, _ := strings.Cut(reason, ": forgeyard ")

@@ -48,14 +48,28 @@ func (a API) planBackups(ctx context.Context, p place, revision model.Revision) 
 		return nil, nil
 	}
 	for _, b := range p.BackupsFirst(p.Settings.Rollout) {
-		source, _ := a.find(ctx, b.Environment) // After an error it has no environment, which is an obstacle.
-		if obstacle := record.BackupObstacle(source.Environment, b); obstacle != "" {
+		if obstacle := a.backupObstacle(ctx, b); obstacle != "" {
 			problems = append(problems, fmt.Sprintf("rollout.backup_first: %s cannot be backed up: %s", b.Environment, obstacle))
 		} else {
 			notes = append(notes, b.Environment+" is backed up before the migration")
 		}
 	}
 	return problems, notes
+}
+
+// backupObstacle returns why a backup could not be taken now, or "".
+func (a API) backupObstacle(ctx context.Context, b model.MigrationBackup) string {
+	source, err := a.find(ctx, b.Environment)
+	if err != nil {
+		return err.Error()
+	}
+	if obstacle := record.BackupObstacle(source.Environment, b); obstacle != "" {
+		return obstacle
+	}
+	if present, _ := source.Place(source.Environment, source.Live.Selector); len(present) == 0 {
+		return "none of its hosts is present"
+	}
+	return ""
 }
 
 // migratedBySQL selects the rollout that has migrated for the version which the rollout $1 has served. Later rollouts of that
