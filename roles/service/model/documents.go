@@ -195,6 +195,11 @@ type HostStatus struct {
 	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a present host is in its planned stop.
 	Stopping bool `json:"stopping,omitempty"`
+	// Exited says that the host has carried out the live stop, and that no process of the environment runs there any more:
+	// no web process, worker, migration, task or command. A backup does not count. Hosts of 0.9.0 or older never set it.
+	Exited bool `json:"exited,omitempty"`
+	// Remains says what still runs on a host that has received the live stop. Current is false meanwhile.
+	Remains string `json:"remains,omitempty"`
 	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker
 	// 2/2".
 	Processes string `json:"processes,omitempty"`

@@ -203,6 +203,9 @@ type Report struct {
 	GaveUp bool `json:"gave_up,omitempty"`
 	// CatchingUp says that the host is on its first attempt to adopt the order's decision, and is not overdue.
 	CatchingUp bool `json:"catching_up,omitempty"`
+	// While Decision is a stop, either Exited is set, or Remains says what still runs. Keepers of 0.9.0 set neither.
+	Exited  bool   `json:"exited,omitempty"`
+	Remains string `json:"remains,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // see model.HostStatus
 	Switching bool            `json:"switching,omitempty"` // the workers of Serving have not all been steady yet

@@ -135,8 +135,8 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 		return p.Bad("failing")
 	case e.Live == nil:
 		return shell.Plain("new")
-	case e.Live.Action == model.Stop && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && h.Version != "" }):
-		return p.Warn("stopping") // An absent host may still serve it.
+	case e.Live.Action == model.Stop && slices.ContainsFunc(e.Hosts, mayStillRun):
+		return p.Warn("stopping")
 	case e.Live.Action == model.Stop:
 		return shell.Plain("stopped")
 	case e.HealthState() == model.Degraded:
@@ -144,6 +144,9 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 	}
 	return p.Good("live")
 }
+
+// mayStillRun reports whether a host of a stopped environment has a process left, or is absent and may still serve it.
+func mayStillRun(h model.HostStatus) bool { return h.Remains != "" || !h.Present && h.Version != "" }
 
 func environmentResult(e model.Environment) shell.Result {
 	return shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
@@ -207,6 +210,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 			state = p.Bad("stopping")
 		case h.Holds:
 			state = p.Bad("holds")
+		case h.Remains != "" && !steps:
+			state, h.Problem = p.Warn("draining"), cmp.Or(h.Problem, h.Remains+" still runs")
 		case h.Version == "":
 			state = shell.Plain("idle")
 		case !h.Healthy:

@@ -113,6 +113,7 @@ func (a *app) envStopCommand() *cobra.Command {
 		return request(c, []string{name})
 	})
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	c.Flags().Lookup("wait").Usage = "wait until every process has exited on every host, and exit with 1 if not; --timeout limits the wait"
 	return c
 }
 
@@ -160,12 +161,38 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 		return notLive(r)
 	case r.Undone:
 		return errNotLive.Because("the rollout went live, and is being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
+	case remaining(r) != "":
+		return errNotSwitched.Because("the stop is stored, but these processes have not exited: %s", remaining(r)).
+			Hinted("see: forgeyard env status %s", r.Environment)
 	case behind != nil:
 		return errNotSwitched.Because("the rollout is live, and these hosts have not switched: %s", strings.Join(behind, ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	a.noteHostWarning(r)
+	a.noteUnobservedExits(r)
 	return nil
+}
+
+// remaining describes the processes that still run on the present hosts after a stop, or returns "".
+func remaining(r model.Rollout) string {
+	var all []string
+	for _, h := range r.Hosts {
+		if r.Action == model.Stop && h.Present && h.Remains != "" {
+			all = append(all, h.Remains+" on "+h.Name)
+		}
+	}
+	return strings.Join(all, ", ")
+}
+
+// noteUnobservedExits names the hosts that have confirmed a stop, but cannot say whether its processes have exited.
+func (a *app) noteUnobservedExits(r model.Rollout) {
+	var old []string
+	for _, h := range r.Hosts {
+		if r.Action == model.Stop && h.Current && !h.Exited {
+			old = append(old, h.Name)
+		}
+	}
+	a.NoteNames("warning: the service may still be draining on these hosts, because they or their daemon run 0.9.0 or older: %s", old)
 }
 
 // noteHostWarning prints the warning of the first host that has one, such as the firewall rule that the service needs.
@@ -183,6 +210,8 @@ func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 			return false
 		case !h.Present:
 			return live < absentPatience
+		case h.Remains != "" && r.Action == model.Stop: // The host limits each process by its drain or its timeout.
+			return true
 		case h.Problem != "" || h.Holds || h.Rejected != "":
 			return live < troublePatience
 		}
@@ -237,6 +266,8 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 		switch ok, err := pace.Look(ctx, read); {
 		case ok:
 			r = now
+		case ctx.Err() != nil && c.Context().Err() == nil && remaining(r) != "":
+			return r, nil // The caller names the processes.
 		case ctx.Err() != nil && c.Context().Err() == nil:
 			return r, &client.Error{Problem: access.Problem{
 				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
@@ -274,7 +305,9 @@ var restoreSteps = map[model.Phase]string{
 
 func (v *rolloutView) show(r model.Rollout) {
 	headline := rolloutSummary(r)
-	if r.State == model.Live {
+	if left := remaining(r); left != "" {
+		headline += ", waiting for the exit of " + left
+	} else if r.State == model.Live {
 		headline += ", hosts are switching"
 	} else if r.Action.MovesData() {
 		headline += restoreSteps[r.Phase]

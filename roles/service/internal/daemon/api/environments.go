@@ -43,6 +43,9 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts), Stopping: h.Stopping,
 		}
+		if s.Current && p.Live.Action == model.Stop {
+			s.Exited, s.Remains, s.Current = r.Exited, r.Remains, r.Remains == ""
+		}
 		s.Unkept, _ = r.WarningOf(wire.WarnUnkeptVolume)
 		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })

@@ -258,6 +258,7 @@ func (e *environment) reconcile() {
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
 	e.reportRefusals(&r)
+	e.reportStop(&r)
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.Rules, r.Problem = e.rules.Enforced(), cmp.Or(r.Problem, e.rules.Problem())
@@ -267,6 +268,21 @@ func (e *environment) reconcile() {
 	e.readiness.SetCopy(e.name, e.copyState())
 	e.link.Report(r, e.resend)
 	e.resend = false
+}
+
+// reportStop says what still runs after a stop. The stop is adopted at once, but a process may write until it has exited.
+func (e *environment) reportStop(r *wire.Report) {
+	switch facts := e.dataFacts(); {
+	case e.decision.Number == 0 || facts.Base != nil:
+	case !facts.Stopped:
+		r.Remains = "the service"
+	case e.rollout.before != nil:
+		r.Remains = "a migration"
+	case facts.Writing:
+		r.Remains = "a task or a command of env exec"
+	default:
+		r.Exited = true
+	}
 }
 
 func (e *environment) pass() {
