@@ -33,6 +33,7 @@ func TestCommandsAskBeforeTheyDeleteUnkeptFiles(t *testing.T) {
 		for _, args := range [][]string{envVar("set", "MODE=second"), keepImage, restart, declaring("/data"), {"env", "deploy", production, w.release(good)}} {
 			declines.exits(refused, loss, args...)
 		}
+		declines.exits(refused, loss, "env", "rollback", production)
 		t.Log("a command that replaces no container does not ask")
 		declines.exits(0, "nothing was restarted", envVar("set", "MODE=first")...)
 		declines.exits(0, passed, job...)
@@ -44,6 +45,8 @@ func TestCommandsAskBeforeTheyDeleteUnkeptFiles(t *testing.T) {
 		w.haveVariable("MODE", "third")
 		script.exits(0, "warning: this replaces the containers", restart...)
 		script.exits(0, "warning: this replaces the containers", declaring("/data")...)
+		script.exits(0, "warning: this replaces the containers", "env", "rollback", production, "--wait")
+		require.NotContains(t, declines.exits(0, "live", "env", "rollback", production, "--wait", "--yes"), loss)
 		script.exits(0, passed, declaring("/data", "--yes")...)
 		script.exits(0, passed, w.shipping("run: [serve, declares=/data]\nvolumes: {data: /data}"+probed, "--keep-image", "--yes")...)
 		script.exits(0, "live", envVar("set", "MODE=fourth")...)

@@ -66,9 +66,11 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 	})
 	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
+	if action != model.Stop {
+		c.Flags().BoolVarP(&yes, "yes", "y", false, discardUsage)
+	}
 	if action == model.Deploy || action == model.Restart {
 		c.Flags().IntVar(&absent, "absent", 0, absentUsage)
-		c.Flags().BoolVarP(&yes, "yes", "y", false, discardUsage)
 		c.Flags().BoolVar(&watched, "wait-for-watch", false, "like --wait, but also wait for the end of the watch, and exit with 1 if it fails")
 	}
 	return c

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -16,6 +17,8 @@ import (
 const (
 	discardUsage    = "do not ask before the files in a VOLUME of the image that is not kept are deleted"
 	discardQuestion = "Delete those files?"
+	// rollbackReadTimeout is the longest that the check for unkept files delays a rollback.
+	rollbackReadTimeout = 3 * time.Second
 )
 
 // unkeptLoss describes the files that new containers would delete, or returns "" if there are none.
@@ -43,11 +46,14 @@ func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	return nil
 }
 
-// confirmRollout asks before a restart or a deployment deletes unkept files. A caller may deploy without the permission to
-// read, so a refused read is ignored, as is any other refusal, which the request itself reports.
+// confirmRollout asks before a restart, a deployment or a rollback deletes unkept files. A caller may deploy without the
+// permission to read, so a refused read is ignored, as is any other refusal, which the request itself reports.
 func (a *app) confirmRollout(ctx context.Context, environment string, action model.Action, version string, yes bool) error {
-	if yes || action != model.Restart && action != model.Deploy {
+	switch {
+	case yes, action == model.Stop:
 		return nil
+	case action == model.Rollback:
+		return a.confirmRollback(ctx, environment)
 	}
 	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, environment)
 	if refusal, answered := errors.AsType[*client.Error](err); answered && refusal.Status/100 == 4 {
@@ -55,6 +61,17 @@ func (a *app) confirmRollout(ctx context.Context, environment string, action mod
 	}
 	if err != nil || action == model.Deploy && !replacesContainers(e, version) {
 		return err
+	}
+	return a.askOrWarn(ctx, unkeptLoss(e), false)
+}
+
+// confirmRollback ignores every failure to read the environment, because that must not prevent a rollback during an outage.
+func (a *app) confirmRollback(ctx context.Context, environment string) error {
+	reading, cancel := context.WithTimeout(ctx, rollbackReadTimeout)
+	defer cancel()
+	e, err := shell.Call1(reading, a.App, (*client.Client).Environment, environment)
+	if err != nil {
+		return nil
 	}
 	return a.askOrWarn(ctx, unkeptLoss(e), false)
 }
