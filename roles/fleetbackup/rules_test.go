@@ -238,3 +238,19 @@ func TestObjectsOfAMigrationUnderAnotherLoginAreRestored(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
+
+func TestSuccessorIsARestoreAfterTheLastSnapshot(t *testing.T) {
+	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
+		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation}}
+	}
+	listing := restic.Listing{Complete: []restic.Snapshot{at("rehearsal", "ours", 2, 1), at("last", "ours", 1, 2), at("stranger", "theirs", 5, 3)}}
+	successor, err := successorOf(listing, "last")
+	require.NoError(t, err)
+	require.Nil(t, successor)
+	listing.Complete = append(listing.Complete, at("second", "ours", 3, 9), at("first", "ours", 3, 4))
+	successor, err = successorOf(listing, "last")
+	require.NoError(t, err)
+	require.Equal(t, "first", successor.ID)
+	_, err = successorOf(listing, "deleted")
+	require.ErrorContains(t, err, "no longer has")
+}

@@ -86,6 +86,35 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	return err
 }
 
+// Successor returns the first snapshot of a copy of the fleet that was restored after the snapshot id was taken, or nil. It
+// keeps restic's cache in dir.
+func (r Repository) Successor(ctx context.Context, id, dir string) (*model.FleetSnapshot, error) {
+	client, err := r.client(new(restic.Program), dir)
+	if err != nil {
+		return nil, err
+	}
+	listing, err := client.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return successorOf(listing, id)
+}
+
+func successorOf(l restic.Listing, id string) (first *model.FleetSnapshot, _ error) {
+	last, found := l.Find(id)
+	if !found {
+		return nil, fmt.Errorf("the repository no longer has the snapshot %s", id)
+	}
+	for _, s := range l.Complete {
+		// An earlier rehearsal also has a higher generation, but has taken its snapshots before.
+		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
+		if later && (first == nil || s.Time.Before(first.Time)) {
+			first = &model.FleetSnapshot{ID: s.ShortID(), Time: s.Time, Build: s.Version}
+		}
+	}
+	return first, nil
+}
+
 // Loss describes the data that the fleet seemed to have lost when it took the snapshot, and names the last snapshot before that loss.
 // Both are empty for an ordinary snapshot.
 func (s Snapshot) Loss() (description, earlierID string) {

@@ -33,19 +33,27 @@ type backupSetup struct {
 func (f *fleetApp) backupCommand() *cobra.Command {
 	var settings backupSetup
 	var request model.FleetBackupRequest
-	var list, off bool
+	var list, off, last, resume, yes bool
 	c := &cobra.Command{
 		Use: "backup", Short: "Back up the fleet itself, or set up its hourly backup", Args: shell.NoArguments,
 		Long: "Back up the database, Raft's state, the artifact store and this folder, and wait for the result. " +
 			"With --init the fleet does so every hour from now on. Each daemon's machine needs restic and pg_dump. " +
 			"To change only the bucket's keys, give --secrets and --recovery-file without --init. " +
-			"The volumes of services have backups of their own: forgeyard env backup.",
+			"The volumes of services have backups of their own: forgeyard env backup.\n\n" +
+			"--last prepares a move to another server. It shows the maintenance page, stops and backs up every environment, " +
+			"takes the fleet's last snapshot, and switches the daemons off, also for later boots. --resume takes that back.",
 		Example: "  forgeyard fleet backup --init s3:https://s3.example.org/backups/fleet \\\n      --secrets backup.env --recovery-file shop.recovery",
 		RunE: func(c *cobra.Command, _ []string) error {
 			settings.keepAllGiven = c.Flags().Changed("keep-all")
 			if settings != (backupSetup{}) && (settings.repository+settings.secrets == "" || settings.recoveryFile == "") {
 				return shell.Usagef("for example --init s3:https://s3.example.org/backups/fleet --secrets backup.env --recovery-file shop.recovery",
 					"setting up a backup needs --init and --recovery-file, and changing its keys needs --secrets and --recovery-file")
+			}
+			if last {
+				return f.takeLastBackup(c.Context(), yes)
+			}
+			if resume {
+				return f.resumeAfterLastBackup(c.Context(), yes)
 			}
 			in, _, err := f.open(nil)
 			if err != nil {
@@ -80,8 +88,11 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	flags.BoolVar(&request.Check, "check", false, "also verify all data in the repository")
 	flags.BoolVar(&request.Accept, "accept", false, "accept a state that has raised a doubt, such as a much smaller dump or a second history")
 	flags.BoolVar(&f.overwrite, "overwrite", false, "back up this folder although the backup has that of another copy")
-	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept", "off")
-	c.MarkFlagsMutuallyExclusive("secrets", "list", "check", "accept", "off")
+	flags.BoolVar(&last, "last", false, "stop all sites and take the last backup, from which a new server continues without a loss")
+	flags.BoolVar(&resume, "resume", false, "take --last back, and run the sites here again")
+	flags.BoolVar(&yes, "yes", false, "with --last or --resume: do not ask")
+	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept", "off", "last", "resume")
+	c.MarkFlagsMutuallyExclusive("secrets", "list", "check", "accept", "off", "last", "resume")
 	return c
 }
 
@@ -251,7 +262,7 @@ func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 	}
 	if run := c.RunE; !c.HasSubCommands() {
 		c.RunE = func(c *cobra.Command, given []string) error {
-			if ends := c.Flags().Changed("all"); c.Flag(flag) == nil || ends || c.Flags().Changed("dry-run") {
+			if ends := c.Flags().Changed("all") || c.Flags().Changed("here"); c.Flag(flag) == nil || ends || c.Flags().Changed("dry-run") {
 				return run(c, given)
 			}
 			f := fleetApp{app: a, dir: filepath.Join(c.Flag(flag).Value.String(), relative)}

@@ -12,13 +12,20 @@ import (
 )
 
 func (f *fleetApp) removeCommand() *cobra.Command {
-	var lost, all, yes bool
+	var lost, all, here, yes bool
 	c := &cobra.Command{
-		Use: "remove MACHINE | remove --all", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
+		Use: "remove MACHINE | remove --all | remove --here", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
 		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
-			"The database, the artifact store and the data of services stay.",
+			"The database, the artifact store and the data of services stay. " +
+			"--here uninstalls an old server after a move, wherever its name leads by now, and contacts no other machine of the fleet.",
 		Example: "  forgeyard fleet remove 10.0.0.22 --yes\n  forgeyard fleet remove 10.0.0.13 --lost --yes",
 		RunE: func(c *cobra.Command, named []string) error {
+			if here && len(named) > 0 {
+				return shell.Usagef("leave one of them out", "--here means this machine, and takes no MACHINE")
+			}
+			if here {
+				return f.removeHere(c.Context(), yes)
+			}
 			if all == (len(named) == 1) || all && lost {
 				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
 			}
@@ -62,6 +69,9 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 	}
 	c.Flags().BoolVar(&lost, "lost", false, "the machine is gone for good; do not contact it")
 	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
+	c.Flags().BoolVar(&here, "here", false, "uninstall only this machine, whose fleet has moved to another server")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	c.MarkFlagsMutuallyExclusive("here", "all")
+	c.MarkFlagsMutuallyExclusive("here", "lost")
 	return c
 }

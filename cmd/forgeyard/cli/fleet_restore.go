@@ -46,9 +46,11 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "restore RECOVERY-FILE", Short: "Bring a lost fleet back from its backup", Args: shell.Args(1, 1, "RECOVERY-FILE"),
 		Long: "Restore the folder, the database and the artifact store, install the machines that are empty, and connect those that have survived. " +
+			"With --data it also restores every environment that has a backup, and starts the others on empty volumes; " +
+			"it never replaces files that a host has. Without --data it prints those steps. " +
 			"It refuses a database that is not empty, and a fleet that still runs. This machine needs restic, pg_restore, and room for the snapshot.",
 		Example: "  forgeyard fleet restore shop.recovery --dry-run\n" +
-			"  forgeyard fleet restore shop.recovery --postgres local\n" +
+			"  forgeyard fleet restore shop.recovery --postgres local --data\n" +
 			"  forgeyard fleet restore shop.recovery \\\n      --postgres postgres://admin:PASSWORD@db.example.org/postgres",
 		RunE: func(c *cobra.Command, given []string) error {
 			in, err := f.installer()
@@ -59,20 +61,25 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 				return err
 			}
 			o.OnThisServer = o.Database.Admin == setup.LocalPostgres && !o.dryRun && !o.folderOnly
+			daemonsRun := false
 			err = f.withAdmin(c.Context(), &o.Database, func() error {
 				r, err := installer.NewRestore(in, o.RestoreOptions)
 				if err != nil {
 					return err
 				}
+				defer func() { daemonsRun = r.DaemonsRun() }()
 				if err := f.restore(c.Context(), r, o); err != nil {
 					_ = r.Close() // the next restore deletes what is left
 					return err
 				}
 				return r.Close()
 			})
-			if err == nil && o.OnThisServer {
-				f.rememberFleet(in.Folder.Dir)
-				err = installer.RetainPrograms(c.Context(), in)
+			if !daemonsRun || !o.OnThisServer || c.Context().Err() != nil {
+				return err
+			}
+			f.rememberFleet(in.Folder.Dir) // The server is in use now, even if an environment has failed.
+			if unretained := installer.RetainPrograms(c.Context(), in); err == nil {
+				return unretained
 			}
 			return err
 		},
@@ -90,7 +97,9 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.StringVar(&o.confirm, "confirm", "", "the cluster's `name`, instead of typing it")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
 	flags.BoolVar(&o.folderOnly, "folder-only", false, "only write the folder, for a fleet that still runs")
+	flags.BoolVar(&o.Data, "data", false, "also restore the environments' backups in the order of uses, and wait until all are healthy")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only")
+	c.MarkFlagsMutuallyExclusive("data", "folder-only")
 	c.MarkFlagsMutuallyExclusive("cas", "folder-only")
 	return f.overwriteFlag(c)
 }
@@ -209,13 +218,22 @@ func (f *fleetApp) printRestored(done installer.Restored) error {
 		} else {
 			p.Prose("%s: the daemons run again from the snapshot %s, but a later step has failed", p.Warn("unfinished"), done.Snapshot.ID)
 		}
-		p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
+		if len(done.Revived) > 0 {
+			p.Prose("healthy: %s", strings.Join(done.Revived, ", "))
+		}
+		if !done.Moved {
+			p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
+		}
 		for _, note := range done.Notes {
 			p.Prose("note: %s", f.Advice(note))
 		}
 		p.Line("next:")
 		for _, command := range append([]string{". " + render.Path(userinput.Path(f.dir)) + "/env"}, done.Commands...) {
 			p.Line("  %s", command)
+		}
+		if done.Moved && done.Finished {
+			p.Prose("then point these names at the new server: %s", strings.Join(done.Domains, ", "))
+			p.Prose("later, on the old server: forgeyard fleet remove --here")
 		}
 	}})
 }

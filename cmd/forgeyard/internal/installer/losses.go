@@ -1,4 +1,4 @@
-// This file lists the data that a restore could not bring back.
+// This file brings the environments back at the end of a restore, and lists what is left to do or lost.
 
 package installer
 
@@ -6,19 +6,27 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Restored is the outcome of a restore.
 type Restored struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
 	Finished bool                `json:"finished"` // Finished is false if the daemons run but a later step has failed.
-	Commands []string            `json:"commands"` // Commands lists, in order, the commands that start lost homes again.
+	Commands []string            `json:"commands"` // Commands lists, in order, the commands that bring the environments back.
 	Notes    []string            `json:"notes,omitempty"`
+
+	Moved   bool     `json:"moved,omitempty"`   // Moved is set if the snapshot is the last backup before a planned move.
+	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
+	Domains []string `json:"domains,omitempty"` // Domains lists the names of all sites, and that of a single server.
 }
 
 func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
@@ -29,26 +37,85 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 		outcome.Notes = append(outcome.Notes,
 			fmt.Sprintf("releases whose files have gone from the artifact store: %d (%s); ship them again", lost.Count, strings.Join(lost.Newest, ", ")))
 	}
-	list, err := call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
+	list, err := r.awaitReports(ctx)
 	if err != nil {
 		return err
 	}
-	hosts := plan.Hosts{Volumes: r.progress.Volumes, Successors: map[string]string{}}
-	if hosts.Volumes == nil { // an earlier release has begun this restore
-		hosts.Volumes = observer{r.in}.volumes(ctx, r.in.Folder.DeployHosts)
+	recovery := r.recovery(ctx, list)
+	outcome.Commands = recovery.Commands()
+	if outcome.Moved && len(outcome.Commands) > 0 { // In the fleet's first snapshot, everything is still stopped.
+		outcome.Commands = append(outcome.Commands, "forgeyard fleet backup")
+	}
+	for _, note := range slices.Concat(recovery.Emptied, recovery.Notes) {
+		if !slices.Contains(outcome.Notes, note) {
+			outcome.Notes = append(outcome.Notes, note)
+		}
+	}
+	outcome.Notes = append(outcome.Notes, ruleNotes(list, r.progress.Move)...)
+	for _, e := range list {
+		outcome.Domains = append(outcome.Domains, e.Settings.Domains...)
+	}
+	if name := r.in.Folder.Hosts[0]; r.opts.OnThisServer && net.ParseIP(name) == nil && !slices.Contains(outcome.Domains, name) {
+		outcome.Domains = append(outcome.Domains, name)
+	}
+	return nil
+}
+
+// recovery plans the return of the environments. The hosts are asked for their files after the list was read, so that a
+// repeated restore sees everything that has been written since the first one.
+func (r *Restore) recovery(ctx context.Context, list []service.Environment) plan.Recovery {
+	hosts := plan.Hosts{Volumes: r.progress.Volumes, VolumesNow: observer{r.in}.volumes(ctx, r.in.Folder.DeployHosts), Successors: map[string]string{}}
+	if hosts.Volumes == nil { // A release before 0.8.0 has begun this restore.
+		hosts.Volumes = hosts.VolumesNow
 	}
 	for _, host := range r.progress.Empty {
 		hosts.Empty = append(hosts.Empty, r.in.label(host))
 	}
 	for host, successor := range r.progress.Replaced {
-		hosts.Successors[setup.Label(r.formerName(host))] = r.in.label(successor)
+		if former, now := setup.Label(r.formerName(host)), r.in.label(successor); former != now {
+			hosts.Successors[former] = now
+		}
 	}
-	commands, notes := plan.Losses(list.Environments, hosts)
-	outcome.Commands = commands
-	outcome.Notes = append(outcome.Notes, notes...)
-	rules, err := r.describeRules(ctx)
-	outcome.Notes = append(outcome.Notes, rules...)
-	return err
+	return plan.Recover(list, hosts, *cmp.Or(r.progress.Move, new(setup.LastBackup)), r.progress.Revived)
+}
+
+// revive brings the environments back, if the operator has asked for that.
+func (r *Restore) revive(ctx context.Context) error {
+	if !r.opts.Data {
+		return nil
+	}
+	began := time.Now()
+	if _, err := r.awaitReports(ctx); err != nil {
+		return err
+	}
+	failure := r.in.withEnvironments(func(s environments) error {
+		list, err := s.settle(ctx)
+		if err != nil {
+			return err
+		}
+		recovery := r.recovery(ctx, list)
+		for _, note := range recovery.Emptied {
+			s.note("warning: %s", note)
+		}
+		r.outcome.Notes = append(r.outcome.Notes, recovery.Emptied...)
+		return s.revive(ctx, recovery.Revivals, func(name string) error {
+			r.progress.Revived = append(r.progress.Revived, name)
+			return r.in.Folder.Backup().SaveProgress(r.progress)
+		})
+	})
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	r.outcome.Revived = slices.Sorted(slices.Values(r.progress.Revived))
+	if _, err := call1(ctx, r.in, API.RequestFleetBackup, model.FleetBackupRequest{}); err != nil { // The hourly backup follows anyway.
+		r.in.Note("the fleet has not begun its next backup: %v", err)
+	}
+	if failure != nil {
+		return plan.ErrRestore.Because("not all environments are back: %s", explain(failure)).
+			Hinted("fix the cause, and repeat the command; it leaves alone what runs. To finish by hand, repeat it without --data")
+	}
+	r.in.Note("the environments are back after %s", time.Since(began).Round(100*time.Millisecond))
+	return nil
 }
 
 // formerName returns the name under which the fleet knows a replaced machine.

@@ -64,6 +64,8 @@ type memory struct {
 
 	undrainErr error // the answer to every request to undrain an agent
 
+	memoryApps
+
 	changes     []string
 	interruptAt int // the number of the change after which the command is interrupted
 	interrupt   context.CancelFunc
@@ -96,6 +98,7 @@ func (w *memory) installer(dir string) Installer {
 	outside.LookupHost = func(_ context.Context, host string) ([]string, error) {
 		return []string{fmt.Sprint("192.0.2.", host[0])}, nil
 	}
+	outside.IsThisMachine = func(_ context.Context, host string) bool { return w.machines[host] == w.machines[machine.Here] }
 	return Installer{Folder: setup.Fleet{Dir: dir}, Outside: outside, Note: func(string, ...any) {}, Show: func(string) {}}
 }
 
@@ -113,6 +116,7 @@ func (w *memory) change(ctx context.Context, what string, do func()) error {
 	defer w.mu.Unlock()
 	if ctx.Err() == nil {
 		do()
+		w.write()
 		if w.changes = append(w.changes, what); len(w.changes) == w.interruptAt {
 			w.interrupt()
 		}
@@ -144,6 +148,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return []byte("Welcome!\nHTTP/1.0 200 OK\r\n"), nil
 	case script == machine.Ready:
 		return []byte("HTTP/1.0 503 Service Unavailable\r\n"), nil
+	case script == machine.Volumes && w.apps != nil:
+		return []byte(w.memoryApps.volumes()), nil
 	case script == machine.Volumes:
 		return []byte(m.volumes), nil
 	case script == machine.Probe: // In tests, a binary's content is its version description.
@@ -160,6 +166,10 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 			m.starts++
 		case machine.Stop:
 			delete(m.Units, setup.Unit(args[0]))
+		case machine.Standby:
+			if delete(m.Units, setup.DaemonUnit); args[0] == "off" {
+				m.Units[setup.DaemonUnit] = machine.Process{}
+			}
 		case machine.Reboot:
 			w.reboot(m)
 		case machine.SetAside:
@@ -272,6 +282,9 @@ func (w *memory) Revoke(ctx context.Context, in model.RevokeRequest) (model.Revo
 }
 
 func (w *memory) Environments(context.Context) (service.EnvironmentList, error) {
+	if w.apps != nil {
+		return service.EnvironmentList{Environments: w.list()}, nil
+	}
 	e := service.Environment{Name: "shop/production", Data: &service.Data{Home: "h"}, Settings: service.Settings{Backup: &service.Backup{}}}
 	return service.EnvironmentList{Environments: append(w.site(), e)}, nil
 }

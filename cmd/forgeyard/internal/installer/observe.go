@@ -176,19 +176,22 @@ func (o observer) answering(ctx context.Context, hosts []string) []string {
 func (o observer) volumes(ctx context.Context, hosts []string) map[string][]string {
 	found := map[string][]string{}
 	for _, host := range hosts {
-		out, err := o.in.Machines.Run(ctx, host, machine.Volumes, nil)
-		if err != nil {
-			continue
+		if out, err := o.in.Machines.Run(ctx, host, machine.Volumes, nil); err == nil {
+			found[o.in.label(host)] = environmentsIn(out)
 		}
-		environments := []string{}
-		for line := range strings.Lines(string(out)) {
-			if name, ok := strings.CutPrefix(strings.TrimSpace(line), "files "); ok {
-				environments = append(environments, name)
-			}
-		}
-		found[o.in.label(host)] = environments
 	}
 	return found
+}
+
+// environmentsIn reads the output of the script volumes.
+func environmentsIn(out []byte) []string {
+	environments := []string{}
+	for line := range strings.Lines(string(out)) {
+		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "files "); ok {
+			environments = append(environments, name)
+		}
+	}
+	return environments
 }
 
 // features returns the latest feature version of a binary, and the fleet's active one. It runs the binary on a daemon's

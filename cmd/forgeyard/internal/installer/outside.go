@@ -31,11 +31,16 @@ type Outside struct {
 	Snapshots Snapshots
 	// LookupHost returns the addresses of a name.
 	LookupHost func(ctx context.Context, host string) ([]string, error)
+	// IsThisMachine reports whether a name leads to the machine on which this program runs.
+	IsThisMachine func(ctx context.Context, host string) bool
 }
 
 // Real returns the dependencies for a real fleet.
 func Real() Outside {
-	return Outside{Machines: machine.Shell{}, Dial: dial, Database: postgres{}, Snapshots: repository{}, LookupHost: net.DefaultResolver.LookupHost}
+	return Outside{
+		Machines: machine.Shell{}, Dial: dial, Database: postgres{}, Snapshots: repository{},
+		LookupHost: net.DefaultResolver.LookupHost, IsThisMachine: setup.IsThisMachine,
+	}
 }
 
 // API is the part of client.Client that the installer uses.
@@ -43,6 +48,7 @@ type API interface {
 	clusterAPI
 	agentAPI
 	serviceAPI
+	environmentAPI
 	backupAPI
 	SecretKeys(context.Context) (secret.Keys, error)
 	EncryptSecrets(ctx context.Context, keyID string) (secret.Keys, error)
@@ -57,6 +63,8 @@ type clusterAPI interface {
 	PromoteMember(context.Context, model.PromoteRequest) (model.Promoted, error)
 	RemoveMember(context.Context, model.MemberRequest) (model.Change, error)
 	Revoke(context.Context, model.RevokeRequest) (model.Revoked, error)
+	Maintenance(context.Context) (model.Maintenance, error)
+	SetMaintenance(context.Context, model.MaintenanceRequest) (model.MaintenanceChange, error)
 }
 
 type agentAPI interface {
@@ -72,6 +80,19 @@ type serviceAPI interface {
 	Hosts(context.Context) (service.HostList, error)
 	LabelHost(context.Context, string, service.LabelRequest) (service.Host, error)
 	RemoveHost(context.Context, string) (service.Host, error)
+}
+
+type environmentAPI interface {
+	Environment(ctx context.Context, name string) (service.Environment, error)
+	RequestRollout(ctx context.Context, key, name string, action service.Action, in service.RolloutRequest) (service.Rollout, error)
+	RestoreEnvironment(ctx context.Context, key, name string, in service.RestoreRequest) (service.Rollout, error)
+	Rollout(ctx context.Context, id string) (service.Rollout, error)
+	SetHome(ctx context.Context, name string, in service.HomeRequest) (service.Environment, error)
+	BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error)
+	EndEnvironmentMaintenance(ctx context.Context, name string) (service.Environment, error)
+	RunTask(ctx context.Context, key, name, task string) (service.Command, error)
+	Command(ctx context.Context, name, id string) (service.Command, error)
+	Commands(ctx context.Context, name, task string, page client.Page) (service.CommandList, error)
 }
 
 type backupAPI interface {
@@ -153,6 +174,8 @@ type Snapshots interface {
 	Fetch(ctx context.Context, r setup.Recovery, id, dir string) (fleetbackup.Snapshot, error)
 	FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (dir string, err error)
 	CheckServer(s fleetbackup.Snapshot, version int) error
+	// Successor returns the first snapshot of a fleet that was restored after the snapshot id, or nil.
+	Successor(ctx context.Context, r setup.Recovery, id string) (*model.FleetSnapshot, error)
 }
 
 type repository struct{}
@@ -167,4 +190,13 @@ func (repository) FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash
 
 func (repository) CheckServer(s fleetbackup.Snapshot, version int) error {
 	return s.CheckServer(version)
+}
+
+func (repository) Successor(ctx context.Context, r setup.Recovery, id string) (*model.FleetSnapshot, error) {
+	dir, err := os.MkdirTemp("", "forgeyard-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	return r.Successor(ctx, id, dir)
 }

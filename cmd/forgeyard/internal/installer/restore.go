@@ -32,7 +32,7 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 			return err
 		}
 	}
-	r.outcome = Restored{Snapshot: r.progress.Snapshot, Commands: []string{}}
+	r.outcome = Restored{Snapshot: r.progress.Snapshot, Commands: []string{}, Moved: r.progress.Move != nil && r.progress.Move.Complete}
 	others := r.in.Folder.Machines()[len(r.in.Folder.Hosts):]
 	failure := r.in.runSteps(ctx, plan.RestoreSteps(r.began, others, r.progress.Replaced), r.do)
 	switch {
@@ -69,6 +69,13 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		return r.setAside(ctx)
 	case plan.InstallDaemons:
 		return r.installDaemons(ctx)
+	case plan.AllowChanges:
+		if r.progress.Move == nil {
+			return nil
+		}
+		return r.in.withEnvironments(func(s environments) error { return allowChanges(ctx, s.api) })
+	case plan.Revive:
+		return r.revive(ctx)
 	case plan.RevokeLost:
 		return r.revokeLost(ctx)
 	case plan.Connect:

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -38,6 +39,7 @@ type RestoreOptions struct {
 	Binary        string            // Binary defaults to the snapshot's.
 	// OnThisServer says that the fleet's daemon is expected to be this machine, because the database is.
 	OnThisServer bool
+	Data         bool // Data also brings the environments back.
 }
 
 // RestorePlan describes a snapshot, and what its restore would do.
@@ -59,10 +61,13 @@ type Restore struct {
 	in       Installer // in works on the copy in the scratch folder until Run moves that copy to dir.
 	scratch  *os.File  // scratch is the open, locked scratch folder.
 	snapshot fleetbackup.Snapshot
+	last     *setup.LastBackup // last is the record of a planned move in the snapshot's folder, or nil.
 	progress setup.Progress
 	began    setup.Phase // began is the phase of the restore when this command started.
 	store    string      // the folder with the snapshot's artifact store
 	outcome  Restored
+	// borrowsName is set if this command has recorded the old server's name as this machine's.
+	borrowsName bool
 }
 
 // NewRestore makes a scratch folder beside the installer's folder, which need not exist.
@@ -86,9 +91,17 @@ func NewRestore(in Installer, opts RestoreOptions) (r *Restore, err error) {
 	return r, nil
 }
 
-// Close deletes the scratch folder.
-func (r *Restore) Close() error {
-	return errors.Join(os.RemoveAll(r.scratch.Name()), r.scratch.Close())
+// Close deletes the scratch folder, and gives up the server's name if the restore has not begun.
+func (r *Restore) Close() (err error) {
+	if r.borrowsName && r.in.Folder.Dir != r.dir {
+		err = setup.ForgetOwnName(context.Background())
+	}
+	return errors.Join(err, os.RemoveAll(r.scratch.Name()), r.scratch.Close())
+}
+
+// DaemonsRun reports whether the restore has come so far that the fleet answers.
+func (r *Restore) DaemonsRun() bool {
+	return r.in.Folder.Dir == r.dir && r.progress.Phase() == setup.DaemonsRun
 }
 
 // Continues reports whether the folder has a restore that was confirmed and has not finished.
@@ -151,7 +164,12 @@ func (r *Restore) unpack(ctx context.Context) (p RestorePlan, err error) {
 		p.Notes = append(p.Notes,
 			fmt.Sprintf("pg_dump %d has written the dump, so it does not load into PostgreSQL %d or older", s.PostgreSQL, firstIncompatibleDump-1))
 	}
-	if m := state.View().Maintenance; m != fsm.Normal {
+	if r.last, err = setup.ReadLastBackup(r.in.Folder.Dir); err != nil {
+		return p, err
+	}
+	if r.last != nil && r.last.Complete {
+		p.Notes = append(p.Notes, "this is the last backup before a planned move, so it lacks no write")
+	} else if m := state.View().Maintenance; m != fsm.Normal && r.last == nil {
 		p.Notes = append(p.Notes, fmt.Sprintf("the fleet was in maintenance (%s), and stays so after a restore", m))
 	}
 	return p, nil
@@ -224,6 +242,10 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Names: map[string]string{}, Ticket: &firststart.Restoring{
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
+	r.progress.Move = r.last
+	if err := r.in.Folder.Backup().ForgetLast(); err != nil { // The record belongs to the old server's folder.
+		return p, err
+	}
 	notes, err := r.moveStore(ctx)
 	if err != nil {
 		return p, err
@@ -263,7 +285,7 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 		return f, err
 	}
 	if daemons := r.in.Folder.Hosts; r.opts.OnThisServer && len(daemons) == 1 {
-		if err := claimName(ctx, daemons[0], r.in.Note); err != nil { // The daemon may still be reached over ssh.
+		if err := r.claimServerName(ctx, p); err != nil { // The daemon may still be reached over ssh.
 			p.Notes = append(p.Notes, err.Error())
 		}
 	}
@@ -295,6 +317,21 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 	return f, nil
 }
 
+// claimServerName makes the only daemon's name lead to this machine. In a planned move that name still leads to the old server.
+func (r *Restore) claimServerName(ctx context.Context, p *RestorePlan) error {
+	name := r.in.Folder.Hosts[0]
+	moves := r.last != nil && r.last.Complete && len(r.opts.Replace) == 0
+	if !moves || net.ParseIP(name) != nil || installedAs() != "" || setup.IsThisMachine(ctx, name) {
+		return claimName(ctx, name, r.in.Note)
+	}
+	if err := setup.RecordOwnName(ctx, name); err != nil {
+		return err
+	}
+	r.borrowsName = true
+	p.Notes = append(p.Notes, "this machine becomes "+name+"; the DNS may lead to the old server until the restore has finished")
+	return nil
+}
+
 func (r *Restore) renewAdmin() {
 	admin, err := r.in.Folder.Certificates().Admin()
 	if admin.Due {
@@ -323,7 +360,7 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 			return err
 		}
 		if strings.Contains(string(settings), host) {
-			p.Notes = append(p.Notes, "settings.ron still names "+host+"; correct it afterwards, and run forgeyard fleet apply")
+			p.Notes = append(p.Notes, "settings.ron still names "+host+"; point that name at the new machine, or correct it and run forgeyard fleet apply")
 		}
 	}
 	return r.reopen(folder.Dir)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -18,8 +19,8 @@ const reportsWithin = 15 * time.Second
 
 var errNotReported = errors.New("a connected host has not reported its rules")
 
-// describeRules waits for the hosts' first reports, because the restored database has only those of the snapshot.
-func (r *Restore) describeRules(ctx context.Context) ([]string, error) {
+// awaitReports returns the environments with the hosts' first reports, because the restored database has only those of the snapshot.
+func (r *Restore) awaitReports(ctx context.Context) ([]service.Environment, error) {
 	var list service.EnvironmentList
 	err := poll(ctx, reportsWithin, func() (final bool, err error) {
 		list, err = call(ctx, r.in, r.in.Folder.Hosts, API.Environments)
@@ -33,11 +34,12 @@ func (r *Restore) describeRules(ctx context.Context) ([]string, error) {
 	if err != nil && !errors.Is(err, errNotReported) {
 		return nil, err
 	}
-	return ruleNotes(list.Environments), nil
+	return list.Environments, nil
 }
 
 // ruleNotes lists the newer rules that hosts have kept, and the rules of the snapshot, which are all that a new host gets.
-func ruleNotes(environments []service.Environment) (notes []string) {
+// last is nil unless a planned move had begun.
+func ruleNotes(environments []service.Environment, last *setup.LastBackup) (notes []string) {
 	var open, private []string
 	for _, e := range environments {
 		kept := map[service.Rule]bool{}
@@ -45,7 +47,7 @@ func ruleNotes(environments []service.Environment) (notes []string) {
 			state, fix := k.Explain(e.Name)
 			notes, kept[k.Rule] = append(notes, fmt.Sprintf("%s: %s; %s", e.Name, state, fix)), true
 		}
-		if e.Maintenance != nil && !kept[service.MaintenanceRule] {
+		if e.Maintenance != nil && !kept[service.MaintenanceRule] && (last == nil || !slices.Contains(last.Closed, e.Name)) {
 			notes = append(notes, fmt.Sprintf("%s is in maintenance, as it was at the snapshot; to end that: forgeyard env maintenance off %[1]s", e.Name))
 		}
 		switch s := e.Settings; {
@@ -54,6 +56,9 @@ func ruleNotes(environments []service.Environment) (notes []string) {
 		case len(s.Domains) > 0 || s.Listen != "" && !service.ListensPrivately(s.Listen):
 			open = append(open, e.Name)
 		}
+	}
+	if last != nil && last.Complete { // No rule has changed since the snapshot.
+		return notes
 	}
 	if len(open) > 0 {
 		notes = append(notes, "a new or replaced host lets everybody visit "+strings.Join(open, ", ")+

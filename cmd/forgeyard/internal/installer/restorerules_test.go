@@ -17,7 +17,7 @@ func TestRestoreSaysWhoMayVisitEachSite(t *testing.T) {
 		{Name: "shop/production", Settings: site, Maintenance: &service.Maintenance{}, KeptRules: []service.KeptRule{{Host: "web1", Rule: service.MaintenanceRule}}},
 		{Name: "shop/staging", Settings: site, KeptRules: []service.KeptRule{{Host: "web2", Rule: service.AccessRule, On: true}}},
 		{Name: "wiki/production", Settings: private, Maintenance: &service.Maintenance{}},
-	})
+	}, nil)
 	want := []string{
 		"shop/production: web1 serves visitors", "shop/staging: web2 keeps an access rule", "forgeyard env maintenance off wiki/production",
 		"everybody visit shop/production, shop/staging,", "password for wiki/production;",

@@ -110,7 +110,13 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 	case plan.InstallCertificates:
 		return e.installCertificates(ctx, host)
 	case plan.Uninstall:
-		return e.uninstall(ctx, host)
+		return e.uninstallAt(ctx, host, host)
+	case plan.SwitchOff:
+		in.Note("%s: stopping the daemon, also for later boots", host)
+		return e.runAndReport(ctx, host, machine.Standby, "on")
+	case plan.SwitchOn:
+		in.Note("%s: starting the daemon", host)
+		return e.runAndReport(ctx, host, machine.Standby, "off")
 	case plan.LinkCommand:
 		return e.runAndReport(ctx, host, machine.Command)
 	case plan.Restart:
@@ -210,13 +216,14 @@ func (e *executor) push(ctx context.Context, host string, options ...string) err
 	return err
 }
 
-func (e *executor) uninstall(ctx context.Context, host string) error {
-	e.in.Note("%s: uninstalling", host)
+// uninstallAt uninstalls the roles of host from the machine at an address.
+func (e *executor) uninstallAt(ctx context.Context, address, host string) error {
+	e.in.Note("%s: uninstalling", address)
 	args := []string{e.in.Folder.Store()}
 	for _, r := range e.in.Folder.Installed(host) {
 		args = append(args, string(r))
 	}
-	return e.runAndReport(ctx, host, machine.Uninstall, args...)
+	return e.runAndReport(ctx, address, machine.Uninstall, args...)
 }
 
 // runAndReport runs a script, and shows each line of its output.

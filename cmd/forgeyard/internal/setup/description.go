@@ -116,6 +116,9 @@ func Open(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
 	}
+	if err := refuseAfterLastBackup(dir); err != nil {
+		return Fleet{}, err
+	}
 	f, err := readFolder(dir)
 	if err != nil {
 		return f, err
@@ -124,6 +127,14 @@ func Open(dir string) (Fleet, error) {
 		return f, errFolder.Because("%s: %v", descriptionFile(dir), err)
 	}
 	return f, f.HostFiles().writeHosts()
+}
+
+// OpenDuringMove is Open for the commands of a planned move, which alone may use a folder after its last backup has begun.
+func OpenDuringMove(dir string) (Fleet, error) {
+	if err := refuseHalfRestored(dir); err != nil {
+		return Fleet{}, err
+	}
+	return OpenRestored(dir)
 }
 
 // OpenRestored is Open for forgeyard fleet restore, which alone may use a folder whose database is not loaded yet.

@@ -32,6 +32,10 @@ type Progress struct {
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
 	// Volumes lists, by the name of each host that has answered, the environments of which it had files before the restore.
 	Volumes map[string][]string `json:"volumes,omitempty"`
+
+	Move *LastBackup `json:"move,omitempty"` // Move is set if the snapshot is the last backup before a planned move.
+	// Revived lists the environments that this restore has brought back. A repeated command leaves them alone.
+	Revived []string `json:"revived,omitempty"`
 }
 
 // Phase is how far a restore has come.

@@ -17,6 +17,10 @@ import (
 // /etc/hosts, it survives cloud-init, and affects no other program.
 const PublicAddressFile = "/opt/forgeyard/public-address"
 
+// ownNameFile has the name of a server that has taken over from another one in a planned move. It lets the restore finish while
+// the DNS still sends visitors to the old server's maintenance page.
+const ownNameFile = "/opt/forgeyard/own-name"
+
 var (
 	// sharedRange is used by VPNs and by providers' NAT.
 	sharedRange = netip.MustParsePrefix("100.64.0.0/10")
@@ -79,15 +83,37 @@ func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
 // IsThisMachine reports whether a name or an address leads to the machine on which this program runs. All of its addresses must
 // be this machine's, because a name with several may also lead to another one.
 func IsThisMachine(ctx context.Context, host string) bool {
+	if isOwnName(host) {
+		return true
+	}
 	addresses := AddressesOf(ctx, host)
 	return len(addresses) > 0 && len(ReadOwnAddresses().Foreign(addresses)) == 0
 }
 
+func isOwnName(host string) bool {
+	name, err := os.ReadFile(ownNameFile) // Most machines have none.
+	return err == nil && strings.EqualFold(strings.TrimSpace(string(name)), host)
+}
+
+// RecordOwnName makes a name mean this machine to the commands that run here, wherever the DNS leads.
+func RecordOwnName(ctx context.Context, name string) error {
+	return writeAsRoot(ctx, ownNameFile, name)
+}
+
+// ForgetOwnName undoes RecordOwnName.
+func ForgetOwnName(ctx context.Context) error {
+	return AsUser(ctx, "root", "rm", "-f", ownNameFile).Run()
+}
+
 // RecordPublicAddress writes PublicAddressFile as root.
 func RecordPublicAddress(ctx context.Context, address netip.Addr) error {
+	return writeAsRoot(ctx, PublicAddressFile, address.String())
+}
+
+func writeAsRoot(ctx context.Context, file, line string) error {
 	const script = `umask 022; mkdir -p "${0%/*}" && echo "$1" >"$0.new" && sync "$0.new" && mv "$0.new" "$0"`
-	if out, err := AsUser(ctx, "root", "sh", "-c", script, PublicAddressFile, address.String()).CombinedOutput(); err != nil {
-		return fmt.Errorf("cannot write %s: %s (%w)", PublicAddressFile, strings.TrimSpace(string(out)), err)
+	if out, err := AsUser(ctx, "root", "sh", "-c", script, file, line).CombinedOutput(); err != nil {
+		return fmt.Errorf("cannot write %s: %s (%w)", file, strings.TrimSpace(string(out)), err)
 	}
 	return nil
 }
@@ -95,6 +121,9 @@ func RecordPublicAddress(ctx context.Context, address netip.Addr) error {
 // ResolveDaemon returns the addresses at which to call a daemon. If that is this machine's own behind NAT, it is loopback, because
 // the provider's firewall may admit only visitors at the public address.
 func ResolveDaemon(ctx context.Context, host string) ([]string, error) {
+	if isOwnName(host) {
+		return []string{"127.0.0.1"}, nil
+	}
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
 	return ReadOwnAddresses().shortCut(found), err
 }

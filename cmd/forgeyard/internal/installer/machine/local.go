@@ -15,6 +15,9 @@ import (
 
 // needsNoLogin reports whether a host is this machine, and this user can become root without ssh.
 func needsNoLogin(ctx context.Context, host string) bool {
+	if host == Here {
+		return true
+	}
 	if runtime.GOOS != "linux" {
 		return false
 	}

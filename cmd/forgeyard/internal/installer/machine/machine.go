@@ -35,6 +35,7 @@ const (
 	Retain    Script = "retain"
 	SetAside  Script = "setaside"
 	Stage     Script = "stage"
+	Standby   Script = "standby"
 	Stop      Script = "stop"
 	Store     Script = "store"
 	Switch    Script = "switch"

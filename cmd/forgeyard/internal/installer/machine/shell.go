@@ -19,6 +19,9 @@ import (
 // Shell implements Machines.
 type Shell struct{}
 
+// Here stands for the machine on which this program runs, in place of a name. No machine can have this name.
+const Here = "this machine"
+
 //go:embed scripts
 var scripts embed.FS
 

@@ -1,52 +1,170 @@
-// Which volumes a restored fleet lacks, and how they come back.
+// This file decides how the environments of a restored fleet come back, and which of their volumes are lost.
 
 package plan
 
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Hosts is what a restore has found on the hosts of services, by their names in the fleet.
 type Hosts struct {
-	Volumes    map[string][]string // the environments of which each host that has answered had files
+	Volumes    map[string][]string // the environments of which each host that has answered had files before the restore
+	VolumesNow map[string][]string // VolumesNow is like Volumes, but also has the files that were written since.
 	Successors map[string]string   // Successors maps each replaced host to its successor, or to "" if it has left.
 	Empty      []string            // Empty lists the hosts on which nothing was installed.
 }
 
-func (h Hosts) hasFiles(host, environment string) bool {
+func (h Hosts) hadFiles(host, environment string) bool {
 	return slices.Contains(h.Volumes[host], environment)
 }
 
-// Losses returns the commands that start the environments of lost homes again, in order, and notes on the data that stays
-// lost. No command overwrites files that a host has.
-func Losses(environments []service.Environment, hosts Hosts) (commands, notes []string) {
-	commands = []string{}
-	for _, e := range usedFirst(environments) {
-		var command, note string
-		switch {
-		case e.Data == nil:
-		case e.Data.Home != "":
-			command, note = hosts.lossOfHome(e)
-		case len(e.Data.Volumes) > 0:
-			note = hosts.lossWithoutHome(e)
-		}
-		if command != "" {
-			commands = append(commands, command)
-		}
-		if note != "" {
-			notes = append(notes, note)
-		}
-	}
-	return commands, notes
+func (h Hosts) hasFiles(host, environment string) bool {
+	return h.hadFiles(host, environment) || slices.Contains(h.VolumesNow[host], environment)
 }
 
-func (h Hosts) lossOfHome(e service.Environment) (command, note string) {
+// RevivalAction is one step that brings an environment back.
+type RevivalAction int
+
+// The actions, in the order in which an environment takes them.
+const (
+	RestoreVolumes RevivalAction = iota // RestoreVolumes also starts the service.
+	EmptyVolumes                        // EmptyVolumes accepts that the home has no files.
+	Start                               // Start returns to the revision that ran before the stop.
+	Migrate                             // Migrate deploys the last version again, so that its migration prepares an empty database.
+	Retry                               // Retry restarts a service that could not start while the environments that it uses were down.
+	Open                                // Open ends the maintenance.
+)
+
+// Revival brings one environment back. Without actions, the environment starts by itself.
+type Revival struct {
+	Turn
+	Actions  []RevivalAction
+	Host     string // Host is the home of RestoreVolumes and EmptyVolumes, or "" if the operator must choose one.
+	NewHome  bool   // NewHome is set if Host differs from the present home.
+	Obstacle string // Obstacle is set if only the operator can decide how to continue.
+}
+
+// Commands returns the commands with which an operator takes the actions.
+func (r Revival) Commands() (commands []string) {
+	for _, action := range r.Actions {
+		commands = append(commands, r.command(action))
+	}
+	return commands
+}
+
+func (r Revival) command(action RevivalAction) string {
+	host := cmp.Or(r.Host, "HOST")
+	switch action {
+	case RestoreVolumes:
+		if r.NewHome {
+			return "forgeyard env restore " + r.Environment + " --to " + host
+		}
+		return "forgeyard env restore " + r.Environment
+	case EmptyVolumes:
+		return "forgeyard env home " + r.Environment + " " + host
+	case Start:
+		return "forgeyard env rollback " + r.Environment + " --wait"
+	case Migrate:
+		return "forgeyard env deploy " + r.Environment + " --wait"
+	case Retry:
+		return "forgeyard env restart " + r.Environment + " --wait"
+	}
+	return "forgeyard env maintenance off " + r.Environment
+}
+
+// Recovery lists what brings the environments back, in order.
+type Recovery struct {
+	Revivals []Revival
+	Emptied  []string // Emptied has a note for each environment that starts without its data.
+	Notes    []string
+}
+
+// Commands returns the commands of all revivals.
+func (r Recovery) Commands() []string {
+	commands := []string{}
+	for _, revival := range r.Revivals {
+		commands = append(commands, revival.Commands()...)
+	}
+	return commands
+}
+
+// Recover plans the return of every environment that is meant to run, except those that are done. last is what a last backup
+// has stopped. No action overwrites files that a host has.
+func Recover(environments []service.Environment, hosts Hosts, last setup.LastBackup, done []string) (r Recovery) {
+	var earlier []service.Environment
+	for _, e := range usedFirst(environments) {
+		if !slices.Contains(done, e.Name) {
+			r.add(e, earlier, hosts, last)
+		}
+		earlier = append(earlier, e)
+	}
+	return r
+}
+
+func (r *Recovery) add(e service.Environment, earlier []service.Environment, hosts Hosts, last setup.LastBackup) {
+	revival, note := hosts.reviveHome(e)
+	if IsStopped(e) && !slices.Contains(last.Stopped, e.Name) {
+		if slices.Contains(revival.Actions, RestoreVolumes) { // A restore would start it, with its workers.
+			r.Notes = append(r.Notes, fmt.Sprintf("%s was stopped, so its data stays in its backup; to restore and start it: %s", e.Name, revival.Commands()[0]))
+		}
+		return
+	}
+	if emptied := hosts.emptiedNote(e, revival); emptied != "" {
+		r.Emptied = append(r.Emptied, emptied)
+	}
+	if note = cmp.Or(revival.Obstacle, note); note != "" {
+		r.Notes = append(r.Notes, note)
+	}
+	if e.Live == nil && revival.Actions == nil {
+		return
+	}
+	used := slices.DeleteFunc(slices.Clone(earlier), func(other service.Environment) bool { return !uses(e, other.Name) })
+	revival.Turn = r.turnOf(e)
+	isDown := e.HealthState() != service.Healthy
+	switch {
+	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
+	case isDown && !e.Changed && hosts.allEmptied(used): // A deployment would also apply settings that have changed.
+		revival.Actions = append(revival.Actions, Migrate)
+	case IsStopped(e):
+		revival.Actions = append(revival.Actions, Start)
+	case isDown && len(used) > 0 && revival.Actions == nil:
+		revival.Actions = append(revival.Actions, Retry)
+	}
+	if e.Maintenance != nil && slices.Contains(last.Closed, e.Name) {
+		revival.Actions = append(revival.Actions, Open)
+	}
+	if revival.Host == "" && revival.NewHome {
+		revival.Obstacle = fmt.Sprintf("the home of %s has left the fleet; choose another host: %s", e.Name, revival.Commands()[0])
+	}
+	r.Revivals = append(r.Revivals, revival)
+}
+
+// turnOf makes an environment wait for the revivals of those that it uses.
+func (r Recovery) turnOf(e service.Environment) Turn {
+	turn := Turn{Environment: e.Name}
+	for _, other := range r.Revivals {
+		if uses(e, other.Environment) {
+			turn.After = append(turn.After, other.Environment)
+		}
+	}
+	return turn
+}
+
+// IsStopped reports whether an environment's last decision was a stop.
+func IsStopped(e service.Environment) bool { return e.Live != nil && e.Live.Action == service.Stop }
+
+// reviveHome returns the action that gives a lost home its volumes, if there is one.
+func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
+	r.Environment = e.Name
+	if e.Data == nil || e.Data.Home == "" {
+		return r, ""
+	}
 	home, restore := e.Data.Home, "forgeyard env restore "+e.Name
 	var status service.HostStatus
 	if i := slices.IndexFunc(e.Hosts, func(s service.HostStatus) bool { return s.Name == home }); i >= 0 {
@@ -55,33 +173,41 @@ func (h Hosts) lossOfHome(e service.Environment) (command, note string) {
 	successor, replaced := h.Successors[home]
 	_, answered := h.Volumes[home]
 	lost := (replaced || answered) && !h.hasFiles(home, e.Name)
+	r.Host, r.NewHome = home, replaced
+	if replaced {
+		r.Host = successor
+	}
+	_, answers := h.VolumesNow[r.Host]
 	switch {
 	case !lost && !status.Present:
-		return "", fmt.Sprintf("the home of %s, %s, is absent; if it is lost: %s --to HOST", e.Name, home, restore)
+		r.Obstacle = fmt.Sprintf("the home of %s, %s, is absent; if it is lost: %s --to HOST", e.Name, home, restore)
 	case !lost && status.Problem != "":
-		return "", fmt.Sprintf("the home of %s reports a problem; see: forgeyard env status %[1]s", e.Name)
+		note = fmt.Sprintf("the home of %s reports a problem; see: forgeyard env status %[1]s", e.Name)
 	case !lost:
-		return "", ""
 	case h.hasFiles(successor, e.Name):
-		return "", fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
+		r.Obstacle = fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
 			successor, e.Name, restore)
+	case r.Host != "" && !answers: // It may have received writes since the restore began.
+		r.Obstacle = fmt.Sprintf("%s does not say whether it has files of %s; see: forgeyard env status %[2]s", r.Host, e.Name)
 	case e.Settings.Backup == nil:
-		host := home
-		if replaced {
-			host = cmp.Or(successor, "HOST")
-		}
-		return fmt.Sprintf("forgeyard env home %s %s", e.Name, host),
-			e.Name + " had no backup, so its volumes are lost; forgeyard env home starts it on empty ones"
-	case replaced:
-		return restore + " --to " + cmp.Or(successor, "HOST"), ""
+		r.Actions = []RevivalAction{EmptyVolumes}
+	default:
+		r.Actions = []RevivalAction{RestoreVolumes}
 	}
-	return restore, ""
+	return r, note
 }
 
-func (h Hosts) lossWithoutHome(e service.Environment) string {
+// emptiedNote describes the volumes that an environment has lost for good, or returns "".
+func (h Hosts) emptiedNote(e service.Environment, r Revival) string {
+	switch {
+	case slices.Contains(r.Actions, EmptyVolumes):
+		return e.Name + " had no backup, so its volumes are lost, and it starts on empty ones"
+	case e.Data == nil || e.Data.Home != "" || len(e.Data.Volumes) == 0:
+		return ""
+	}
 	var emptied []string
 	for _, s := range e.Hosts {
-		if slices.Contains(h.Empty, s.Name) && !h.hasFiles(s.Name, e.Name) {
+		if slices.Contains(h.Empty, s.Name) && !h.hadFiles(s.Name, e.Name) {
 			emptied = append(emptied, s.Name)
 		}
 	}
@@ -94,22 +220,17 @@ func (h Hosts) lossWithoutHome(e service.Environment) string {
 	return ""
 }
 
-// usedFirst puts each environment after those that it uses, such as its database.
-func usedFirst(environments []service.Environment) (ordered []service.Environment) {
-	waiting := map[string]service.Environment{}
+// allEmptied reports whether some of the environments have a home, and all of those have lost their data for good.
+func (h Hosts) allEmptied(environments []service.Environment) (emptied bool) {
 	for _, e := range environments {
-		waiting[e.Name] = e
-	}
-	var add func(names []string)
-	add = func(names []string) {
-		for _, name := range names {
-			if e, found := waiting[name]; found {
-				delete(waiting, name)
-				add(slices.Sorted(maps.Values(e.Settings.Uses)))
-				ordered = append(ordered, e)
-			}
+		if e.Data == nil || e.Data.Home == "" {
+			continue
+		}
+		_, replaced := h.Successors[e.Data.Home]
+		_, answered := h.Volumes[e.Data.Home]
+		if emptied = e.Settings.Backup == nil && (replaced || answered) && !h.hadFiles(e.Data.Home, e.Name); !emptied {
+			return false
 		}
 	}
-	add(slices.Sorted(maps.Keys(waiting)))
-	return ordered
+	return emptied
 }

@@ -149,6 +149,8 @@ const (
 	RestartKeeper       Kind = "restart-keeper"
 	LinkCommand         Kind = "link-command"
 	Uninstall           Kind = "uninstall"
+	SwitchOff           Kind = "switch-off" // SwitchOff stops the daemon, and keeps it from starting.
+	SwitchOn            Kind = "switch-on"
 )
 
 // The steps that call the daemons.

@@ -16,7 +16,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
-	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 const settings = "/etc/forgeyard/forgeyard.ron"
@@ -194,7 +193,7 @@ func TestRestoreAndDrill(t *testing.T) {
 
 func TestRepeatedRestore(t *testing.T) {
 	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil)[:3]))
-	require.Equal(t, "[revoke-lost connect h connect agent succeed old list-losses resume-backups]",
+	require.Equal(t, "[allow-changes revoke-lost connect h connect agent succeed old resume-backups revive list-losses]",
 		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"})))
 
 	f := newFleet()
@@ -213,35 +212,4 @@ func TestRepeatedRestore(t *testing.T) {
 	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{Tables: 1}, ""), "not empty")
 	p.Loaded = true
 	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{}, ""), "already loaded")
-}
-
-func TestLostHomesAreListedWithDatabasesFirst(t *testing.T) {
-	at := func(name, home, uses string) service.Environment {
-		return service.Environment{
-			Name: name, Data: &service.Data{Home: home, Volumes: []string{"files"}},
-			Hosts:    []service.HostStatus{{Name: "survivor", Present: true}, {Name: "empty", Present: true}},
-			Settings: service.Settings{Backup: &service.Backup{}, Uses: map[string]string{"db": uses}},
-		}
-	}
-	unprotected := at("cache", "empty", "")
-	unprotected.Settings.Backup = nil
-	commands, notes := Losses([]service.Environment{
-		at("app", "empty", "db"), at("db", "old", "app"), at("fine", "survivor", ""), at("silent", "away", ""), unprotected, {Name: "stateless"},
-		at("kept-disk", "empty", ""), at("lost-disk", "survivor", ""), at("moved-disk", "old", ""), at("blog", "", ""),
-	}, Hosts{
-		Volumes:    map[string][]string{"empty": {"kept-disk"}, "survivor": {"fine"}, "new": {"moved-disk"}},
-		Successors: map[string]string{"old": "new"}, Empty: []string{"empty", "new"},
-	})
-	require.Equal(t, []string{
-		"forgeyard env restore db --to new", "forgeyard env restore app", "forgeyard env home cache empty", "forgeyard env restore lost-disk",
-	}, commands)
-	require.Len(t, notes, 4)
-	for i, want := range []string{"blog had no backup", "cache had no backup", "env home moved-disk new", "env restore silent --to HOST"} {
-		require.Contains(t, notes[i], want)
-	}
-
-	t.Log("a cache without a backup starts before the application that needs it, on the successor of its home")
-	unprotected.Data.Home = "old"
-	commands, _ = Losses([]service.Environment{at("app", "old", "cache"), unprotected}, Hosts{Successors: map[string]string{"old": "new"}})
-	require.Equal(t, []string{"forgeyard env home cache new", "forgeyard env restore app --to new"}, commands)
 }

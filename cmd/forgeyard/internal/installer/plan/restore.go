@@ -26,8 +26,10 @@ const (
 	RevokeLost     Kind = "revoke-lost"
 	Connect        Kind = "connect"
 	Succeed        Kind = "succeed"
-	ListLosses     Kind = "list-losses"
+	AllowChanges   Kind = "allow-changes" // AllowChanges ends the maintenance that a last backup has begun.
 	ResumeBackups  Kind = "resume-backups"
+	Revive         Kind = "revive" // Revive brings the environments back, if the operator has asked for that.
+	ListLosses     Kind = "list-losses"
 )
 
 // RestoreFacts are what a new restore has found. Facts describes the snapshot's folder after the replacements.
@@ -142,6 +144,7 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	}
 	// Each later step runs although an earlier one has failed, because people need the outcome to bring their applications back.
 	add := func(kind Kind, host string) { steps = append(steps, Step{Kind: kind, Host: host, OnFailure: Continue}) }
+	add(AllowChanges, "")
 	add(RevokeLost, "")
 	for _, host := range slices.Backward(others) { // the hosts of services come first
 		add(Connect, host)
@@ -149,8 +152,9 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
+	add(ResumeBackups, "") // The new snapshot tells the old server that it has a successor, so it precedes the first write of a site.
+	add(Revive, "")
 	add(ListLosses, "")
-	add(ResumeBackups, "")
 	return steps
 }
 

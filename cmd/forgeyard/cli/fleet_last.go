@@ -1,0 +1,120 @@
+// This file implements the commands of a planned move on the old server: fleet backup --last and --resume, and fleet remove --here.
+
+package cli
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+type lastBackupDocument struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	Snapshot   string `json:"snapshot"`
+}
+
+func (f *fleetApp) openMove() (in installer.Installer, move *installer.Move, err error) {
+	if in, err = f.installer(); err != nil {
+		return in, nil, err
+	}
+	if in.Folder, err = setup.OpenDuringMove(in.Folder.Dir); err != nil {
+		return in, nil, err
+	}
+	move, err = installer.NewMove(in)
+	return in, move, err
+}
+
+func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
+	in, move, err := f.openMove()
+	if err != nil {
+		return err
+	}
+	if move.Snapshot() != "" {
+		err = move.SwitchOff(ctx)
+	} else {
+		err = f.confirmAndDepart(ctx, in, move, yes)
+	}
+	if err != nil {
+		return err
+	}
+	restore := "forgeyard fleet restore RECOVERY-FILE --postgres URL --data"
+	if in.Folder.UsesLocalPostgres() {
+		restore = "forgeyard fleet restore RECOVERY-FILE --postgres local --data"
+	}
+	doc := lastBackupDocument{shell.APIVersion, "FleetLastBackup", move.Snapshot()}
+	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + doc.Snapshot}, Draw: func(p *shell.Painter) {
+		p.Prose("%s: the last snapshot is %s. Visitors get the maintenance page, and nothing is written here any more, even after a reboot.",
+			p.Good("stopped"), doc.Snapshot)
+		p.Line("next, on the new server: %s", restore)
+		p.Line("to give up the move:     %s", f.Advice("forgeyard fleet backup --resume"))
+	}})
+}
+
+func (f *fleetApp) confirmAndDepart(ctx context.Context, in installer.Installer, move *installer.Move, yes bool) error {
+	departure, err := move.Plan(ctx)
+	if err != nil {
+		return err
+	}
+	lines := slices.Concat([]string{"this stops every site until a new server has restored the fleet:"}, in.Describe(ctx, in.Folder.Machines()))
+	for _, loss := range departure.Losses {
+		lines = append(lines, "warning: "+loss)
+	}
+	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Stop the sites, and take the last backup?"); err != nil {
+		return err
+	}
+	return move.Run(ctx, departure)
+}
+
+func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
+	in, move, err := f.openMove()
+	if err != nil {
+		return err
+	}
+	if err := move.CheckBegun(); err != nil {
+		return err
+	}
+	successor, err := move.Successor(ctx)
+	if err != nil {
+		successor = "another server may have restored this fleet; the repository cannot tell: " + err.Error()
+	}
+	if successor != "" {
+		danger := successor + "\nwhatever was written there is missing here, and both servers would run the workers and the backups"
+		if err := f.confirm(ctx, yes, danger, "Is that server switched off, and may its writes be lost?"); err != nil {
+			return err
+		}
+	}
+	if err := move.Resume(ctx); err != nil {
+		return err
+	}
+	text := "the sites run here again, and the backups go on"
+	if successor != "" {
+		text += "; so that a restore takes this server's snapshots, run forgeyard fleet backup --accept, and for each environment with a backup: " +
+			f.onThisFleet("forgeyard env backup ENV --accept")
+	}
+	return f.done(in.Folder.Hosts, text)
+}
+
+func (f *fleetApp) removeHere(ctx context.Context, yes bool) error {
+	_, move, err := f.openMove()
+	if err != nil {
+		return err
+	}
+	retirement, err := move.PlanRetirement(ctx)
+	if err != nil {
+		return err
+	}
+	lines := append([]string{"this deletes the units and keys of Forgeyard on this machine only:"}, retirement.Lines...)
+	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Uninstall this machine?"); err != nil {
+		return err
+	}
+	if err := move.Retire(ctx, retirement); err != nil {
+		return err
+	}
+	return f.done([]string{retirement.Host},
+		"this machine is uninstalled. Its database, its artifact store and this folder remain, and have the fleet's keys, so erase its disk before you give it back")
+}

@@ -1,0 +1,337 @@
+// This file implements the old server's side of a planned move: the last backup, and taking it back.
+//
+// The daemons end up switched off, which stops everything that a second copy of a fleet must not do: backups, deployments,
+// alarms, and the heartbeat that would hide a failure of the new server. The hosts need no daemon to show the maintenance page.
+
+package installer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// moveReason is the reason of each maintenance that a last backup begins.
+const moveReason = "forgeyard fleet backup --last"
+
+const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume"
+
+// Move is a planned move of an installer's fleet, whose folder was opened with setup.OpenDuringMove.
+type Move struct {
+	in   Installer
+	last *setup.LastBackup // last is nil until the first change.
+}
+
+// NewMove reads how far the move has come.
+func NewMove(in Installer) (*Move, error) {
+	last, err := setup.ReadLastBackup(in.Folder.Dir)
+	return &Move{in: in, last: last}, err
+}
+
+// Snapshot returns the id of the last snapshot, or "" if it has not been taken.
+func (m *Move) Snapshot() string {
+	if m.last == nil {
+		return ""
+	}
+	return m.last.Snapshot
+}
+
+func (m *Move) save(last setup.LastBackup) error {
+	m.last = &last
+	return m.in.Folder.Backup().SaveLast(last)
+}
+
+// Plan makes all checks that can refuse the last backup without changing anything.
+func (m *Move) Plan(ctx context.Context) (d plan.Departure, err error) {
+	if err := m.checkMachines(ctx); err != nil {
+		return d, err
+	}
+	state, err := Backups{Installer: m.in}.State(ctx)
+	if err != nil {
+		return d, err
+	}
+	if state.Repository == "" {
+		return d, plan.ErrBlocked.Because("the fleet has no backup of itself, and moves by way of one").Hinted("set it up; see: forgeyard fleet backup --help")
+	}
+	err = m.in.withEnvironments(func(s environments) error {
+		now, err := persist(ctx, s.api.Maintenance)
+		if err != nil {
+			return err
+		}
+		if now.State != fsm.Normal && now.Reason != moveReason {
+			return plan.ErrBlocked.Because("the cluster is in maintenance (%s); nothing was changed", now.State).
+				Hinted("when that work is done: forgeyard cluster maintenance normal")
+		}
+		list, err := s.list(ctx)
+		if err != nil {
+			return err
+		}
+		var earlier setup.LastBackup
+		if m.last != nil {
+			earlier = *m.last
+		}
+		volumes := observer{m.in}.volumes(ctx, m.in.Folder.DeployHosts)
+		for _, host := range m.in.Folder.DeployHosts {
+			if _, answered := volumes[m.in.label(host)]; !answered {
+				return plan.ErrBlocked.Because("%s does not answer, so it may have files that no backup has; nothing was changed", host).
+					Hinted("bring it back; if it is lost for good: forgeyard fleet remove %s --lost", host)
+			}
+		}
+		d, err = plan.Depart(list, volumes, earlier)
+		return err
+	})
+	return d, err
+}
+
+func (m *Move) checkMachines(ctx context.Context) error {
+	p, err := m.in.decide(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
+	if err != nil {
+		return err
+	}
+	return p.Refusal
+}
+
+// Run stops and backs up the environments, takes the fleet's last snapshot, and switches the daemons off.
+func (m *Move) Run(ctx context.Context, d plan.Departure) error {
+	unlock, err := m.in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if m.last == nil {
+		if err := m.rehearse(ctx, d); err != nil {
+			return errBackup.Wrap(err, "").Hinted("nothing was stopped; fix the cause, and repeat forgeyard fleet backup --last")
+		}
+	}
+	if err := m.save(d.Record); err != nil {
+		return err
+	}
+	err = m.in.withEnvironments(func(s environments) error { return m.freeze(ctx, s, d) })
+	if err == nil {
+		err = m.takeSnapshot(ctx)
+	}
+	switch {
+	case ctx.Err() != nil:
+		m.in.Note("the sites may be closed; %s", finishOrResume)
+		return ctx.Err()
+	case err != nil:
+		return errBackup.Because("the last backup has not finished, and the sites may be closed: %s", explain(err)).Hinted(finishOrResume)
+	}
+	e := executor{in: m.in}
+	return e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
+}
+
+// SwitchOff repeats the last step of Run.
+func (m *Move) SwitchOff(ctx context.Context) error {
+	e := executor{in: m.in}
+	return e.carryOut(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
+}
+
+// rehearse takes every backup while the sites still serve. That finds a broken backup in time, and leaves less to upload later.
+func (m *Move) rehearse(ctx context.Context, d plan.Departure) error {
+	m.in.Note("backing everything up once while the sites still serve")
+	err := m.in.withEnvironments(func(s environments) error {
+		return inTurns(ctx, independent(d.BackUp), func(i int) error { return s.backUp(ctx, d.BackUp[i]) })
+	})
+	if err == nil {
+		_, err = m.backUpFleet(ctx)
+	}
+	return err
+}
+
+func (m *Move) backUpFleet(ctx context.Context) (model.FleetBackup, error) {
+	backups := Backups{Installer: m.in}
+	state, err := backups.Request(ctx, model.FleetBackupRequest{})
+	if err != nil {
+		return state, err
+	}
+	return backups.Await(ctx, state)
+}
+
+// freeze stops and backs up every environment, and then makes the fleet refuse changes.
+func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) error {
+	if err := allowChanges(ctx, s.api); err != nil {
+		return err
+	}
+	list, err := s.list(ctx)
+	if err != nil {
+		return err
+	}
+	list = slices.DeleteFunc(list, func(e service.Environment) bool { return !slices.Contains(d.Record.Stopped, e.Name) })
+	// A long task is awaited while the sites are open.
+	if err := inTurns(ctx, independent(d.Record.Stopped), func(i int) error { return s.awaitCommands(ctx, d.Record.Stopped[i]) }); err != nil {
+		return err
+	}
+	var mu sync.Mutex
+	turns, stops := plan.StopOrder(list), map[string]string{}
+	err = inTurns(ctx, turns, func(i int) error {
+		name := turns[i].Environment
+		id, err := s.closeAndStop(ctx, name, slices.Contains(d.Record.Closed, name))
+		mu.Lock()
+		defer mu.Unlock()
+		stops[name] = id
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	changed := slices.DeleteFunc(slices.Clone(d.BackUp), func(name string) bool { return stops[name] == "" })
+	err = inTurns(ctx, independent(changed), func(i int) error {
+		s.note("%s: taking its last backup", changed[i])
+		return s.backUp(ctx, changed[i])
+	})
+	if err != nil {
+		return err
+	}
+	if err := setClusterMaintenance(ctx, s.api, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: moveReason}); err != nil {
+		return err
+	}
+	if list, err = s.list(ctx); err != nil {
+		return err
+	}
+	return plan.CheckStillStopped(list, stops)
+}
+
+// closeAndStop returns the id of the stop once all of an environment's processes have exited.
+func (s environments) closeAndStop(ctx context.Context, name string, closes bool) (stop string, err error) {
+	if closes {
+		s.note("%s: showing the maintenance page", name)
+		if err := s.setMaintenance(ctx, name, moveReason); err != nil {
+			return "", err
+		}
+	}
+	e, err := persist(ctx, s.reader(name))
+	if err == nil && !plan.IsStopped(e) {
+		s.note("%s: stopping", name)
+		_, err = s.act(ctx, name, service.Stop)
+	}
+	if err != nil {
+		return "", err
+	}
+	e, err = s.awaitHosts(ctx, name, 0, func(e service.Environment) bool {
+		return !plan.IsStopped(e) || allHosts(e, func(h service.HostStatus) bool { return h.Current })
+	})
+	if err != nil {
+		return "", err
+	}
+	return e.Live.ID, s.awaitCommands(ctx, name)
+}
+
+func (m *Move) takeSnapshot(ctx context.Context) error {
+	last := *m.last
+	last.Complete = true
+	if err := m.save(last); err != nil {
+		return err
+	}
+	state, err := m.backUpFleet(ctx)
+	if err != nil {
+		return err
+	}
+	last.Snapshot = state.Snapshots[0].ID
+	return m.save(last)
+}
+
+// Successor says whether another server has restored the last backup. It returns "" if none has, and an error if the repository
+// cannot tell.
+func (m *Move) Successor(ctx context.Context) (string, error) {
+	if m.Snapshot() == "" {
+		return "", nil
+	}
+	recovery, err := setup.ReadRecovery(m.in.Folder.Backup().RecoveryFile())
+	if err != nil {
+		return "", err
+	}
+	successor, err := m.in.Snapshots.Successor(ctx, recovery, m.Snapshot())
+	if successor == nil {
+		return "", err
+	}
+	return fmt.Sprintf("another server has restored this fleet, and has backed it up at %s UTC", successor.Time.UTC().Format(time.DateTime)), nil
+}
+
+// CheckBegun refuses to take back a last backup that has not begun.
+func (m *Move) CheckBegun() error {
+	if m.last == nil {
+		return plan.ErrBlocked.Because("the folder %s has no last backup to take back", m.in.Folder.Dir).
+			Hinted("run the command with the folder in which forgeyard fleet backup --last has run")
+	}
+	return nil
+}
+
+// Resume takes the last backup back: it starts the daemons and the environments, and opens the sites. It can be repeated.
+func (m *Move) Resume(ctx context.Context) error {
+	unlock, err := m.in.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	e := executor{in: m.in}
+	if err := e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOn) }); err != nil {
+		return err
+	}
+	for _, host := range m.in.Folder.Hosts {
+		if err := (units{m.in}).await(ctx, host, setup.Daemon, process{}); err != nil {
+			return err
+		}
+	}
+	// From now on the newest snapshot must not pass for the last one, because the sites will write again.
+	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed}); err != nil {
+		return err
+	}
+	if _, err := m.backUpFleet(ctx); err != nil && ctx.Err() == nil {
+		m.in.Note("warning: the fleet's backup has failed, so a restore may still take this fleet for one that has stopped: %s", explain(err))
+	}
+	var failure error
+	var left plan.Recovery
+	err = m.in.withEnvironments(func(s environments) error {
+		if err := allowChanges(ctx, s.api); err != nil {
+			return err
+		}
+		list, err := s.settle(ctx)
+		if err != nil {
+			return err
+		}
+		if failure = s.revive(ctx, plan.Resume(list, *m.last).Revivals, func(string) error { return nil }); failure != nil {
+			list, err = s.list(ctx)
+			left = plan.Resume(list, *m.last)
+		}
+		return err
+	})
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return errHost.Wrap(err, "").Hinted("repeat forgeyard fleet backup --resume")
+	}
+	// The record goes even after a failure, because it would block the commands that a repair may need.
+	if err := m.in.Folder.Backup().ForgetLast(); err != nil {
+		return err
+	}
+	if err := (Backups{Installer: m.in}).StoreFolder(ctx); err != nil || failure == nil {
+		return err
+	}
+	return errHost.Because("the fleet runs again, but not all environments do: %s", explain(failure)).
+		Hinted("see: forgeyard env list; then run what is left: %s", strings.Join(append(left.Commands(), "forgeyard cluster doctor"), "; "))
+}
+
+// allowChanges ends the cluster's maintenance, if a last backup has begun it.
+func allowChanges(ctx context.Context, api API) error {
+	now, err := persist(ctx, api.Maintenance)
+	if err != nil || now.State == fsm.Normal || now.Reason != moveReason {
+		return err
+	}
+	return setClusterMaintenance(ctx, api, model.MaintenanceRequest{State: fsm.Normal})
+}
+
+func setClusterMaintenance(ctx context.Context, api API, request model.MaintenanceRequest) error {
+	_, err := persist(ctx, func(ctx context.Context) (model.MaintenanceChange, error) { return api.SetMaintenance(ctx, request) })
+	return err
+}

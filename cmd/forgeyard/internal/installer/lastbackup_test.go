@@ -1,0 +1,245 @@
+// This file tests a planned move, and the return of the environments after a restore.
+
+package installer
+
+import (
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func withApps(t *testing.T, test func(t *testing.T, w *memory, dir string)) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.addApps()
+		w.backUp(dir)
+		test(t, w, dir)
+	})
+}
+
+func (w *memory) move(dir string) *Move {
+	in := w.installer(dir)
+	folder, err := setup.OpenDuringMove(dir)
+	require.NoError(w.t, err)
+	in.Folder = folder
+	m, err := NewMove(in)
+	require.NoError(w.t, err)
+	return m
+}
+
+func (w *memory) takeLastBackup(ctx context.Context, dir string) error {
+	m := w.move(dir)
+	if m.Snapshot() != "" {
+		return m.SwitchOff(ctx)
+	}
+	departure, err := m.Plan(ctx)
+	if err != nil {
+		return err
+	}
+	return m.Run(ctx, departure)
+}
+
+// replaceServers leaves empty machines, and the newest snapshots.
+func (w *memory) replaceServers(apps map[string]memoryApp, cluster model.Maintenance) {
+	w.lose()
+	w.wipe("c", "h")
+	w.apps, w.cluster, w.writes = maps.Clone(apps), cluster, map[string]int{}
+}
+
+func (w *memory) restoreWithData(ctx context.Context, dir string) (outcome Restored, err error) {
+	r := w.newRestore(dir, nil)
+	defer r.Close()
+	if r.opts.Data = true; !r.Continues() {
+		if _, err := r.Plan(ctx); err != nil {
+			return outcome, err
+		}
+	}
+	err = r.Run(ctx, func(done Restored) error { outcome = done; return nil })
+	return outcome, err
+}
+
+func (w *memory) requireServing(names ...string) {
+	w.t.Helper()
+	require.Equal(w.t, fsm.Normal, w.cluster.State)
+	for _, name := range names {
+		require.True(w.t, isHealthy(w.describe(name)) && !w.apps[name].maintenance, "%s after %v", name, w.changes)
+	}
+}
+
+func requireOrder(t *testing.T, changes []string, want ...string) {
+	t.Helper()
+	for _, change := range want {
+		i := slices.Index(changes, change)
+		require.GreaterOrEqual(t, i, 0, "%q is missing or too early; the order must be %q", change, want)
+		changes = changes[i+1:]
+	}
+}
+
+func TestInterruptedLastBackupHasEveryWriteWhenItIsRepeated(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		first := true
+		changes := w.interruptEverywhere(func() {
+			if !first {
+				require.NoError(t, w.move(dir).Resume(t.Context()))
+				w.requireServing("shop/live", "blog/live")
+			}
+			first = false
+		}, func(ctx context.Context) error { return w.takeLastBackup(ctx, dir) }, func() {
+			for _, name := range []string{"shop/live", "blog/live", "db/live"} {
+				require.Equal(t, w.writes[name], w.backedUp[name], name)
+				require.Equal(t, service.Stop, w.savedApps[name].live.Action)
+			}
+			require.Equal(t, fsm.ReadOnly, w.savedCluster.State)
+			for _, host := range []string{"a", "b", "c"} {
+				require.False(t, w.machines[host].Runs(setup.DaemonUnit))
+			}
+		})
+		requireOrder(t, changes, "back up db/live", "snapshot", "close shop/live", "stop shop/live", "stop db/live", "back up db/live", "snapshot", "standby a")
+		requireOrder(t, changes, "stop blog/live", "stop cache/live")
+		_, err := setup.Open(dir)
+		require.ErrorContains(t, err, "has taken its last backup")
+	})
+}
+
+func TestInterruptedResumeStartsOnlyWhatRanBefore(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		_, err := w.RequestRollout(t.Context(), "earlier", "blog/live", service.Stop, service.RolloutRequest{})
+		require.NoError(t, err)
+		resume := func(ctx context.Context) error {
+			if m := w.move(dir); m.CheckBegun() == nil {
+				return m.Resume(ctx)
+			}
+			return nil
+		}
+		changes := w.interruptEverywhere(func() { require.NoError(t, w.takeLastBackup(t.Context(), dir)) }, resume, func() {
+			w.requireServing("shop/live", "db/live", "cache/live")
+			require.False(t, w.runs("blog/live"))
+			w.requireCurrent(dir)
+		})
+		requireOrder(t, changes, "standby a", "snapshot", "rollback db/live", "rollback shop/live", "open shop/live")
+	})
+}
+
+func TestBrokenBackupRefusesTheMoveWhileTheSitesServe(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		departure, err := w.move(dir).Plan(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []string{"cache/live has files and no backup, so it starts without them on the new server"}, departure.Losses)
+		w.broken["db/live"] = true
+		require.ErrorContains(t, w.takeLastBackup(t.Context(), dir), "db/live: its backup has failed: the bucket does not answer")
+		w.requireServing("shop/live", "blog/live")
+		w.requireCurrent(dir)
+	})
+}
+
+func TestOtherCopyOfTheFolderCannotStartTheOldDaemons(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		other := copyOf(t, dir)
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.refuses(other, "got from another copy", func() error { return w.apply(t.Context(), other) })
+	})
+}
+
+func TestOldFolderCannotChangeTheNewServer(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.replaceServers(w.savedApps, w.savedCluster)
+		_, err := w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.NoError(t, err)
+		w.changes = nil
+		require.ErrorContains(t, w.takeLastBackup(t.Context(), dir), "was restored or replaced")
+		require.ErrorContains(t, w.move(dir).Resume(t.Context()), "was restored or replaced")
+		require.Empty(t, w.changes)
+	})
+}
+
+func TestInterruptedRestoreOfDataReplacesNoNewerWrite(t *testing.T) {
+	for name, planned := range map[string]bool{"after a move": true, "after a loss": false} {
+		t.Run(name, func(t *testing.T) {
+			withApps(t, func(t *testing.T, w *memory, dir string) {
+				if planned {
+					require.NoError(t, w.takeLastBackup(t.Context(), dir))
+				} else {
+					departure, err := w.move(dir).Plan(t.Context())
+					require.NoError(t, err)
+					require.NoError(t, w.move(dir).rehearse(t.Context(), departure))
+				}
+				snapshot, apps, cluster := w.snapshot, w.savedApps, w.savedCluster
+				var outcome Restored
+				changes := w.interruptEverywhere(func() {
+					w.replaceServers(apps, cluster)
+					w.snapshot, w.folder = snapshot, nil
+					require.NoError(t, os.RemoveAll(dir))
+				}, func(ctx context.Context) (err error) {
+					outcome, err = w.restoreWithData(ctx, dir)
+					return err
+				}, func() {
+					w.requireServing("shop/live", "blog/live", "db/live", "cache/live")
+					w.requireCurrent(dir)
+					require.Equal(t, planned, outcome.Moved)
+					require.Empty(t, outcome.Commands)
+					require.GreaterOrEqual(t, w.writes["db/live"], w.backedUp["db/live"])
+				})
+				requireOrder(t, changes, "back up", "restore db/live", "restore shop/live", "snapshot")
+				requireOrder(t, changes, "empty cache/live", "restore shop/live")
+				require.Contains(t, outcome.Notes, "cache/live had no backup, so its volumes are lost, and it starts on empty ones")
+			})
+		})
+	}
+}
+
+func TestFailedRestoreKeepsItsUsersClosedAndSparesOthers(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.broken["db/live"] = true
+		dir = filepath.Join(t.TempDir(), "fleet")
+		outcome, err := w.restoreWithData(t.Context(), dir)
+		require.ErrorContains(t, err, "db/live: the restore has ended as reverted: the bucket does not answer; shop/live: it waits for db/live")
+		w.requireServing("blog/live")
+		require.True(t, w.apps["shop/live"].maintenance)
+		require.Equal(t, []string{
+			"forgeyard env restore db/live", "forgeyard env restore shop/live", "forgeyard env maintenance off shop/live", "forgeyard fleet backup",
+		}, outcome.Commands)
+
+		t.Log("a month later, the repeated command leaves alone what the operator has done meanwhile")
+		w.broken["db/live"], w.writes["db/live"] = false, 1000
+		_, err = w.RequestRollout(t.Context(), "later", "blog/live", service.Stop, service.RolloutRequest{})
+		require.NoError(t, err)
+		_, err = w.restoreWithData(t.Context(), dir)
+		require.NoError(t, err)
+		w.requireServing("shop/live")
+		require.GreaterOrEqual(t, w.writes["db/live"], 1000)
+		require.False(t, w.runs("blog/live"))
+	})
+}
+
+func TestRemoveHereSparesAServerWithoutASuccessor(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		w.machines[machine.Here] = w.machines["a"]
+		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context()); return err }
+		require.ErrorContains(t, refusal(), "this machine is still a")
+		delete(w.machines, machine.Here)
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.machines[machine.Here] = w.machines["spare"]
+		require.ErrorContains(t, refusal(), "has installed nothing on this machine")
+		w.machines[machine.Here] = w.machines["a"]
+		require.ErrorContains(t, refusal(), "no other server has restored")
+
+		w.successor, w.changes = &model.FleetSnapshot{}, nil
+		retirement, err := w.move(dir).PlanRetirement(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, w.move(dir).Retire(t.Context(), retirement))
+		require.Equal(t, []string{"uninstall " + machine.Here}, w.changes)
+	})
+}

@@ -1,0 +1,195 @@
+// This file adds environments with data to the fleet in memory. They run on the host h, and write after every change.
+
+package installer
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/client"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// memoryApp is what the fleet's database knows about an environment.
+type memoryApp struct {
+	settings    service.Settings
+	live        service.Rollout
+	maintenance bool
+}
+
+// memoryApps is the zero value unless a test has called addApps.
+type memoryApps struct {
+	apps      map[string]memoryApp
+	cluster   model.Maintenance
+	writes    map[string]int // writes counts the writes in each environment's volumes. An environment without an entry has lost them.
+	backedUp  map[string]int
+	broken    map[string]bool // broken has the environments whose backups and restores fail.
+	requests  int
+	folder    []byte
+	successor *model.FleetSnapshot
+
+	savedApps    map[string]memoryApp // savedApps and savedCluster are in the fleet's newest snapshot.
+	savedCluster model.Maintenance
+}
+
+// addApps starts a shop with a database and a cache, and a blog that shares nothing with them. The cache has no backup.
+func (w *memory) addApps() {
+	w.memoryApps = memoryApps{apps: map[string]memoryApp{}, writes: map[string]int{}, backedUp: map[string]int{}, broken: map[string]bool{}}
+	w.cluster.State = fsm.Normal
+	for _, s := range []service.Settings{
+		{Name: "shop/live", Domains: []string{"shop.example.org"}, Backup: &service.Backup{}, Uses: map[string]string{"db": "db/live", "cache": "cache/live"}},
+		{Name: "blog/live", Domains: []string{"blog.example.org"}, Backup: &service.Backup{}},
+		{Name: "db/live", Listen: "private:5432", Backup: &service.Backup{}},
+		{Name: "cache/live", Listen: "private:6379"},
+	} {
+		w.apps[s.Name], w.writes[s.Name] = memoryApp{settings: s, live: service.Rollout{ID: "first", Action: service.Deploy}}, 1
+	}
+}
+
+func (m *memoryApps) runs(name string) bool {
+	return m.apps[name].live.Action != service.Stop && m.writes[name] > 0
+}
+
+// write lets every running environment write once.
+func (m *memoryApps) write() {
+	for name := range m.apps {
+		if m.runs(name) {
+			m.writes[name]++
+		}
+	}
+}
+
+func (m *memoryApps) volumes() (out string) {
+	for name := range m.writes {
+		out += "files " + name + "\n"
+	}
+	return out
+}
+
+func (m *memoryApps) describe(name string) service.Environment {
+	app := m.apps[name]
+	_, hasData := m.writes[name]
+	status := service.HostStatus{Name: "h", Present: true, Current: hasData, Healthy: m.runs(name)}
+	for _, used := range app.settings.Uses {
+		status.Healthy = status.Healthy && m.runs(used)
+	}
+	e := service.Environment{Name: name, Settings: app.settings, Live: &app.live, Hosts: []service.HostStatus{status}, Data: &service.Data{Home: "h"}}
+	if app.maintenance {
+		e.Maintenance = &service.Maintenance{}
+	}
+	return e
+}
+
+func (m *memoryApps) list() (list []service.Environment) {
+	for _, name := range slices.Sorted(maps.Keys(m.apps)) {
+		list = append(list, m.describe(name))
+	}
+	return list
+}
+
+// changeApp is like change, but is refused while the cluster is read-only.
+func (w *memory) changeApp(ctx context.Context, what, name string, do func(*memoryApp)) error {
+	if now, _ := w.Maintenance(ctx); now.State != fsm.Normal {
+		return &client.Error{Status: 409}
+	}
+	return w.change(ctx, what+" "+name, func() {
+		app := w.apps[name]
+		do(&app)
+		w.apps[name] = app
+	})
+}
+
+func (w *memory) Environment(_ context.Context, name string) (service.Environment, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.describe(name), nil
+}
+
+func (w *memory) RequestRollout(ctx context.Context, key, name string, action service.Action, _ service.RolloutRequest) (service.Rollout, error) {
+	r := service.Rollout{ID: key, Action: action}
+	return r, w.changeApp(ctx, string(action), name, func(app *memoryApp) { app.live = r })
+}
+
+func (w *memory) RestoreEnvironment(ctx context.Context, key, name string, _ service.RestoreRequest) (service.Rollout, error) {
+	r := service.Rollout{ID: key, Action: service.Restore}
+	if w.broken[name] {
+		return service.Rollout{ID: "broken"}, nil
+	}
+	return r, w.changeApp(ctx, "restore", name, func(app *memoryApp) {
+		if w.writes[name] > 0 {
+			w.t.Errorf("%s was restored over %d writes", name, w.writes[name])
+		}
+		app.live, w.writes[name] = r, w.backedUp[name]
+	})
+}
+
+func (*memory) Rollout(_ context.Context, id string) (service.Rollout, error) {
+	if id == "broken" {
+		return service.Rollout{Action: service.Restore, State: service.Reverted, Reason: "the bucket does not answer"}, nil
+	}
+	return service.Rollout{ID: id, State: service.Live}, nil
+}
+
+func (w *memory) SetHome(ctx context.Context, name string, _ service.HomeRequest) (service.Environment, error) {
+	return service.Environment{}, w.changeApp(ctx, "empty", name, func(*memoryApp) { w.writes[name] = max(w.writes[name], 1) })
+}
+
+func (w *memory) BeginEnvironmentMaintenance(ctx context.Context, name string, _ service.MaintenanceRequest) (service.Environment, error) {
+	return service.Environment{}, w.changeApp(ctx, "close", name, func(app *memoryApp) { app.maintenance = true })
+}
+
+func (w *memory) EndEnvironmentMaintenance(ctx context.Context, name string) (service.Environment, error) {
+	return service.Environment{}, w.changeApp(ctx, "open", name, func(app *memoryApp) { app.maintenance = false })
+}
+
+func (w *memory) RunTask(ctx context.Context, _, name, _ string) (service.Command, error) {
+	if w.broken[name] {
+		return service.Command{}, nil
+	}
+	return service.Command{}, w.changeApp(ctx, "back up", name, func(*memoryApp) { w.backedUp[name] = w.writes[name] })
+}
+
+func (w *memory) Command(_ context.Context, name, _ string) (service.Command, error) {
+	if w.broken[name] {
+		return service.Command{State: service.CommandFailed, Reason: "the bucket does not answer"}, nil
+	}
+	return service.Command{State: service.CommandSucceeded}, nil
+}
+
+func (*memory) Commands(context.Context, string, string, client.Page) (service.CommandList, error) {
+	return service.CommandList{}, nil
+}
+
+func (w *memory) Maintenance(context.Context) (model.Maintenance, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.cluster, nil
+}
+
+func (w *memory) SetMaintenance(ctx context.Context, in model.MaintenanceRequest) (model.MaintenanceChange, error) {
+	return model.MaintenanceChange{}, w.change(ctx, fmt.Sprint("cluster ", in.State), func() { w.cluster = model.Maintenance{State: in.State, Reason: in.Reason} })
+}
+
+func (w *memory) StoreFolder(ctx context.Context, in model.FolderArchive) (model.FleetBackup, error) {
+	return w.backup, w.change(ctx, "store folder", func() { w.backup.FolderDigest, w.folder = in.Digest, in.Content })
+}
+
+func (w *memory) RequestFleetBackup(ctx context.Context, _ model.FleetBackupRequest) (model.FleetBackup, error) {
+	err := w.change(ctx, "snapshot", func() {
+		if w.requests++; w.folder != nil {
+			w.snapshot = w.folder
+		}
+		w.savedApps, w.savedCluster = maps.Clone(w.apps), w.cluster
+		w.backup.Snapshots = []model.FleetSnapshot{{ID: fmt.Sprint("snapshot", w.requests)}}
+	})
+	return w.backup, err
+}
+
+func (w *memory) Successor(context.Context, setup.Recovery, string) (*model.FleetSnapshot, error) {
+	return w.successor, nil
+}

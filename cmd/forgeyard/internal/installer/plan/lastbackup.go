@@ -1,0 +1,148 @@
+// This file has the decisions of a planned move on the old server's side.
+
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Departure says what a last backup does.
+type Departure struct {
+	Record setup.LastBackup
+	Sites  []string // Sites lists the domains whose visitors get the maintenance page.
+	Losses []string // Losses describes the data that the new server will not get.
+	BackUp []string // BackUp lists the environments with a backup, including those that were stopped long ago.
+}
+
+// Depart plans a last backup. earlier is the record of an interrupted one. volumes lists the environments of which each
+// host has files.
+func Depart(environments []service.Environment, volumes map[string][]string, earlier setup.LastBackup) (d Departure, _ error) {
+	for _, e := range usedFirst(environments) {
+		if e.Latest != nil && !e.Latest.State.Final() && e.Latest.Action != service.Stop {
+			return d, ErrBlocked.Because("%s has a rollout in progress; nothing was changed", e.Name).
+				Hinted("repeat the command when it has ended; see: forgeyard env status %s", e.Name)
+		}
+		if e.Live == nil {
+			continue
+		}
+		ran := !IsStopped(e) || slices.Contains(earlier.Stopped, e.Name)
+		if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return !h.Present }); i >= 0 && ran {
+			return d, ErrBlocked.Because("%s is absent, so it cannot stop %s; nothing was changed", e.Hosts[i].Name, e.Name).
+				Hinted("bring it back; if it is lost for good: forgeyard fleet remove %s --lost", e.Hosts[i].Name)
+		}
+		if ran {
+			d.Record.Stopped, d.Sites = append(d.Record.Stopped, e.Name), append(d.Sites, e.Settings.Domains...)
+		}
+		if ran && len(e.Settings.Domains) > 0 && (e.Maintenance == nil || slices.Contains(earlier.Closed, e.Name)) {
+			d.Record.Closed = append(d.Record.Closed, e.Name)
+		}
+		d.addData(e, ran, volumes)
+	}
+	return d, nil
+}
+
+func (d *Departure) addData(e service.Environment, ran bool, volumes map[string][]string) {
+	hasFiles := false
+	for _, environments := range volumes {
+		hasFiles = hasFiles || slices.Contains(environments, e.Name)
+	}
+	switch {
+	case e.Settings.Backup != nil && (ran || hasFiles):
+		d.BackUp = append(d.BackUp, e.Name)
+	case hasFiles:
+		d.Losses = append(d.Losses, e.Name+" has files and no backup, so it starts without them on the new server")
+	}
+	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
+		d.Losses = append(d.Losses, fmt.Sprintf("%s: %s", e.Name, e.Hosts[i].Unkept))
+	}
+}
+
+// CheckStillStopped fails if an environment was started between its stop and the moment at which the fleet stopped accepting
+// changes. stops has the id of each stop that the command has confirmed.
+func CheckStillStopped(environments []service.Environment, stops map[string]string) error {
+	for _, e := range environments {
+		started := e.Live != nil && (!IsStopped(e) || stops[e.Name] != "" && stops[e.Name] != e.Live.ID)
+		if started || e.Latest != nil && !e.Latest.State.Final() {
+			return ErrBlocked.Because("somebody has started %s meanwhile, so its last writes may have no backup", e.Name)
+		}
+	}
+	return nil
+}
+
+// Resume plans the return of the environments that a last backup has stopped, on the volumes that they have.
+func Resume(environments []service.Environment, last setup.LastBackup) (r Recovery) {
+	for _, e := range usedFirst(environments) {
+		if !slices.Contains(last.Stopped, e.Name) {
+			continue
+		}
+		revival := Revival{Turn: r.turnOf(e)}
+		if IsStopped(e) {
+			revival.Actions = append(revival.Actions, Start)
+		}
+		if e.Maintenance != nil && slices.Contains(last.Closed, e.Name) {
+			revival.Actions = append(revival.Actions, Open)
+		}
+		r.Revivals = append(r.Revivals, revival)
+	}
+	return r
+}
+
+// SwitchDaemons takes a step on every daemon, and refuses a name that does not lead to this folder's machine.
+func SwitchDaemons(f Facts, kind Kind) (p Plan) {
+	var elsewhere []string
+	for _, m := range f.Daemons {
+		switch {
+		case !m.reached():
+			elsewhere = append(elsewhere, m.Host+" does not answer: "+m.Unreachable)
+		case !m.isOurs():
+			elsewhere = append(elsewhere, m.Host+" leads to a machine that this folder has not installed")
+		}
+		p.add(kind, m.Host, setup.Daemon)
+	}
+	if elsewhere != nil {
+		p.refuse(ErrBlocked.Because("%s", strings.Join(elsewhere, "; ")).Hinted("each name must lead to the old machine; then repeat the command"))
+	}
+	return p
+}
+
+// RetirementFacts describe a machine that is to be uninstalled without its name.
+type RetirementFacts struct {
+	Host       string
+	Only       bool // Only is set if it is the fleet's only machine.
+	DaemonRuns bool
+
+	Moved        bool   // Moved is set if its folder has taken a last backup.
+	Successor    string // Successor describes the fleet that has restored that backup, if there is one.
+	NoRepository error  // NoRepository says why the successor is unknown.
+
+	NameLeadsAway bool // NameLeadsAway is set if the DNS has only other machines' addresses for its name.
+}
+
+// Retire returns the evidence that a machine has been replaced, or refuses it. The old and the new server have the same name
+// and nearly the same folder, so the command may well be typed on the wrong one.
+func Retire(f RetirementFacts) (evidence string, _ error) {
+	switch {
+	case f.Moved && f.DaemonRuns:
+		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its last backup; nothing was changed").
+			Hinted("finish the move first: forgeyard fleet backup --last")
+	case f.Moved && f.NoRepository != nil:
+		return fmt.Sprintf("its fleet has taken its last backup; whether another server has restored that is unknown: %v", f.NoRepository), nil
+	case f.Moved && f.Successor == "":
+		return "", ErrBlocked.Because("no other server has restored this fleet's last backup yet; nothing was changed").
+			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
+	case f.Moved:
+		return f.Successor, nil
+	case f.NameLeadsAway:
+		return "that name now leads to another machine, but this one has taken no last backup, and may still serve visitors", nil
+	}
+	refusal := ErrBlocked.Because("this machine is still %s, and its fleet has not moved; nothing was changed", f.Host)
+	if f.Only {
+		return "", refusal.Hinted("run the command on the old server; for a move, see: forgeyard fleet backup --help")
+	}
+	return "", refusal.Hinted("run the command on the old machine; to take this one out of its fleet: forgeyard fleet remove %s", f.Host)
+}

@@ -1,0 +1,60 @@
+// This file uninstalls the old server after a move. It uses no name, because the names lead to the new server by then.
+
+package installer
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+)
+
+// Retirement describes the machine on which this program runs.
+type Retirement struct {
+	Host  string   // Host is its name in the folder.
+	Lines []string // Lines describe it for the confirmation.
+}
+
+// PlanRetirement refuses a machine that may still be the fleet's server.
+func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
+	state, err := m.in.Machines.Inspect(ctx, machine.Here, nil)
+	if err != nil {
+		return r, errHost.Because("this machine cannot be inspected: %v", err).Hinted("run the command as root, or as a user who may use sudo")
+	}
+	machines := m.in.Folder.Machines()
+	i := slices.IndexFunc(machines, func(host string) bool { return m.in.Folder.HostFiles().Owner(host) == state.Owner })
+	if i < 0 {
+		return r, plan.ErrBlocked.Because("the folder %s has installed nothing on this machine; nothing was changed", m.in.Folder.Dir).
+			Hinted("run the command on the old server, with its folder")
+	}
+	r.Host = machines[i]
+	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1}
+	if facts.Moved {
+		facts.Successor, facts.NoRepository = m.Successor(ctx)
+	} else {
+		addresses, _ := m.in.LookupHost(ctx, r.Host) // An unknown name proves nothing.
+		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host) &&
+			!slices.ContainsFunc(state.Addresses, func(own netip.Addr) bool { return slices.Contains(addresses, own.String()) })
+	}
+	evidence, err := plan.Retire(facts)
+	if err != nil {
+		return r, err
+	}
+	own := slices.DeleteFunc(slices.Clone(state.Addresses), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
+	r.Lines = []string{fmt.Sprintf("this machine (%s) was installed as %s", joinAddresses(own, ", "), r.Host), evidence}
+	if out, err := m.in.Machines.Run(ctx, machine.Here, machine.Volumes, nil); err == nil && len(environmentsIn(out)) > 0 {
+		r.Lines = append(r.Lines, "it keeps the files of "+strings.Join(environmentsIn(out), ", "))
+	}
+	return r, nil
+}
+
+// Retire uninstalls this machine.
+func (m *Move) Retire(ctx context.Context, r Retirement) error {
+	e := executor{in: m.in}
+	return e.uninstallAt(ctx, machine.Here, r.Host)
+}

@@ -1,0 +1,122 @@
+// This file brings environments back, after a restore or after a last backup that was taken back.
+
+package installer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// settle waits for the rollouts that an interrupted command has left running, and returns the environments.
+func (s environments) settle(ctx context.Context) ([]service.Environment, error) {
+	list, err := s.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range list {
+		// A rollout that waits may do so for the very restore that is yet to be requested.
+		if r := e.Latest; r != nil && (r.State == service.Running || r.State == service.Waiting && r.Action.MovesData()) {
+			s.note("%s: waiting for its %s to end", e.Name, r.Action)
+			if _, err := s.awaitRollout(ctx, r.ID); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s.list(ctx)
+}
+
+// revive carries out the revivals. It calls done, one call at a time, for each environment that serves again.
+func (s environments) revive(ctx context.Context, revivals []plan.Revival, done func(name string) error) error {
+	var turns []plan.Turn
+	for _, r := range revivals {
+		turns = append(turns, r.Turn)
+	}
+	var mu sync.Mutex
+	return inTurns(ctx, turns, func(i int) error {
+		r := revivals[i]
+		if err := s.reviveOne(ctx, r); err != nil {
+			return s.withWarning(ctx, r.Environment, err)
+		}
+		s.note("%s: healthy", r.Environment)
+		mu.Lock()
+		defer mu.Unlock()
+		return done(r.Environment)
+	})
+}
+
+func (s environments) reviveOne(ctx context.Context, r plan.Revival) error {
+	if r.Obstacle != "" {
+		return errors.New(r.Obstacle)
+	}
+	for _, action := range r.Actions {
+		if err := s.take(ctx, r, action); err != nil {
+			return err
+		}
+	}
+	if _, err := s.awaitHosts(ctx, r.Environment, startLimit, isHealthy); err != nil || !slices.Contains(r.Actions, plan.Open) {
+		return err
+	}
+	return s.setMaintenance(ctx, r.Environment, "")
+}
+
+// take carries out an action other than plan.Open, which must wait until the service is healthy.
+func (s environments) take(ctx context.Context, r plan.Revival, action plan.RevivalAction) (err error) {
+	name := r.Environment
+	switch action {
+	case plan.RestoreVolumes:
+		s.note("%s: restoring its newest backup", name)
+		_, err = s.roll(ctx, func(ctx context.Context, key string) (service.Rollout, error) {
+			return s.api.RestoreEnvironment(ctx, key, name, service.RestoreRequest{To: r.Host, OldHomeIsOff: r.NewHome})
+		})
+	case plan.EmptyVolumes:
+		s.note("%s: taking empty volumes", name)
+		err = s.takeEmptyVolumes(ctx, r)
+	case plan.Start:
+		s.note("%s: starting", name)
+		_, err = s.act(ctx, name, service.Rollback)
+	case plan.Migrate:
+		s.note("%s: deploying its version again, because its database is empty", name)
+		_, err = s.act(ctx, name, service.Deploy)
+	case plan.Retry:
+		var e service.Environment
+		if e, err = persist(ctx, s.reader(name)); err == nil && !isHealthy(e) { // Its host might wait minutes before its next attempt.
+			s.note("%s: restarting", name)
+			_, err = s.act(ctx, name, service.Restart)
+		}
+	}
+	return err
+}
+
+func (s environments) takeEmptyVolumes(ctx context.Context, r plan.Revival) error {
+	_, err := persist(ctx, func(ctx context.Context) (service.Environment, error) {
+		return s.api.SetHome(ctx, r.Environment, service.HomeRequest{Host: r.Host, OldHomeIsOff: r.NewHome})
+	})
+	if err != nil {
+		return err
+	}
+	// The host reports the loss of its data as a problem until it has received the decision.
+	_, err = s.awaitHosts(ctx, r.Environment, startLimit, func(e service.Environment) bool {
+		accepted := func(h service.HostStatus) bool {
+			return h.Name == r.Host && h.Present && (h.Version != "" || h.Current && h.Problem == "")
+		}
+		return e.Data != nil && e.Data.Home == r.Host && slices.ContainsFunc(e.Hosts, accepted)
+	})
+	return err
+}
+
+// withWarning adds a host's warning to a failure, because the cause on a new server is often a missing rule of its firewall.
+func (s environments) withWarning(ctx context.Context, name string, failure error) error {
+	asking, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	e, _ := s.api.Environment(asking, name) // The failure is reported in any case.
+	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Warning != "" }); i >= 0 {
+		return fmt.Errorf("%s; %s", explain(failure), e.Hosts[i].Warning)
+	}
+	return failure
+}

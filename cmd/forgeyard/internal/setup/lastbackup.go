@@ -1,0 +1,68 @@
+// This file records a planned move in the folder, so that both the old server and the fleet's last snapshot have it.
+
+package setup
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that is taken back.
+const lastBackupName = "last-backup.json"
+
+// LastBackup records what forgeyard fleet backup --last has changed. It is a stored format.
+type LastBackup struct {
+	Stopped []string `json:"stopped"` // Stopped lists the environments that ran before.
+	Closed  []string `json:"closed"`  // Closed lists the environments whose maintenance the command has begun.
+	// Complete is set once every environment is stopped and backed up, and the fleet accepts no more changes.
+	Complete bool `json:"complete"`
+	// Snapshot is the fleet's last snapshot. The record inside that snapshot lacks it.
+	Snapshot string `json:"snapshot,omitempty"`
+}
+
+// ReadLastBackup returns nil if the folder has no such record.
+func ReadLastBackup(dir string) (*LastBackup, error) {
+	file, last := filepath.Join(dir, lastBackupName), new(LastBackup)
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, last)
+	}
+	if err != nil {
+		return nil, errFolder.Wrap(err, "%s cannot be read", file)
+	}
+	return last, nil
+}
+
+// SaveLast records the progress of a last backup.
+func (b Backup) SaveLast(last LastBackup) error {
+	text, err := json.Marshal(last)
+	if err != nil {
+		return err
+	}
+	return replace(filepath.Join(b.fleet.Dir, lastBackupName), text, 0o600)
+}
+
+// ForgetLast deletes the record of a last backup.
+func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.Dir, lastBackupName)) }
+
+// refuseAfterLastBackup keeps other commands from starting the old daemons again, and from changing the new server, to which
+// the machines' names may lead by now.
+func refuseAfterLastBackup(dir string) error {
+	last, err := ReadLastBackup(dir)
+	switch {
+	case last == nil:
+		return err
+	case last.Snapshot == "":
+		return errFolder.Because("the last backup of the fleet in %s has not finished", dir).
+			Hinted("finish it: forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume")
+	}
+	return errFolder.Because("the fleet in %s has taken its last backup and has stopped, so that it can move", dir).
+		Hinted("work with the folder on the new server. To uninstall the old one: forgeyard fleet remove --here; " +
+			"to give up the move: forgeyard fleet backup --resume")
+}
