@@ -159,6 +159,7 @@ func (p admission) claim(r *record.Rollout) {
 	}
 	if r.RequestedBy == record.ByWatch {
 		r.Progress.Reason, r.Progress.Log = p.rejection()
+		r.Progress.Reason += p.snapshot.UsedOutages(p.Live)
 	}
 }
 

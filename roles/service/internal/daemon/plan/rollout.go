@@ -252,6 +252,9 @@ func (p *rolloutPlanner) awaitRevert(r *record.Rollout) {
 		state = model.Failed
 		r.Progress.Reason += "; no confirmation that the prior revision serves from " + record.Names(unconfirmed)
 	}
+	if r.AbortedBy == "" {
+		r.Progress.Reason += p.snapshot.UsedOutages(r)
+	}
 	p.finish(r, state, func(host string) (outcome, detail string) {
 		report := p.Reports[host]
 		if report.Rollout == r.ID {

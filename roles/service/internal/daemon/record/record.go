@@ -297,6 +297,7 @@ type Snapshot struct {
 	Generation uint64
 
 	Used          []UsedEnvironment       // see readUsed
+	UsedStates    map[string]*Environment // by name; see readUsedStates
 	BackupSources map[string]BackupSource // by the id of the backup's run
 }
 
@@ -345,6 +346,9 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	s, err := readEnvironments(batch, name)
 	if err == nil {
 		err = s.readUsed(batch)
+	}
+	if err == nil {
+		err = s.readUsedStates(batch)
 	}
 	if err == nil {
 		err = s.readBackupSources(batch)

@@ -1,0 +1,94 @@
+// This file finds the used environments that are down, so that the failure of a rollout can name them.
+
+package record
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// failing returns the rollout whose failure is about to be recorded, or nil.
+func (e *Environment) failing() *Rollout {
+	switch {
+	case slices.ContainsFunc(e.Waiting, func(r Rollout) bool { return r.RequestedBy == ByWatch }):
+		return e.Live
+	case e.Running != nil && e.Running.Progress.Phase == model.Revert:
+		return e.Running
+	}
+	return nil
+}
+
+// readUsedStates costs nothing unless a rollout with `uses` is being reverted or has failed its watch.
+func (s *Snapshot) readUsedStates(batch func(func(*pgx.Batch)) error) error {
+	s.UsedStates = map[string]*Environment{}
+	for _, e := range s.Environments {
+		r := e.failing()
+		if r == nil {
+			continue
+		}
+		for _, name := range r.Revision.Uses {
+			other, err := readEnvironments(batch, name)
+			if err != nil {
+				return err
+			}
+			if len(other.Environments) > 0 {
+				s.UsedStates[name] = other.Environments[0]
+			}
+		}
+	}
+	return nil
+}
+
+// UsedOutages returns a clause for each environment that a failed rollout uses and that is down. Each clause begins with
+// a semicolon, so the result can be appended to the rollout's reason.
+func (s Snapshot) UsedOutages(r *Rollout) (clauses string) {
+	for _, name := range slices.Compact(slices.Sorted(maps.Values(r.Revision.Uses))) {
+		if used := s.UsedStates[name]; used != nil && name != r.Environment {
+			if state := s.outageOf(used, r.Progress.Hosts); state != "" {
+				clauses += fmt.Sprintf("; it uses %s, which %s; see: forgeyard env status %[1]s", name, state)
+			}
+		}
+	}
+	return clauses
+}
+
+// outageOf says why an environment does not serve its clients on the given hosts, or returns "". It quotes no report, because the
+// reader may not be allowed to see that environment's output.
+func (s Snapshot) outageOf(used *Environment, clients []string) string {
+	switch {
+	case used.Deleted:
+		return "was deleted"
+	case used.Running != nil && used.Running.Restore != nil:
+		return "is being restored or moved"
+	case used.Served == nil:
+		return "has never been deployed"
+	case !used.Serves():
+		return "is stopped"
+	case used.Reports[used.Home.Host].Refusal != "":
+		return "waits for a restore, because its data on " + used.Home.Host + " is missing or in doubt"
+	}
+	present, absent := s.Place(used, used.Live.Selector)
+	if copies := len(present) + len(absent); copies == 0 && used.HasHome() {
+		return "waits for a restore, because its home " + used.Home.Host + " is gone or lacks its labels"
+	} else if copies == 0 {
+		return "has no host"
+	} else if copies > 1 { // Each client reaches only the copy on its own host.
+		elsewhere := func(host string) bool { return !slices.Contains(clients, host) }
+		present, absent = slices.DeleteFunc(present, elsewhere), slices.DeleteFunc(absent, elsewhere)
+	}
+	unhealthy := slices.DeleteFunc(present, func(host string) bool { return used.Reports[host].Healthy })
+	switch {
+	case len(absent) > 0:
+		return "runs on an absent host: " + Names(absent)
+	case len(unhealthy) > 0:
+		return "is not healthy on " + Names(unhealthy)
+	case used.Maintenance != nil:
+		return "is in maintenance"
+	}
+	return ""
+}
