@@ -12,7 +12,7 @@ type AdvicePart struct {
 
 // A command begins a text or a clause, and ends with its clause.
 var (
-	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run|with) )((?:forgeyard|systemctl) [a-z])`)
+	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run|with) )((?:forgeyard|systemctl) [a-z]|sudo (?:rm|du|journalctl|apt-get clean)\b)`)
 	commandEnd   = regexp.MustCompile(`[;,.:]\s| \(|\)|\n|\.?$`)
 )
 

@@ -48,6 +48,8 @@ type Space struct {
 	Free       uint64 `json:"free"` // bytes
 	Inodes     uint64 `json:"inodes"`
 	FreeInodes uint64 `json:"free_inodes"`
+	// ID is the same for all processes that use the file system, until the machine boots again. Daemons of 0.9.0 or older omit it.
+	ID string `json:"id,omitempty"`
 }
 
 // Unready is a readiness check that fails.
@@ -105,6 +107,7 @@ type MachineFacts struct {
 
 	DataDir   string        `json:"data_dir"`
 	DiskFree  uint64        `json:"disk_free"` // bytes
+	DiskSpace Space         `json:"disk_space,omitzero"`
 	Fsync     time.Duration `json:"fsync_ns"`
 	DiskError string        `json:"disk_error,omitempty"`
 

@@ -54,6 +54,16 @@ type Placement struct {
 	Hosts map[string]string // the private address of each host by its name; "" if it has none
 	// Without returns the environments that the loss of the named hosts affects.
 	Without func(hosts []string) []EnvironmentEffect
+	// Disks lists the disks that the fleet announces when they are low.
+	Disks []HostDisk
+}
+
+// HostDisk is a file system of a present host.
+type HostDisk struct {
+	Host       string
+	ID         string // see Space.ID; it is "" for a host of 0.9.0 or older
+	Size, Free uint64 // in bytes
+	Low        bool
 }
 
 // Outage reports whether an environment, PostgreSQL or the artifact store would be down. e may be nil.

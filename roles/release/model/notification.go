@@ -29,7 +29,7 @@ const (
 	ServiceMended       News = "service.mended"
 	HostLost            News = "host.lost" // the subject is the environment
 	HostMended          News = "host.mended"
-	DiskLow             News = "disk.low" // the subject is the environment
+	DiskLow             News = "disk.low" // the subject is one of the environments on the disk, or else the host
 	DiskMended          News = "disk.mended"
 	FleetFailing        News = "fleet.failing" // doctor has found a failure of the fleet itself
 	FleetWarning        News = "fleet.warning" // doctor warns of a coming failure
@@ -55,6 +55,11 @@ type Notification struct {
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`
 	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment
+
+	// These are present if the notification is about a disk, unless a daemon of 0.9.0 or older has stored it.
+	Host         string   `json:"host,omitempty"`
+	Disk         string   `json:"disk,omitempty"`         // the path of a folder on the disk
+	Environments []string `json:"environments,omitempty"` // the live environments that depend on the disk
 
 	// These are absent if no build has made the version.
 	Repository string `json:"repository,omitempty"`

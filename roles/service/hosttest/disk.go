@@ -2,7 +2,10 @@
 
 package hosttest
 
-import "github.com/forgeyard/forgeyard/roles/service/model"
+import (
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/space"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
 
 func (m *machine) Disk(dir string) (model.Disk, uint64, error) {
 	free, err := m.DiskFree(dir)
@@ -10,3 +13,5 @@ func (m *machine) Disk(dir string) (model.Disk, uint64, error) {
 }
 
 func (m *machine) ImageStore() string { return "" }
+
+func (m *machine) SystemFolders() []space.Part { return nil }

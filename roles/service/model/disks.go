@@ -19,6 +19,64 @@ type Disk struct {
 	// Environments lists the environments that have data or volumes on this disk. It is absent if all of the host's
 	// environments depend on the disk.
 	Environments []string `json:"environments,omitempty"`
+	// ID is the same for all processes that use the file system, until the machine boots again. Hosts of 0.9.0 or older omit it.
+	ID string `json:"id,omitempty"`
+	// Contents says what uses the space, the largest first. A host measures it only while the disk is low. It is omitted in the status
+	// of an environment, and for callers who may see only some environments.
+	Contents []DiskContent `json:"contents,omitempty"`
+}
+
+// MaxDiskContents limits the length of Disk.Contents.
+const MaxDiskContents = 32
+
+// DiskContent is the space that one kind of files takes of a disk.
+type DiskContent struct {
+	Kind        ContentKind `json:"kind"`
+	Environment string      `json:"environment,omitempty"`
+	Path        string      `json:"path,omitempty"` // the folder that holds the files
+	Bytes       int64       `json:"bytes"`
+	Files       int64       `json:"files"`
+	// Partial says that not everything could be measured, so the numbers are lower bounds. Those of ContentOther are upper bounds then.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// ContentKind is a kind of files on a host's disk.
+type ContentKind string
+
+// These are the kinds of files. The first four belong to an environment.
+const (
+	ContentVolumes   ContentKind = "volumes"   // the volumes and the data folder
+	ContentSetAside  ContentKind = "set-aside" // what one restore has replaced
+	ContentLogs      ContentKind = "logs"
+	ContentRevisions ContentKind = "revisions" // also downloads and restic's cache
+	ContentImages    ContentKind = "images"    // the container runtime's store, including the images and containers of other programs
+	ContentStore     ContentKind = "artifact-store"
+	ContentPostgres  ContentKind = "postgresql"
+	ContentDaemon    ContentKind = "daemon"
+	ContentAgent     ContentKind = "agent"
+	ContentJournal   ContentKind = "journal"
+	ContentPackages  ContentKind = "apt-cache"
+	ContentOther     ContentKind = "other" // the rest of the used space
+)
+
+// Share returns the part of the disk that a content takes, from 0 to 1. It counts inodes if those are scarcer than space.
+func (d Disk) Share(c DiskContent) float64 {
+	if d.LacksOnlyInodes() {
+		return float64(c.Files) / float64(d.Inodes)
+	}
+	return float64(c.Bytes) / float64(d.Size)
+}
+
+// LacksOnlyInodes reports whether the disk is low although it has enough free space.
+func (d Disk) LacksOnlyInodes() bool {
+	return d.lowOnInodes() && !Disk{Free: d.Free, Size: d.Size}.Low()
+}
+
+// NearlyLow reports whether the disk has less than one and a half times the free space or inodes at which it is low. The alarm of
+// such a disk stays open, so that it does not come and go at the threshold.
+func (d Disk) NearlyLow() bool {
+	d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
+	return d.Low()
 }
 
 // Concerns reports whether an environment depends on the disk.

@@ -30,6 +30,8 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 		}
 		w.decide(model.Restart, "")
 
+		w.set(func(s *model.Settings) { unwatched(s); s.Name, s.Listen = "shop/staging", ":8081" })
+		(&pipeline{w: w, admin: true}).exits(0, "live", "env", "deploy", "shop/staging", version, "--wait")
 		w.Hosts[1].FillDisk(true)
 		full := w.finds("FY-SVC-031")
 		require.Equal(t, health.SeverityFailure, full.Severity)
@@ -38,7 +40,13 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 		var list model.HostList
 		w.via.Call(http.MethodGet, "/v1/hosts", nil, &list)
 		require.EqualValues(t, 100<<30, list.Hosts[0].Disks[0].Free)
-		require.Contains(t, w.hears(release.DiskLow)[release.DiskLow].Cause, "web2: the disk")
+		message := w.hears(release.DiskLow)[release.DiskLow]
+		require.Regexp(t, "^web2: the disk .* used by: files outside Forgeyard's folders 200 GiB$", message.Cause)
+		require.Equal(t, []string{production, "shop/staging"}, message.Environments)
+		require.Empty(t, w.environment().Hosts[1].Disk.Contents, "they would name other environments")
+		w.Hosts[1].FillDisk(false)
+		require.Equal(t, "web2", w.hears(release.DiskLow, release.DiskMended)[release.DiskMended].Host)
+		(&pipeline{w: w, admin: true}).exits(0, "stop", "env", "stop", "shop/staging", "--yes", "--wait")
 
 		for _, h := range w.Hosts {
 			require.Empty(t, w.finding("FY-SVC-028").Code)

@@ -6,6 +6,7 @@ package unattended
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -27,7 +28,7 @@ func TestFleetThatIsLeftAlone(t *testing.T) {
 	var running sync.WaitGroup
 	for name, test := range map[string]func(*testing.T){
 		"dead daemon": deadDaemon, "lost quorum": lostQuorum, "dead PostgreSQL": deadPostgres, "coming failures": comingFailures,
-		"expired host": expiredHost, "planned work": plannedWork, "full store": fullStore,
+		"expired host": expiredHost, "planned work": plannedWork, "full store": fullStore, "shared disk": sharedDisk,
 	} {
 		running.Go(func() { t.Run(name, test) })
 	}
@@ -133,4 +134,25 @@ func fullStore(t *testing.T) {
 		cat /dev/zero >$STORE/ballast || true`)
 	w.hears(model.FleetFailing, "FY-CHECK-049.*the artifact store is full")
 	w.sh("forgeyard release prune app --keep 0 --yes; forgeyard gc run; head -c 5M /dev/urandom >file; forgeyard release create app 2 --file file")
+}
+
+// sharedDisk fills the disk of one server, which holds the daemon, PostgreSQL, the artifact store and three environments.
+func sharedDisk(t *testing.T) {
+	disk := smallDisk(t, fleetFolder(t), "700m")
+	require.NoError(t, os.Mkdir(disk+"/store", 0o700))
+	w := startIn(t, fleet.Options{Nodes: 1, Hosts: 1}, disk, disk+"/store")
+	aside := w.Hosts()[0].Dir() + "/environments/app/b/set-aside/R"
+	w.sh(`forgeyard host label host-1 web; mkdir app; printf 'run: [sleep, "900"]\nhealth: {steady: 100ms}' >app/service.yaml
+		forgeyard release create app 1 --file app
+		for name in a b c; do
+			printf "name: app/$name\nhosts: [web]\nrollout: {watch: 0s}" >env.yaml; forgeyard env set env.yaml; forgeyard env deploy app/$name 1 --wait
+		done
+		mkdir -p ` + aside + `; fallocate -l $(($(df --output=avail . | tail -1) - 120000))K ` + aside + `/rows`)
+	w.hears(model.DiskLow, "nearly full.* used by: set-aside volumes of app/b .*sudo rm -r "+aside)
+	require.Contains(t, w.sh("forgeyard cluster doctor || true"), "shares this disk")
+	beats := w.beats.Load()
+	w.awaitBeatAfter(beats + 1) // Doctor's findings have had the time to be announced.
+	w.sh("rm -r " + aside)
+	w.hears(model.DiskMended, "app/a")
+	require.Len(t, w.messages(), 2)
 }

@@ -45,8 +45,7 @@ type watched struct {
 }
 
 // smallDisk mounts a file system of a fixed size, so that the free space of the test's machine does not matter.
-func smallDisk(t *testing.T, size string) string {
-	dir := t.TempDir()
+func smallDisk(t *testing.T, dir, size string) string {
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		sample.Unavailable(t, "cannot mount a tmpfs: "+err.Error())
 	}
@@ -57,10 +56,29 @@ func smallDisk(t *testing.T, size string) string {
 // starting makes fleets start in turn, because a port is free between the moment when a fleet picks it and its use.
 var starting sync.Mutex
 
+// start starts a fleet whose artifact store has a disk of its own.
 func start(t *testing.T, o fleet.Options, storeSize string) *watched {
+	return startIn(t, o, fleetFolder(t), smallDisk(t, t.TempDir(), storeSize))
+}
+
+// fleetFolder returns a folder that is kept if the test fails. Its path is short, because unix sockets live below it.
+func fleetFolder(t *testing.T) string {
+	dir, err := os.MkdirTemp("", "fyu")
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("logs are kept in %s", dir)
+			return
+		}
+		assert.NoError(t, os.RemoveAll(dir))
+	})
+	return dir
+}
+
+func startIn(t *testing.T, o fleet.Options, dir, store string) *watched {
 	starting.Lock()
 	defer starting.Unlock()
-	w := &watched{t: t, store: smallDisk(t, storeSize)}
+	w := &watched{t: t, store: store}
 	server := httptest.NewServer(w)
 	t.Cleanup(server.Close)
 	o.Agents, o.CAS = 1, "file://"+w.store
@@ -69,21 +87,16 @@ func start(t *testing.T, o fleet.Options, storeSize string) *watched {
 		fmt.Sprintf(`Slack(name: "hangs", url: "%s/hangs")`, server.URL),
 		fmt.Sprintf(`Webhook(name: "pager", url: "%s/pager", secret: Env("HOOK_SECRET"))`, server.URL),
 	}
-	dir, err := os.MkdirTemp("", "fyu") // short, because unix sockets live below it
-	require.NoError(t, err)
 	o.Dir, o.Binary = dir, scenario.Binary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), promised)
 	defer cancel()
+	var err error
 	w.Fleet, err = fleet.Start(ctx, o)
-	require.NoError(t, err, "logs are kept in %s", dir)
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		if assert.NoError(t, w.Stop(ctx)); t.Failed() {
-			t.Logf("logs are kept in %s", dir)
-			return
-		}
-		assert.NoError(t, os.RemoveAll(dir))
+		assert.NoError(t, w.Stop(ctx))
 	})
 	return w
 }

@@ -75,7 +75,7 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 		return slices.ContainsFunc(list, func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject && g.Severity != note })
 	}
 	for _, f := range all { // the most urgent come first
-		if isAlarm(f) && !explained(f) && !listed(a.Active, f) {
+		if isAlarm(f) && !explained(f) && !in.hasOtherAlarm(f) && !listed(a.Active, f) {
 			a.Active = append(a.Active, f)
 		}
 	}

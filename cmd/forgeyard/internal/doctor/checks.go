@@ -78,7 +78,7 @@ func checks() []check {
 		{id: "epochs", category: diagnosis.Postgres, skip: noDatabaseOrQuorum,
 			find: disputes(reconcile.Epochs, reconcile.Lock, reconcile.Dispatch, reconcile.Maintenance)},
 
-		{id: "disk", category: diagnosis.Storage, local: true, find: eachNode(disk)},
+		{id: "disk", category: diagnosis.Storage, local: true, find: dataDisks},
 		{id: "snapshots", category: diagnosis.Storage, local: true, find: eachNode(snapshots)},
 		{id: "content-store", category: diagnosis.Storage, find: contentStore},
 		{id: "store-space", category: diagnosis.Storage, find: storeSpace},

@@ -84,6 +84,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 		}
 	})
 	wg.Wait()
+	in.HostDisks = e.hostDisks(ctx, in)
 	// The view is read after the database, or a fence that was raised meanwhile would seem to be ahead of it.
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()

@@ -25,6 +25,7 @@ type Input struct {
 	Disputes    []reconcile.Finding // where the committed view and the database disagree
 	Settings    Settings
 	Locations   Locations
+	HostDisks   []diagnosis.HostDisk // HostDisks is read only while a node or the artifact store is short of space.
 	Now         time.Time
 }
 

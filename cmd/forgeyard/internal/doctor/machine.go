@@ -64,7 +64,7 @@ func measureDisk(m *diagnosis.MachineFacts) error {
 	if err := syscall.Statfs(m.DataDir, &fs); err != nil {
 		return fmt.Errorf("%s: %w", m.DataDir, err)
 	}
-	m.DiskFree = fs.Bavail * uint64(fs.Bsize)
+	m.DiskFree, m.DiskSpace = fs.Bavail*uint64(fs.Bsize), measureSpace(m.DataDir)
 	probe := DiskProbe{Dir: m.DataDir}
 	defer probe.Close()
 	began := time.Now()

@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/filesystem"
 )
 
 // Thresholds of the artifact store. docs/reference/doctor.md lists them.
@@ -50,7 +51,11 @@ func measureSpace(dir string) diagnosis.Space {
 	if dir == "" || syscall.Statfs(dir, &fs) != nil {
 		return diagnosis.Space{}
 	}
-	return diagnosis.Space{Size: fs.Blocks * uint64(fs.Bsize), Free: fs.Bavail * uint64(fs.Bsize), Inodes: fs.Files, FreeInodes: fs.Ffree}
+	s := diagnosis.Space{Size: fs.Blocks * uint64(fs.Bsize), Free: fs.Bavail * uint64(fs.Bsize), Inodes: fs.Files, FreeInodes: fs.Ffree}
+	if device, err := filesystem.Device(dir); err == nil {
+		s.ID = filesystem.ID(device)
+	}
+	return s
 }
 
 // spaceSeverity returns "" if a file system has enough room, or was not measured.
@@ -93,6 +98,9 @@ func storeSpace(in Input) []health.Finding {
 		}
 		if in.Settings.KeepsAllReleases {
 			f.Fix += "; to have old releases deleted from now on, set " + retentionAdvice
+		}
+		if d, shared := in.hostDisk(n.Name, s); shared && d.Low {
+			f.Fix = sharedDiskAdvice(d)
 		}
 		return []health.Finding{f}
 	}

@@ -115,6 +115,8 @@ func TestFilteredReceiverGetsTheFleetsMessagesOnlyIfItAsks(t *testing.T) {
 		r := Receiver{Receiver: c.receiver}
 		require.Equal(t, c.fleet, r.wants(model.Notification{Kind: model.FleetMended}), "%v", r)
 		require.Equal(t, c.project, r.wants(model.Notification{Kind: model.HostLost, Project: "shop"}), "%v", r)
+		disk := model.Notification{Kind: model.DiskLow, Project: "db", Disk: "/", Environments: []string{"db/production", "shop/production"}}
+		require.Equal(t, c.fleet || c.project, r.wants(disk), "%v", r)
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 const (
 	maxName  = 100
 	maxCause = 400
+	// maxDiskCause is longer, because a message about a disk lists what uses it, and has no commit.
+	maxDiskCause = 550
 )
 
 func headline(n model.Notification) string {
@@ -25,6 +27,10 @@ func headline(n model.Notification) string {
 	switch {
 	case n.Down:
 		return "🔴 The environment " + subject + " is DOWN"
+	case n.Kind == model.DiskLow && n.Host != "":
+		return "🟡 The host " + inert(n.Host, maxName) + " is running out of disk space"
+	case n.Kind == model.DiskMended && n.Host != "":
+		return "🟢 The host " + inert(n.Host, maxName) + " has enough space again on the disk of " + inert(n.Disk, maxName)
 	case n.Kind == model.HostMended && n.Cause != "":
 		return "🟢 The environment " + subject + " runs on other hosts now"
 	case n.Kind == model.ServiceFailing && n.Version == "":
@@ -75,11 +81,15 @@ func chatText(n model.Notification) string {
 	} else if n.Commit != "" {
 		lines = append(lines, fmt.Sprintf("Commit %.7s by %s: %s", n.Commit, inert(n.Author, maxName), inert(n.Title, maxName)))
 	}
+	limit := maxCause
+	if n.Disk != "" {
+		limit = maxDiskCause
+	}
 	if n.Cause != "" {
-		lines = append(lines, "Cause: "+inertAdvice(n.Cause, maxCause))
+		lines = append(lines, "Cause: "+inertAdvice(n.Cause, limit))
 	}
 	if n.Fix != "" {
-		lines = append(lines, "Fix: "+inertAdvice(n.Fix, maxCause))
+		lines = append(lines, "Fix: "+inertAdvice(n.Fix, limit))
 	}
 	if n.Link != "" {
 		lines = append(lines, n.Link)

@@ -82,6 +82,9 @@ func (r Receiver) wants(n model.Notification) bool {
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
+	if n.Disk != "" { // It stands for the findings about a daemon or an artifact store on the same disk too.
+		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
+	}
 	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet
 	return unfiltered || matches(r.Repositories, n.Repository) || matches(r.Projects, n.Project)
 }

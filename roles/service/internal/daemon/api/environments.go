@@ -47,7 +47,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			s.Exited, s.Remains, s.Current = r.Exited, r.Remains, r.Remains == ""
 		}
 		s.Unkept, _ = r.WarningOf(wire.WarnUnkeptVolume)
-		s.Disk = model.FullestDisk(h.DisksOf(p.Name))
+		s.Disk = model.FullestDisk(withoutContents(h.DisksOf(p.Name)))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), s.Problem)

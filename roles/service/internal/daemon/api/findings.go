@@ -94,6 +94,11 @@ func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
 	p := diagnosis.Placement{Hosts: map[string]string{}, Without: func(lost []string) []diagnosis.EnvironmentEffect { return judge.Without(s, lost) }}
 	for _, h := range s.Hosts {
 		p.Hosts[h.Name] = ""
+		for _, d := range h.Disks {
+			if len(s.Environments) > 0 { // Until then the coordinator is idle, and announces nothing.
+				p.Disks = append(p.Disks, diagnosis.HostDisk{Host: h.Name, ID: d.ID, Size: uint64(d.Size), Free: uint64(d.Free), Low: d.Low()})
+			}
+		}
 		if address := wire.PrivateAddressOf(h); address != model.LocalAddress {
 			p.Hosts[h.Name] = address
 		}

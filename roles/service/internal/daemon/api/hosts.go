@@ -24,7 +24,7 @@ func (a API) hosts(ctx context.Context, p access.Permission) ([]model.Host, erro
 	if who := access.CallerOf(ctx); !who.May(p) {
 		foreign := func(environment string) bool { return !who.MayOn(p, environment) }
 		for i, h := range s.Hosts { // the path of a volume names its environment
-			s.Hosts[i].Disks = slices.DeleteFunc(h.Disks, func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
+			s.Hosts[i].Disks = slices.DeleteFunc(withoutContents(h.Disks), func(d model.Disk) bool { return slices.ContainsFunc(d.Environments, foreign) })
 			s.Hosts[i].Usage = h.Usage.Only(func(environment string) bool { return !foreign(environment) })
 		}
 		s.Environments = slices.DeleteFunc(s.Environments, func(e *record.Environment) bool { return !who.MayOn(p, e.Name) })
@@ -122,4 +122,13 @@ func (a API) remove(_ http.ResponseWriter, r *http.Request) (int, model.Host, er
 	}
 	a.Bus.Notify(events.Rollouts)
 	return http.StatusOK, h, err
+}
+
+// withoutContents returns the disks without the lists of what uses them, which name other environments.
+func withoutContents(disks []model.Disk) []model.Disk {
+	disks = slices.Clone(disks)
+	for i := range disks {
+		disks[i].Contents = nil
+	}
+	return disks
 }

@@ -1,5 +1,5 @@
-// This file decides when an environment's problems cause a notification, and stores what has been announced. Package
-// judge finds the problems.
+// This file decides when the problems of an environment or a disk cause a notification, and stores what has been announced.
+// Package judge finds the problems.
 
 package coordinator
 
@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 const (
@@ -32,9 +33,10 @@ const (
 	alarmPrefix = "running/"
 )
 
-// alarm is one topic of one environment.
+// alarm is one topic of one environment, or one disk of a host.
 type alarm struct {
 	judge.Judgement
+	disk     judge.Disk // set only for judge.TopicDisks
 	topic    judge.Topic
 	problems []judge.Problem // the topic's problems, the most urgent first
 	// told holds the words that are stored in forge.conditions: the kind of the last message, and from feature version
@@ -65,12 +67,12 @@ func (a alarm) knows(p judge.Problem) bool {
 
 // alarmsOf returns the alarms that are open or have a problem, by the subjects of their conditions. It leaves out an open alarm
 // of something that was stopped or taken away.
-func alarmsOf(judgements []judge.Judgement, told map[string]string) map[string]alarm {
-	all := map[string]alarm{}
-	for _, j := range judgements {
+func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]string) map[string]alarm {
+	all := diskAlarms(s, told)
+	for _, j := range judge.Fleet(s, counts) {
 		add := func(topic judge.Topic, problems ...judge.Problem) {
 			subject := alarmPrefix + j.Name + " " + string(topic)
-			if topic != "" && (told[subject] != "" || problems != nil) {
+			if topic != "" && topic != judge.TopicDisks && (told[subject] != "" || problems != nil) {
 				all[subject] = alarm{Judgement: j, topic: topic, problems: append(all[subject].problems, problems...), told: strings.Fields(told[subject])}
 			}
 		}
@@ -79,6 +81,28 @@ func alarmsOf(judgements []judge.Judgement, told map[string]string) map[string]a
 		}
 		for _, p := range j.Problems {
 			add(p.Topic, p)
+		}
+	}
+	return all
+}
+
+// diskAlarms is alarmsOf for the disks of hosts. The alarm of a disk that its host does not report stays as it is, because a keeper
+// may be restarting, and reports some disks only after it has started a container.
+func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
+	prefixOf := func(host string) string { return alarmPrefix + host + " " + string(judge.TopicDisks) + " " }
+	alarmOf := func(subject string, d judge.Disk, unsettled bool) alarm {
+		j := judge.Judgement{Unsettled: map[judge.Topic]bool{judge.TopicDisks: unsettled}}
+		return alarm{Judgement: j, disk: d, topic: judge.TopicDisks, problems: d.Problems, told: strings.Fields(told[subject])}
+	}
+	all := map[string]alarm{}
+	for subject, trouble := range told {
+		if trouble != "" && slices.ContainsFunc(s.Hosts, func(h model.Host) bool { return strings.HasPrefix(subject, prefixOf(h.Name)) }) {
+			all[subject] = alarmOf(subject, judge.Disk{}, true)
+		}
+	}
+	for _, d := range judge.Disks(s) {
+		if subject := prefixOf(d.Host) + d.Path; told[subject] != "" || d.Problems != nil {
+			all[subject] = alarmOf(subject, d, d.NearlyLow())
 		}
 	}
 	return all
@@ -182,7 +206,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	}
 	s.Generation = uint64(g.Generation())
 	byCause := r.View().Feature >= fsm.Feature8
-	all := alarmsOf(judge.Fleet(s, counts), told)
+	all := alarmsOf(s, counts, told)
 	news := r.alarms.news(all, byCause, s.Now)
 	// What was stopped or taken away has not recovered, so it ends without a message.
 	gone := slices.DeleteFunc(slices.Collect(maps.Keys(told)), func(subject string) bool {

@@ -41,7 +41,7 @@ func newWatched() *watched {
 func (w *watched) messagesAfter(judgements int) (heard string) {
 	for range judgements {
 		w.Now = w.Now.Add(judgeEvery)
-		all := alarmsOf(judge.Fleet(w.Snapshot, nil), w.told)
+		all := alarmsOf(w.Snapshot, nil, w.told)
 		for _, subject := range w.alarms.news(all, w.byCause, w.Now) {
 			m := all[subject].message(w.Snapshot)
 			w.told[subject] = all[subject].trouble(m, w.byCause)
@@ -102,6 +102,31 @@ func TestDiskProblemIsAnnouncedWhenItGetsWorse(t *testing.T) {
 		w.Hosts[0].Disks = []model.Disk{{Size: 100 << 30, Free: step.freeGiB << 30}}
 		require.Regexp(t, step.want, w.messagesAfter(20))
 	}
+}
+
+func TestEachDiskIsAnnouncedOnce(t *testing.T) {
+	w := newWatched()
+	for i := range 7 {
+		e := *w.Environments[0]
+		e.Name = fmt.Sprint("other/", i)
+		w.Environments = append(w.Environments, &e)
+	}
+	const full = "[disk.low down=false web1: the disk of %s is full: 0 B of 100 GiB free]"
+	root, data := model.Disk{Path: "/root", Size: 100 << 30}, model.Disk{Path: "/data", Size: 100 << 30}
+	w.Hosts[0].Disks = []model.Disk{root}
+	require.Equal(t, fmt.Sprintf(full, "/root"), w.messagesAfter(20))
+	w.Hosts[0].Disks = []model.Disk{root, data}
+	require.Equal(t, fmt.Sprintf(full, "/data"), w.messagesAfter(20))
+
+	w.Hosts[0].Disks = nil
+	require.Empty(t, w.messagesAfter(20), "a disk that is not reported has not recovered")
+	require.Len(t, alarmsOf(w.Snapshot, nil, w.told), 2)
+	w.Environments = w.Environments[1:]
+	data.Free = 50 << 30
+	w.Hosts[0].Disks = []model.Disk{root, data}
+	require.Equal(t, "[disk.mended down=false ]", w.messagesAfter(20))
+	w.Hosts = w.Hosts[1:]
+	require.Empty(t, alarmsOf(w.Snapshot, nil, w.told), "the alarm of a removed host is dropped")
 }
 
 func TestHostOnAnotherVersionIsAnnounced(t *testing.T) {

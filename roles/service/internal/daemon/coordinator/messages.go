@@ -43,10 +43,24 @@ type message struct {
 	Cause   string   `json:"cause,omitempty"`
 	Fix     string   `json:"fix,omitempty"`
 	Link    string   `json:"link"`
+
+	Host         string   `json:"host,omitempty"`
+	Disk         string   `json:"disk,omitempty"`
+	Environments []string `json:"environments,omitempty"`
 }
 
 func messageAbout(environment string) message {
 	return message{Project: path.Dir(environment), Subject: environment, Link: "/console/environments/" + environment}
+}
+
+// messageAboutDisk has one of the disk's environments as its subject, as the receivers and the daemons of 0.9.0 expect.
+func messageAboutDisk(d judge.Disk) message {
+	m := message{Subject: d.Host}
+	if len(d.Users) > 0 {
+		m = messageAbout(d.Users[0])
+	}
+	m.Host, m.Disk, m.Environments, m.Link = d.Host, d.Path, d.Users, "/console/environments"
+	return m
 }
 
 // queue stores the message with the facts of its version's commit.
@@ -70,6 +84,7 @@ func (a alarm) message(s record.Snapshot) message {
 		m.Cause = a.leftBehind(s)
 	case judge.TopicDisks:
 		raised, ended = diskLow, diskMended
+		m = messageAboutDisk(a.disk)
 	case judge.TopicBackup:
 		raised, ended = taskFailed, taskMended
 		m.Subject = "the backup of " + a.Name

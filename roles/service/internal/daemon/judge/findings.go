@@ -76,8 +76,8 @@ func Summarize(s record.Snapshot, counts []record.RequestCount) (all Summary) {
 			}
 		}
 	}
-	for _, h := range s.Hosts {
-		all = append(all, diskProblems(h.Name, h.Disks)...)
+	for _, d := range Disks(s) {
+		all = append(all, d.Problems...)
 	}
 	slices.SortStableFunc(all, func(a, b Problem) int { return a.urgency() - b.urgency() })
 	return all

@@ -1,4 +1,4 @@
-// This file finds the problems of each host of an environment, and of its disks.
+// This file finds the problems of each host of an environment.
 
 package judge
 
@@ -115,34 +115,6 @@ func isUnhealthy(r wire.Report) bool { return !r.Healthy && (r.Restarts > 0 || r
 
 func serviceFailure(code, format string, args ...any) Problem {
 	return Problem{Code: code, Topic: TopicService, Detail: strings.TrimSuffix(fmt.Sprintf(format, args...), ": ")}
-}
-
-func diskProblems(host string, disks []model.Disk) (found []Problem) {
-	for _, d := range disks {
-		code := CodeDiskLow
-		if d.Full() {
-			code = CodeDiskFull
-		} else if !d.Low() {
-			continue
-		}
-		found = append(found, Problem{Code: code, About: host, Topic: TopicDisks, Detail: host + ": " + d.String(), Fix: "free space on the host " + host})
-	}
-	return found
-}
-
-// judgeDisks adds the problems of disks. A disk counts as recovered only when its free space is well above the limit.
-func (p Place) judgeDisks(j *Judgement) {
-	nearlyLow := func(d model.Disk) bool {
-		d.Free, d.FreeInodes = d.Free/3*2, d.FreeInodes/3*2
-		return d.Low()
-	}
-	for _, h := range p.members() {
-		disks := h.DisksOf(p.Name)
-		j.Problems = append(j.Problems, diskProblems(h.Name, disks)...)
-		if !h.Present || slices.ContainsFunc(disks, nearlyLow) {
-			j.Unsettled[TopicDisks] = true
-		}
-	}
 }
 
 // members returns the hosts that are to run what is live.

@@ -25,7 +25,7 @@ type Place struct {
 // Topic groups the problems of an environment that share one alarm. The values are stored.
 type Topic string
 
-// The topics. A certificate's name follows TopicCertificate.
+// The topics. A certificate's name follows TopicCertificate. The alarms of TopicDisks belong to disks, and not to environments.
 const (
 	TopicService     Topic = "service"
 	TopicHosts       Topic = "hosts"
@@ -168,7 +168,7 @@ func (j Judgement) Topics() []Topic {
 	if j.State == "" {
 		return nil
 	}
-	topics := []Topic{TopicService, TopicHosts, TopicDisks}
+	topics := []Topic{TopicService, TopicHosts}
 	if j.Environment.Settings.Backup != nil {
 		topics = append(topics, TopicBackup)
 	}

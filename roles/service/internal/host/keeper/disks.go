@@ -1,21 +1,32 @@
-// This file reports the free space of the file systems that hold the keeper's folder, the images and the volumes.
+// This file reports the free space of the file systems that hold the keeper's folder, the images and the volumes,
+// and what uses those that are nearly full.
 
 package keeper
 
 import (
 	"context"
+	"math"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/space"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-const measureDisksEvery = 10 * time.Second
+const (
+	measureDisksEvery = 10 * time.Second
+	// surveyLimit lets a survey finish within the minute after which the fleet announces a low disk.
+	surveyLimit = 30 * time.Second
+	surveyEvery = 15 * time.Minute
+	// surveyAfterChange is the share of a disk by which its free space must change to cause an earlier survey.
+	surveyAfterChange = 0.01
+)
 
 // Disks measures a machine's file systems.
 type Disks interface {
@@ -23,20 +34,66 @@ type Disks interface {
 	Disk(dir string) (d model.Disk, device uint64, err error)
 	// ImageStore returns the folder of the container runtime's images; "" if it is unknown.
 	ImageStore() string
+	// SystemFolders returns the folders of other programs that may use much of a disk.
+	SystemFolders() []space.Part
 }
 
 // sendDisks tells the daemon of each change, until the session ends.
 func (s server) sendDisks(ctx context.Context, session *uplink.Session) {
-	same := func(a, b model.Disk) bool {
-		return a.Path == b.Path && a.Free == b.Free && a.Size == b.Size && a.FreeInodes == b.FreeInodes && slices.Equal(a.Environments, b.Environments)
-	}
 	var sent []model.Disk
-	for err := ctx.Err(); err == nil; err = backoff.Sleep(ctx, measureDisksEvery) {
-		if now := s.measureDisks(); !slices.EqualFunc(now, sent, same) {
+	send := func(now []model.Disk) {
+		if !reflect.DeepEqual(now, sent) {
 			s.link.Send(session, wire.FromHost{Disks: now})
-			sent = now
+			sent = slices.Clone(now)
 		}
 	}
+	surveys := map[string]survey{} // by the disk's path
+	for err := ctx.Err(); err == nil; err = backoff.Sleep(ctx, measureDisksEvery) {
+		disks := s.measureDisks()
+		for i, d := range disks {
+			if d.Low() {
+				disks[i].Contents = surveys[d.Path].contents
+			}
+		}
+		send(disks) // The free space does not wait for a survey.
+		if i := slices.IndexFunc(disks, func(d model.Disk) bool { return surveys[d.Path].isDue(d, time.Now()) }); i >= 0 {
+			surveys[disks[i].Path] = s.survey(ctx, disks[i])
+			disks[i].Contents = surveys[disks[i].Path].contents
+			send(disks)
+		}
+	}
+}
+
+// survey is a measurement of what uses a disk.
+type survey struct {
+	disk     model.Disk
+	contents []model.DiskContent
+	ended    time.Time
+	took     time.Duration
+}
+
+// isDue reports whether a disk is to be surveyed again. Surveys take at most a tenth of the time.
+func (s survey) isDue(d model.Disk, now time.Time) bool {
+	change := model.DiskContent{Bytes: d.Free - s.disk.Free, Files: d.FreeInodes - s.disk.FreeInodes}
+	age := now.Sub(s.ended)
+	return d.Low() && age >= 9*s.took && (age >= surveyEvery || math.Abs(d.Share(change)) >= surveyAfterChange)
+}
+
+func (s server) survey(ctx context.Context, d model.Disk) survey {
+	began := time.Now()
+	parts := append(s.Machine.SystemFolders(), space.Environments(s.environments.dir())...)
+	if store := s.Machine.ImageStore(); store != "" {
+		parts = append(parts, space.Folder(model.ContentImages, store))
+	}
+	_, device, _ := s.Machine.Disk(d.Path) // If the folder has just gone, no root matches.
+	for i := range parts {
+		parts[i].Roots = slices.DeleteFunc(parts[i].Roots, func(root string) bool {
+			_, other, err := s.Machine.Disk(root)
+			return err != nil || other != device
+		})
+	}
+	contents := space.Measure(ctx, d, parts, surveyLimit)
+	return survey{disk: d, contents: contents, ended: time.Now(), took: time.Since(began)}
 }
 
 // measureDisks lists each file system once, under the first folder that was found on it. Any volume may be a disk of its own.

@@ -10,21 +10,34 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/space"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/filesystem"
 )
 
 // Disk measures the file system that holds dir. device is the same for all folders of one file system.
 func (m *Machine) Disk(dir string) (d model.Disk, device uint64, err error) {
-	var file unix.Stat_t
 	var system unix.Statfs_t
-	if err = unix.Stat(dir, &file); err == nil {
+	if device, err = filesystem.Device(dir); err == nil {
 		err = unix.Statfs(dir, &system)
 	}
 	// Services cannot use the blocks that a file system reserves for root, so those count as neither free nor present.
 	block := int64(system.Bsize)
 	d = model.Disk{Path: dir, Free: int64(system.Bavail) * block, Size: int64(system.Blocks-system.Bfree+system.Bavail) * block}
-	d.FreeInodes, d.Inodes = int64(system.Ffree), int64(system.Files)
-	return d, uint64(file.Dev), err
+	d.FreeInodes, d.Inodes, d.ID = int64(system.Ffree), int64(system.Files), filesystem.ID(device)
+	return d, device, err
+}
+
+// SystemFolders returns the folders in which the fleet's other programs and the system usually keep their large files.
+func (m *Machine) SystemFolders() []space.Part {
+	return []space.Part{
+		space.Folder(model.ContentPackages, "/var/cache/apt/archives"),
+		space.Folder(model.ContentJournal, "/var/log/journal"),
+		space.Folder(model.ContentDaemon, "/var/lib/forgeyard"),
+		space.Folder(model.ContentPostgres, "/var/lib/postgresql"),
+		space.Folder(model.ContentStore, "/var/lib/forgeyard-store"),
+		space.Folder(model.ContentAgent, "/var/lib/forgeyard-agent"),
+	}
 }
 
 // ImageStore returns the folder of the container runtime's images; "" until the keeper has used a runtime.

@@ -1,0 +1,47 @@
+// This file lists the folders of an environment by the kind of their files.
+
+package space
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Folder returns the part that consists of one folder.
+func Folder(kind model.ContentKind, dir string) Part {
+	return Part{DiskContent: model.DiskContent{Kind: kind, Path: dir}, Roots: []string{dir}}
+}
+
+// Environments returns the parts of all environments below a folder, including the deleted ones, whose volumes stay.
+func Environments(dir string) (parts []Part) {
+	for _, project := range entries(dir, "") {
+		for _, path := range entries(project, "") {
+			f := folder.Folder(path)
+			add := func(kind model.ContentKind, path string, roots ...string) {
+				parts = append(parts, Part{DiskContent: model.DiskContent{Kind: kind, Environment: f.Environment(), Path: path}, Roots: roots})
+			}
+			add(model.ContentLogs, path, append(entries(path, filepath.Base(f.Output())), entries(path, filepath.Base(f.Requests()))...)...)
+			add(model.ContentRevisions, path, path)
+			for _, aside := range entries(f.SetAside(), "") { // Advice names one of them, so it never covers a later restore.
+				add(model.ContentSetAside, aside, aside)
+			}
+			add(model.ContentVolumes, path, append(entries(f.Volumes(), ""), f.Data())...) // Each volume may be a disk of its own.
+		}
+	}
+	return parts
+}
+
+// entries returns the paths of a folder's entries whose names begin with prefix.
+func entries(dir, prefix string) (paths []string) {
+	all, _ := os.ReadDir(dir) // The folder may not exist.
+	for _, entry := range all {
+		if strings.HasPrefix(entry.Name(), prefix) {
+			paths = append(paths, filepath.Join(dir, entry.Name()))
+		}
+	}
+	return paths
+}
