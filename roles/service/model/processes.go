@@ -105,8 +105,9 @@ func (s Service) withProcesses(settings Settings) Service {
 		s.Limits = settings.Limits[Web].Or(s.Limits)
 	}
 	s.Processes, s.Tasks = maps.Clone(s.Processes), maps.Clone(s.Tasks)
+	counts := settings.Counts(s)
 	for name, p := range s.Processes {
-		if n, set := settings.Count[name]; set {
+		if n, set := counts[name]; set {
 			p.Count = &n
 		}
 		p.Limits = settings.Limits[name].Or(p.Limits)

@@ -35,7 +35,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	s.Health = s.Health.withDefaults()
 	s.Timeout, s.Drain = cmp.Or(s.Timeout, Duration(DefaultTimeout)), cmp.Or(s.Drain, Duration(DefaultDrain))
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
-	r.Count, r.Limits, r.Pull = settings.Count, settings.Limits, s.Image != "" && !s.hasLayout(files)
+	r.Count, r.Limits, r.Pull = settings.Counts(s), settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed, r.RedirectTo, r.Uses = settings.Listen == "" && settings.Public(), settings.RedirectTo, settings.Uses
 	r.Ignored, r.Service.Ignored = s.Ignored, nil
 	return r.Seal()

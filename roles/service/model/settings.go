@@ -36,6 +36,11 @@ type Settings struct {
 	Home       *bool             `json:"home,omitempty"` // if false, the service is not pinned to one host, and every host runs it on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
 	Access     *Access           `json:"access,omitempty"` // if absent, everybody may visit
+	// CopyOf marks the environment as a disposable copy of another one of its project.
+	CopyOf string `json:"copy_of,omitempty"`
+	// Background set to false turns workers off with the next rollout, and the schedules of tasks immediately. It defaults to
+	// false in a copy, and to true elsewhere.
+	Background *bool `json:"background,omitempty"`
 }
 
 // DefaultServiceFile is the default name of the release's file that describes its service.
@@ -187,6 +192,9 @@ func (s Settings) Validate() error {
 		return err
 	}
 	if err := s.checkAccess(); err != nil {
+		return err
+	}
+	if err := s.checkCopy(); err != nil {
 		return err
 	}
 	return s.checkBackup()

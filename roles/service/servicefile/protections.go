@@ -40,6 +40,10 @@ func Protections() []Protection {
 		Field: "rollout.backup_first", Loss: "migrations run without a backup",
 		IsSet: func(s model.Settings) bool { return s.Rollout.BackupFirst != nil },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Rollout.BackupFirst = from.Rollout.BackupFirst },
+	}, {
+		Field: "copy_of", Loss: "its workers and scheduled tasks run, unless it has background: false",
+		IsSet: func(s model.Settings) bool { return s.CopyOf != "" },
+		Copy:  func(to *model.Settings, from model.Settings) { to.CopyOf = from.CopyOf },
 	}}
 }
 

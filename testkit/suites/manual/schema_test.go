@@ -191,7 +191,7 @@ func serviceGenerator(t *testing.T) generator {
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
 		"args": orScalar, "volumes": as(anyOf(scalar, listOf(anyOf(scalar, mapOf(scalar))), mapOf(scalar))), "protocol": as(schema{Enum: []string{"http", "h2c", "tcp"}}),
 		"processes": orCommand, "tasks": orCommand, "dump": orScalar, "load": orScalar,
-		"Settings.access": orNone, "Settings.backup": orNone,
+		"backup_first": orNone, "Settings.access": orNone, "Settings.backup": orNone,
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
 		"tls":    as(schema{Enum: []string{"auto", "own", "none"}}),

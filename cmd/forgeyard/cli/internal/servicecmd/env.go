@@ -152,6 +152,10 @@ func environmentResult(e model.Environment) shell.Result {
 	return shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s", environmentStateCell(p, e), e.Name)
 		facts := [][2]string{{"labels", strings.Join(e.Settings.Hosts, ", ")}, {"listen", e.Settings.Listen}, {"follows", e.Settings.Follow}}
+		facts = append(facts, [2]string{"copy of", e.Settings.CopyOf})
+		if !e.Settings.RunsBackground() {
+			facts = append(facts, [2]string{"background", "workers and scheduled tasks are off; background: true in its file turns them on"})
+		}
 		outage := e.Outage()
 		if outage != nil {
 			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)

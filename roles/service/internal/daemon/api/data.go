@@ -76,7 +76,7 @@ func (p place) data() *model.Data {
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
 			d.Backup.NextAt = &next
 		}
-	} else if len(d.Volumes) > 0 && !p.Settings.HomeIsOff() {
+	} else if len(d.Volumes) > 0 && p.Settings.NeedsBackup() {
 		d.Notes = append(d.Notes, noBackupNote(p.Served.Revision.Service))
 	}
 	d.Notes = slices.DeleteFunc(d.Notes, func(note string) bool { return note == "" })
@@ -168,7 +168,7 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 	if len(fresh) > 0 {
 		notes = append(notes, fmt.Sprintf("these volumes are new, unless a host has them under the name %s already: %s", p.Name, strings.Join(fresh, ", ")))
 	}
-	if len(s.Volumes) > 0 && p.Settings.Backup == nil && !p.Settings.HomeIsOff() {
+	if len(s.Volumes) > 0 && p.Settings.Backup == nil && p.Settings.NeedsBackup() {
 		notes = append(notes, noBackupNote(s))
 	}
 	if b := p.Settings.Backup; b != nil && b.Keep == (model.Keep{}) {

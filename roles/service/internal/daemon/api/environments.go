@@ -84,7 +84,7 @@ func (p place) document() model.Environment {
 		doc.Live = new(live.Document())
 		doc.Changed = p.Serves() && (live.Revision.Listen != p.Settings.Listen || p.VariablesPending() ||
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
-			!maps.Equal(live.Revision.Count, p.Settings.Count) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
+			!maps.Equal(live.Revision.Count, p.Settings.Counts(live.Revision.Service)) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
 			live.Revision.RedirectTo != p.Settings.RedirectTo || !maps.Equal(live.Revision.Uses, p.Settings.Uses) ||
 			!sameLabels(live.Selector, p.Settings.Hosts))
 	}
@@ -169,6 +169,10 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, err
 	}
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits or redirect_to"); err != nil && len(settings.Limits)+len(settings.RedirectTo) > 0 {
+		return 0, model.Environment{}, err
+	}
+	needsFeature10 := settings.CopyOf != "" || settings.Background != nil
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "copy_of or background"); err != nil && needsFeature10 {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+settings.Name, "")

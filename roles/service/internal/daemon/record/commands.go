@@ -79,7 +79,7 @@ func (r *commandRows) addTo(environments map[string]*Environment) {
 }
 
 // Tasks returns the tasks of the revision that is live or was live last, and those of the backup. In a stopped environment they
-// have no schedule.
+// have no schedule, and with `background: false` only those of the backup have one.
 func (e *Environment) Tasks() map[string]model.Task {
 	if e.Deleted || e.Served == nil {
 		return nil
@@ -90,7 +90,7 @@ func (e *Environment) Tasks() map[string]model.Task {
 		maps.Copy(tasks, e.Settings.Backup.Tasks())
 	}
 	for name, t := range tasks {
-		if !e.Serves() {
+		if !e.Serves() || !e.Settings.RunsBackground() && !model.IsBackupTask(name) {
 			t.Cron, t.Zone = "", ""
 			tasks[name] = t
 		}

@@ -28,7 +28,7 @@ const SetPrivateAddress = "add it to private_addresses in fleet.yaml, or start i
 type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string
-	TCP                bool
+	TCP, IsCopy        bool
 }
 
 // usedSQL takes the settings of an environment that runs nothing, so that its users can be deployed first. A rollback is live
@@ -39,7 +39,7 @@ SELECT e.name, coalesce(e.home->>'host', ''),
          SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
           WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
        coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}')),
-       coalesce(r.revision->'service'->>'protocol' = 'tcp', false)
+       coalesce(r.revision->'service'->>'protocol' = 'tcp', false), e.settings ? 'copy_of'
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
  WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
 
@@ -175,7 +175,8 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 }
 
 // OtherPorts lists the ports of other environments to which the names under an environment's `uses` also lead. likely has those
-// that are easily mixed up: the ports of the used environment's project, and those of tcp services.
+// that are easily mixed up: the ports of the used environment's project, and those of tcp services. It omits those of
+// copies, so that adding a copy causes no warning in production.
 func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
 	addresses, _ := s.Addresses(uses) // a name without an address leads nowhere
 	intended := append(slices.Collect(maps.Values(uses)), environment)
@@ -194,7 +195,7 @@ func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, l
 				found.Other = other.Name
 			}
 			all = append(all, found)
-			if sameProject || other.TCP {
+			if (sameProject || other.TCP) && !other.IsCopy {
 				likely = append(likely, found)
 			}
 		}

@@ -85,3 +85,16 @@ func TestOtherPortsAreThoseOnTheSameHosts(t *testing.T) {
 	assert.Equal(t, []string{"5432", "1"}, ports("proxy/on-a"))
 	assert.Empty(t, ports("proxy/on-c"), "the local addresses of different hosts only look the same")
 }
+
+func TestPortOfACopyIsCheckedWithoutAWarning(t *testing.T) {
+	s := proxyOnTwoOfThree()
+	s.Used = []UsedEnvironment{
+		{Name: "db/production", Listen: "private:5432", Home: "a", TCP: true},
+		{Name: "db/staging", Listen: "private:5433", Home: "a", TCP: true, IsCopy: true},
+	}
+	all, likely := s.OtherPorts("shop/production", map[string]string{"db": "db/production"})
+	assert.Len(t, all, 1)
+	assert.Empty(t, likely)
+	_, likely = s.OtherPorts("shop/staging", map[string]string{"db": "db/staging"})
+	assert.Len(t, likely, 1)
+}

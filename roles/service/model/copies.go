@@ -1,0 +1,49 @@
+// This file defines copies of environments, and the setting that turns workers and scheduled tasks off.
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+)
+
+// RunsBackground reports whether the environment runs its workers and scheduled tasks. By default a copy does not.
+func (s Settings) RunsBackground() bool {
+	if s.Background == nil {
+		return s.CopyOf == ""
+	}
+	return *s.Background
+}
+
+// Counts returns the number of copies of each process of a service for which the environment overrides that number.
+func (s Settings) Counts(service Service) map[string]int {
+	if s.RunsBackground() {
+		return s.Count
+	}
+	counts := map[string]int{}
+	maps.Copy(counts, s.Count)
+	for name := range service.Processes {
+		if name != Web {
+			counts[name] = 0
+		}
+	}
+	return counts
+}
+
+// NeedsBackup reports whether the environment's volumes hold data that exists nowhere else.
+func (s Settings) NeedsBackup() bool { return !s.HomeIsOff() && s.CopyOf == "" }
+
+func (s Settings) checkCopy() error {
+	switch {
+	case !s.RunsBackground() && !s.Public():
+		return errors.New("background: without listen or domains the environment has only workers; write background: true, or use env stop")
+	case s.CopyOf == "":
+	case !environmentName.MatchString(s.CopyOf) || !strings.HasPrefix(s.CopyOf, s.Project()+"/"):
+		return fmt.Errorf("copy_of: %.140q is not an environment of the project; write it like %s/production", s.CopyOf, s.Project())
+	case s.CopyOf == s.Name:
+		return errors.New("copy_of: an environment cannot be a copy of itself")
+	}
+	return nil
+}
