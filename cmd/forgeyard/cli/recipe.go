@@ -27,7 +27,7 @@ func (a *app) recipeCommand() *cobra.Command {
 			"The files then belong to you: a recipe overwrites nothing, and repeating it creates only the files that are missing. " +
 			"Passwords and keys go into the folder secrets, which Git ignores.",
 	})
-	c.AddCommand(a.appRecipeCommand(), a.postgresRecipeCommand(),
+	c.AddCommand(a.appRecipeCommand(), a.postgresRecipeCommand(), a.redisRecipeCommand(), a.stagingRecipeCommand(),
 		a.ciRecipeCommand(recipe.GitHub, "GitHub Actions", "main"), a.ciRecipeCommand(recipe.GitLab, "GitLab CI", ""),
 		a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand())
 	return c
@@ -98,6 +98,10 @@ func (d recipeDocument) draw(p *shell.Painter) {
 	}
 	for _, step := range d.Next {
 		p.Line("")
+		if len(step.Commands) == 0 {
+			p.Prose("%s.", step.Purpose)
+			continue
+		}
 		p.Prose("%s:", step.Purpose)
 		for _, command := range step.Commands {
 			p.Line("  %s", command)

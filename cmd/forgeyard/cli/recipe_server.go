@@ -1,4 +1,4 @@
-// This file has the subcommands of forgeyard recipe for one server: an application, its PostgreSQL, and the jobs of a CI system.
+// This file has the subcommands of forgeyard recipe for one server: an application, its PostgreSQL and Redis, a copy of them, and the jobs of a CI system.
 
 package cli
 
@@ -28,13 +28,20 @@ func (a *app) environmentRecipe(c *cobra.Command, defaultDir string, build func(
 	c.RunE = func(c *cobra.Command, given []string) error {
 		r := build(given[0])
 		if err := r.Check(); err != nil {
-			example := strings.Join(strings.Fields(strings.ReplaceAll(c.Example, "\\", "")), " ")
-			return shell.Usagef("for example: "+example, "%s", err.Error())
+			return recipeUsage(c, err)
 		}
 		return a.writeRecipe(*dir, r)
 	}
 	return c
 }
+
+// recipeUsage adds the command's example to an error about its flags.
+func recipeUsage(c *cobra.Command, err error) error {
+	example := strings.Join(strings.Fields(strings.ReplaceAll(c.Example, "\\", "")), " ")
+	return shell.Usagef("for example: "+example, "%s", err.Error())
+}
+
+func recipeDir(c *cobra.Command) string { return filepath.Clean(c.Flag("dir").Value.String()) }
 
 func (a *app) appRecipeCommand() *cobra.Command {
 	var r recipe.App
@@ -58,6 +65,7 @@ func (a *app) appRecipeCommand() *cobra.Command {
 		if r.Environment = environment; !flags.Changed("image") {
 			r.Image = path.Dir(environment) + ".tar"
 		}
+		r.Neighbours = recipe.FindNeighbours(".", recipeDir(c))
 		return r
 	})
 }
@@ -76,6 +84,56 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
 	return a.environmentRecipe(c, "postgres", func(environment string) checkedRecipe { r.Environment = environment; return r })
+}
+
+func (a *app) redisRecipeCommand() *cobra.Command {
+	var r recipe.Redis
+	c := &cobra.Command{
+		Use: "redis ENV", Short: "Write the files for Redis on one server",
+		Long: "Write the files for Redis in a container on one host, with a password and an append-only file, " +
+			"and a script that starts it and passes its URL to an application.",
+		Example: "  forgeyard recipe redis redis/production --app shop/production",
+	}
+	flags := c.Flags()
+	flags.StringVar(&r.Application, "app", "", "the `environment` that gets the secret REDIS_URL")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for a nightly backup")
+	flags.IntVar(&r.Port, "port", 6379, "its `port` on the host; a second Redis there needs another")
+	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
+	return a.environmentRecipe(c, "redis", func(environment string) checkedRecipe {
+		r.Environment = environment
+		r.ApplicationFile = recipe.FindNeighbours(".", filepath.Dir(recipeDir(c))).PathOf(r.Application, recipeDir(c))
+		return r
+	})
+}
+
+func (a *app) stagingRecipeCommand() *cobra.Command {
+	var in recipe.StagingRequest
+	var dir string
+	c := &cobra.Command{
+		Use: "staging ENV", Short: "Write the files for a private copy of an application", Args: shell.Args(1, 1, "ENV"),
+		Long: "Write the files for a copy of an application and of the environments that it uses, with their own ports and passwords, " +
+			"and a script that fills them from the originals' backups. Visitors need a password, and no worker or scheduled task runs. " +
+			"The files of the used environments are found beside the application's file, or one folder below it.",
+		Example: "  forgeyard recipe staging shop/staging --from production.yaml \\\n      --domain staging.example.org",
+		RunE: func(c *cobra.Command, given []string) error {
+			in.Environment = given[0]
+			r, err := recipe.NewStaging(in)
+			if err != nil {
+				return recipeUsage(c, err)
+			}
+			if !c.Flags().Changed("dir") {
+				dir = path.Base(in.Environment)
+			}
+			return a.writeRecipe(dir, r)
+		},
+	}
+	flags := c.Flags()
+	flags.StringArrayVar(&in.From, "from", nil, "the application's `file`; repeat it for the file of a used environment that lies elsewhere")
+	flags.StringVar(&in.Domain, "domain", "", "the `name` at which the copy is served (default: only a port on 127.0.0.1)")
+	flags.StringSliceVar(&in.Shared, "share", nil, "`names` of the secrets for which the copy gets production's values")
+	flags.StringSliceVar(&in.Labels, "label", nil, "`labels` of the copies' hosts (default: those of each original)")
+	flags.StringVar(&dir, "dir", "", "`directory` to write (default: the second part of ENV)")
+	return c
 }
 
 func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch string) *cobra.Command {

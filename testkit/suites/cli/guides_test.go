@@ -147,6 +147,7 @@ func TestGuides(t *testing.T) {
 		"forgeyard env set production.yaml": "sed s/staging/production/ staging.yaml > production.yaml && LINE",
 		"git push":                          "git add . && git commit -qm 'Sell apples' && LINE",
 		"forgeyard build show":              "forgeyard build show acme/shop#1 --wait",
+		"forgeyard recipe staging":          "true", "staging/refill.sh": "true", // They need containers, which testkit/suites/services has.
 	})
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -33,6 +34,8 @@ type App struct {
 	Health string
 	// Database is the environment that the application reaches as db, or "".
 	Database string
+	// Neighbours are the environments' files around the recipe's folder. They tell whether Database has a backup.
+	Neighbours Neighbours
 	// Volumes have the form NAME=PATH.
 	Volumes []string
 	// Worker is the shell command of a second process, or "".
@@ -103,6 +106,12 @@ func checkDescription(folder string, r Recipe, repository string) error {
 
 // SettingsFile returns the name of the environment's file, such as production.yaml.
 func (a App) SettingsFile() string { return path.Base(a.Environment) + ".yaml" }
+
+// DatabaseHasBackup reports whether a file of the database was found, and each such file has a backup.
+func (a App) DatabaseHasBackup() bool {
+	files := a.Neighbours.named(a.Database)
+	return len(files) > 0 && !slices.ContainsFunc(files, func(f EnvironmentFile) bool { return f.Backup == nil })
+}
 
 // VolumePaths returns the path of each well-formed volume, by its name.
 func (a App) VolumePaths() map[string]string { return namedPaths(a.Volumes) }

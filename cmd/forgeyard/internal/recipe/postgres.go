@@ -2,47 +2,16 @@
 
 package recipe
 
-import (
-	"crypto/rand"
-	"errors"
-	"io/fs"
-)
+import "io/fs"
 
 // Postgres describes a database beside an application.
-type Postgres struct {
-	Environment string
-	// Application is the environment that gets the database's URL.
-	Application string
-	Labels      []string
-	// Port is the one on the host's private address.
-	Port int
-	// Repository is restic's address for the dumps, or "".
-	Repository string
-}
+type Postgres Store
 
 // Check returns an error that names the first invalid flag or field.
-func (p Postgres) Check() error {
-	if err := checkEnvironment("ENV", p.Environment); err != nil {
-		return err
-	}
-	if err := checkEnvironment("--app", p.Application); err != nil {
-		return err
-	}
-	if p.Application == p.Environment {
-		return errors.New("--app: the database needs an environment of its own, such as db/production")
-	}
-	return checkDescription("postgres", p, p.Repository)
-}
+func (p Postgres) Check() error { return Store(p).check("postgres", p) }
 
-// Files implements Recipe. A new password in a checkout of Git is harmless, because install.sh keeps the one that the fleet has.
-func (p Postgres) Files(existing fs.FS) ([]File, error) {
-	password, err := secret(existing, "password", func() ([]byte, error) { return []byte(rand.Text() + "\n"), nil })
-	if err != nil {
-		return nil, err
-	}
-	rendered, err := render("postgres", p)
-	return append([]File{ignoreSecrets(), password}, rendered...), err
-}
+// Files implements Recipe.
+func (p Postgres) Files(existing fs.FS) ([]File, error) { return storeFiles("postgres", p, existing) }
 
 // Next implements Recipe.
 func (p Postgres) Next(dir string) []Step {

@@ -8,7 +8,9 @@ package recipe
 
 import (
 	"bytes"
+	"crypto/rand"
 	"embed"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -21,6 +23,7 @@ import (
 	"text/template"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -111,7 +114,16 @@ func (f File) create(name string) (State, error) {
 	return Written, atomicfile.Write(name, f.Content, mode)
 }
 
-var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList}
+var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList, "shell": shellWord, "limits": flowLimits}
+
+// flowLimits returns limits on one line of YAML.
+func flowLimits(l model.Limits) (string, error) {
+	text, err := json.Marshal(l)
+	return string(text), err
+}
+
+// shellWord returns a text as one word of a shell.
+func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // yamlList returns a list on one line. It quotes each item that YAML could misread.
 func yamlList(items []string) string {
@@ -126,19 +138,19 @@ func yamlList(items []string) string {
 
 var plainScalar = regexp.MustCompile(`^[a-z][\w.=/-]*$`)
 
-// render executes each template below templates/folder with the recipe as its data.
-func render(folder string, r Recipe) (files []File, err error) {
+// render executes each template below templates/folder. The templates may use those that shared.tmpl defines.
+func render[T any](folder string, data T) (files []File, err error) {
 	root := path.Join("templates", folder)
 	err = fs.WalkDir(templates, root, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		t, err := template.New(entry.Name()).Funcs(functions).ParseFS(templates, name)
+		t, err := template.New(entry.Name()).Funcs(functions).ParseFS(templates, name, "templates/shared.tmpl")
 		if err != nil {
 			return err
 		}
 		var content bytes.Buffer
-		if err := t.Execute(&content, r); err != nil {
+		if err := t.Execute(&content, data); err != nil {
 			return err
 		}
 		files = append(files, File{Path: strings.TrimPrefix(name, root+"/"), Content: content.Bytes()})
@@ -158,6 +170,8 @@ func secret(existing fs.FS, name string, generate func() ([]byte, error)) (File,
 	}
 	return File{Path: name, Content: content}, err
 }
+
+func newPassword() ([]byte, error) { return []byte(rand.Text() + "\n"), nil }
 
 // ignoreSecrets keeps secretsDir out of Git. It must be written before any secret.
 func ignoreSecrets() File {

@@ -18,8 +18,13 @@ domains: {{list .Domains}}
 # Its containers reach this environment under the host name db.
 uses: {db: {{.Database}}}
 
+{{if .DatabaseHasBackup -}}
+# That environment is backed up before each migration, so that the migration can be undone.
+rollout: {backup_first: [{{.Database}}]}
+{{- else -}}
 # If that environment has a backup, take one before each migration, so that the migration can be undone:
 # rollout: {backup_first: [{{.Database}}]}
+{{- end}}
 {{- end}}
 {{- if .Repository}}
 

@@ -9,10 +9,7 @@ set -euo pipefail
 here=$(dirname "$0") keys=${1:-}
 database={{.Environment}} application={{.Application}}
 
-fail() {
-	echo "install.sh: $*" >&2
-	exit 1
-}
+{{template "fail"}}
 
 # url_escape TEXT prints the text with a percent sequence for each character that could have a meaning in a URL.
 url_escape() {

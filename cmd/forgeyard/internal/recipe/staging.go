@@ -1,0 +1,140 @@
+// This file is the recipe for a private copy of an application: its files, and what it tells the user.
+
+package recipe
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// Staging describes the copies of an application and of the environments that it uses.
+type Staging struct {
+	// Copies has each copy after those that it uses, so the application is the last.
+	Copies []*environmentCopy
+	// Shared names the secrets whose values the application's copy gets from its original.
+	Shared []string
+	// notCopied names the used environments that have no volumes.
+	notCopied []string
+}
+
+// Application returns the copy of the application.
+func (s Staging) Application() *environmentCopy { return s.Copies[len(s.Copies)-1] }
+
+// OriginalDomain returns the first domain of the original application, or "".
+func (s Staging) OriginalDomain() string {
+	if domains := s.Application().Original.Domains; len(domains) > 0 {
+		return domains[0]
+	}
+	return ""
+}
+
+// OriginalUses returns the environments that the original application uses, sorted and separated by spaces.
+func (s Staging) OriginalUses() string {
+	return strings.Join(slices.Compact(slices.Sorted(maps.Values(s.Application().Original.Uses))), " ")
+}
+
+func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/", "-", 1) }
+
+// File returns the name of the copy's file. The scripts derive this and the next two names in the same way.
+func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
+
+// PasswordFile returns the path of the password of a server, or of the application's site.
+func (c *environmentCopy) PasswordFile() string {
+	return path.Join(secretsDir, c.baseName()+".password")
+}
+
+func (c *environmentCopy) secretsFile() string { return path.Join(secretsDir, c.baseName()+".env") }
+
+// HasPassword reports whether the recipe generates a password for the copy.
+func (c *environmentCopy) HasPassword() bool { return c.IsApplication || c.Kind.Secret != "" }
+
+// settingsFile renders the copy's file, and passes it through the parser that env set uses.
+func (c *environmentCopy) settingsFile() (File, error) {
+	files, err := render("staging-copy", c)
+	if err != nil {
+		return File{}, err
+	}
+	if _, err := servicefile.ReadEnvironment(c.File(), bytes.NewReader(files[0].Content)); err != nil {
+		return File{}, fmt.Errorf("the flags give an invalid %w", err)
+	}
+	return File{Path: c.File(), Content: files[0].Content}, nil
+}
+
+// missingSecrets returns the secrets that the copy's service names, and for which the user must choose values.
+func (s Staging) missingSecrets(c *environmentCopy) []string {
+	return slices.DeleteFunc(slices.Clone(c.secrets), func(name string) bool {
+		isURL := slices.ContainsFunc(c.URLs, func(u serverURL) bool { return u.Variable == name })
+		return isURL || name == c.Kind.Secret || c.IsApplication && slices.Contains(s.Shared, name)
+	})
+}
+
+// Files implements Recipe.
+func (s Staging) Files(existing fs.FS) ([]File, error) {
+	files := []File{ignoreSecrets()}
+	for _, c := range s.Copies {
+		own, err := s.filesOf(c, existing)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, own...)
+	}
+	scripts, err := render("staging", s)
+	return append(files, scripts...), err
+}
+
+func (s Staging) filesOf(c *environmentCopy, existing fs.FS) ([]File, error) {
+	settings, err := c.settingsFile()
+	files := []File{settings}
+	addSecret := func(name string, generate func() ([]byte, error)) {
+		if err == nil {
+			var f File
+			f, err = secret(existing, path.Base(name), generate)
+			files = append(files, f)
+		}
+	}
+	if c.HasPassword() {
+		addSecret(c.PasswordFile(), newPassword)
+	}
+	if missing := s.missingSecrets(c); c.IsApplication || len(missing) > 0 {
+		addSecret(c.secretsFile(), func() ([]byte, error) {
+			text := "# refill.sh stores these secrets for " + c.Name + ". Write each as NAME=value, and use test keys for mail and payments.\n"
+			for _, name := range missing {
+				text += "# " + name + "=\n"
+			}
+			return []byte(text), nil
+		})
+	}
+	return files, err
+}
+
+// Next implements Recipe.
+func (s Staging) Next(dir string) (steps []Step) {
+	tell := func(names []string, format string) {
+		if len(names) > 0 {
+			steps = append(steps, Step{Purpose: strings.Replace(format, "NAMES", strings.Join(names, ", "), 1), Commands: []string{}})
+		}
+	}
+	tell(s.notCopied, "The copy does not use NAMES. An environment without volumes is not copied, because it may be a proxy to production's data")
+	for _, c := range s.Copies {
+		file := dir + "/" + c.File()
+		if c.Kind.Secret == "" {
+			tell(slices.Sorted(maps.Keys(c.Env)), "Check the variables that "+file+" has from "+c.Original.Name+": NAMES")
+		}
+		tell(c.Withheld, "These variables may be addresses or credentials of "+c.Original.Name+", so "+file+" lacks their values: NAMES")
+		tell(s.missingSecrets(c), c.Name+" gets no secret of "+c.Original.Name+". Write its own values into "+dir+"/"+c.secretsFile()+" for: NAMES")
+	}
+	return append(steps,
+		Step{
+			"Start the copy with the newest backups, or refill it. The site's password is in " + dir + "/" + s.Application().PasswordFile(),
+			[]string{dir + "/refill.sh"},
+		},
+		Step{"Remove it when you no longer need it", []string{dir + "/remove.sh"}},
+	)
+}

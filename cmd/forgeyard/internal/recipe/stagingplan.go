@@ -1,0 +1,290 @@
+// This file decides what the copies of the staging recipe take over from their originals, and what they get of their own.
+
+package recipe
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// StagingRequest has the arguments of the staging recipe.
+type StagingRequest struct {
+	// Environment is the name of the application's copy.
+	Environment string
+	// From has the path of the application's file, and then those of any used environments that are not its neighbours.
+	From []string
+	// Domain is "" for a copy that listens only on loopback.
+	Domain string
+	Shared []string
+	// Labels replace those of each original, unless they are empty.
+	Labels []string
+}
+
+// serverKind describes a server whose password and URL the recipe can generate. The zero value is any other service.
+type serverKind struct {
+	// Secret holds the server's password. A service that names it is of this kind.
+	Secret string
+	// Empty is a command that deletes all data of a running server, or "".
+	Empty string
+	// variable gets the URL, and host is the server's usual name under `uses`.
+	variable, host string
+	// settings names the variables that the copy takes over whatever their values are.
+	settings []string
+}
+
+var (
+	postgresKind = serverKind{
+		Secret: "POSTGRES_PASSWORD", variable: "DATABASE_URL", host: "db",
+		settings: []string{"POSTGRES_INITDB_ARGS", "POSTGRES_USER", "POSTGRES_DB", "PGDATA"},
+	}
+	redisKind = serverKind{Secret: "REDISCLI_AUTH", variable: "REDIS_URL", host: "redis", Empty: "redis-cli -e -s /data/redis.sock flushall"}
+)
+
+// serverURL has the parts of a secret's value, except for the password and the port, which the script reads.
+type serverURL struct{ Variable, Of, Prefix, Host, Path string }
+
+// environmentCopy has all that a copy's file says. Only the settings that the template names reach the copy.
+type environmentCopy struct {
+	Name           string
+	Original       EnvironmentFile
+	IsApplication  bool
+	Kind           serverKind
+	Labels         []string
+	Domain, Listen string
+	Uses, Env      map[string]string
+	// Withheld names the original's variables that Env lacks.
+	Withheld []string
+	URLs     []serverURL
+	// secrets are those that the service's file names.
+	secrets []string
+}
+
+type stagingPlanner struct {
+	in         StagingRequest
+	given      Neighbours
+	neighbours Neighbours
+	copyOf     map[string]*environmentCopy
+	ports      map[int]bool
+	result     Staging
+}
+
+// NewStaging reads the files of the originals, and plans their copies. Its error names the first invalid flag or file.
+func NewStaging(in StagingRequest) (Staging, error) {
+	p := stagingPlanner{in: in, copyOf: map[string]*environmentCopy{}, ports: map[int]bool{}, result: Staging{Shared: in.Shared}}
+	if err := checkEnvironment("ENV", in.Environment); err != nil {
+		return Staging{}, err
+	}
+	if err := p.readFiles(); err != nil {
+		return Staging{}, err
+	}
+	if err := p.check(); err != nil {
+		return Staging{}, err
+	}
+	service, _ := p.given[0].service() // It only serves to name secrets early. The script asks the fleet for them.
+	_, err := p.addCopy(p.given[0], service)
+	return p.result, err
+}
+
+func (p *stagingPlanner) readFiles() error {
+	if len(p.in.From) == 0 {
+		return errors.New("--from: name the application's file; forgeyard env settings ENV prints one")
+	}
+	for _, name := range p.in.From {
+		file, err := readEnvironment(name)
+		if err != nil {
+			return fmt.Errorf("--from: %w", err)
+		}
+		p.given = append(p.given, file)
+	}
+	p.neighbours = FindNeighbours(filepath.Dir(p.in.From[0]), ".")
+	for _, file := range slices.Concat(p.given, p.neighbours) {
+		p.ports[portOf(file.Listen)] = true
+	}
+	return nil
+}
+
+func (p *stagingPlanner) check() error {
+	original := p.given[0]
+	isDomain := func(domain string) bool { return strings.EqualFold(domain, strings.TrimSuffix(p.in.Domain, ".")) }
+	switch {
+	case original.CopyOf != "":
+		return fmt.Errorf("--from: %s is a copy itself; name the file of %s", original.Name, original.CopyOf)
+	case path.Dir(p.in.Environment) != original.Project():
+		return fmt.Errorf("ENV: a copy runs the releases of %s, so name it like %[1]s/staging", original.Project())
+	case slices.ContainsFunc(original.Domains, isDomain):
+		return fmt.Errorf("--domain: %s belongs to %s; the copy needs a name of its own", p.in.Domain, original.Name)
+	}
+	for _, name := range p.in.Shared {
+		if !runs.ValidSecretName(name) { // It may be a secret's value by mistake, so the error does not quote it.
+			return errors.New("--share: give only the names of secrets, like SECRET_KEY_BASE")
+		}
+		if name == postgresKind.variable || name == redisKind.variable {
+			return fmt.Errorf("--share: %s would let the copy write into production's data", name)
+		}
+	}
+	return nil
+}
+
+// copyName puts the copy of db/production into db/staging, and that of db/reports into db/staging-reports.
+func (p *stagingPlanner) copyName(original string) string {
+	name := path.Dir(original) + "/" + path.Base(p.in.Environment)
+	if path.Base(original) != path.Base(p.given[0].Name) {
+		name += "-" + path.Base(original)
+	}
+	return name
+}
+
+// addCopy plans the copy of an environment, after those of the environments that it uses.
+func (p *stagingPlanner) addCopy(original EnvironmentFile, service model.Service) (*environmentCopy, error) {
+	c := &environmentCopy{
+		Name: p.copyName(original.Name), Original: original, IsApplication: original.Name == p.given[0].Name, Labels: original.Hosts,
+		Uses: map[string]string{}, Env: map[string]string{}, secrets: service.Secrets,
+	}
+	p.copyOf[original.Name] = c
+	for _, file := range slices.Concat(p.given, p.neighbours).named(c.Name) {
+		if file.CopyOf != original.Name {
+			return nil, fmt.Errorf("ENV: %s describes %s, which is not a copy of %s; give the copy another name", file.Path, c.Name, original.Name)
+		}
+	}
+	for _, kind := range []serverKind{postgresKind, redisKind} {
+		if !c.IsApplication && slices.Contains(service.Secrets, kind.Secret) {
+			c.Kind = kind
+		}
+	}
+	if len(p.in.Labels) > 0 {
+		c.Labels = p.in.Labels
+	}
+	c.copyVariables()
+	p.chooseAddress(c)
+	if err := p.addUsed(c); err != nil {
+		return nil, err
+	}
+	p.result.Copies = append(p.result.Copies, c)
+	_, err := c.settingsFile()
+	return c, err
+}
+
+var (
+	sensitiveName = regexp.MustCompile(`(?i)KEY|SECRET|TOKEN|PASS|PWD|AUTH|CRED|USER|LOGIN|ACCOUNT|HOST|SERVER|ADDR|PORT$|UR[LI]|DSN|ENDPOINT|` +
+		`DOMAIN|BUCKET|QUEUE|DATABASE|(^|_)(DB|ID|PW|PIN|SALT|S3)(_|$)`)
+	plainValue = regexp.MustCompile(`^([A-Za-z_]{0,16}|[0-9]{1,4}|[A-Z][a-z]+/[A-Za-z_]+|(C|[a-z]{2}_[A-Z]{2})\.UTF-8)$`)
+)
+
+// copyVariables takes over a variable only if its value is a word, a small number, a time zone or a locale, and its name suggests
+// neither an address nor a credential.
+func (c *environmentCopy) copyVariables() {
+	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
+		value := c.Original.Env[name]
+		isSwitch := value == "true" || value == "false"
+		if isSwitch || slices.Contains(c.Kind.settings, name) || plainValue.MatchString(value) && !sensitiveName.MatchString(name) {
+			c.Env[name] = value
+		} else {
+			c.Withheld = append(c.Withheld, name)
+		}
+	}
+}
+
+// portOf returns 0 for an empty listen.
+func portOf(listen string) int {
+	_, port, _ := net.SplitHostPort(listen)
+	n, _ := strconv.Atoi(port)
+	return n
+}
+
+// chooseAddress keeps the port of an earlier run, or takes the next one after the original's that no neighbour has.
+func (p *stagingPlanner) chooseAddress(c *environmentCopy) {
+	host, port := model.PrivateAddress, portOf(c.Original.Listen)
+	if c.IsApplication {
+		if c.Domain = p.in.Domain; c.Domain != "" {
+			return
+		}
+		host, port = "127.0.0.1", cmp.Or(port, 8080)
+	}
+	for port++; p.ports[port]; {
+		port++
+	}
+	if earlier := p.neighbours.named(c.Name); len(earlier) > 0 {
+		port = cmp.Or(portOf(earlier[0].Listen), port)
+	}
+	p.ports[port] = true
+	c.Listen = net.JoinHostPort(host, strconv.Itoa(port))
+}
+
+func (p *stagingPlanner) addUsed(c *environmentCopy) error {
+	for _, host := range slices.Sorted(maps.Keys(c.Original.Uses)) {
+		used, err := p.usedCopy(c.Original.Uses[host])
+		if err != nil {
+			return err
+		}
+		if used != nil {
+			c.Uses[host] = used.Name
+			c.addURL(host, used)
+		}
+	}
+	return nil
+}
+
+// usedCopy returns nil for an environment that is not copied.
+func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
+	if c, planned := p.copyOf[name]; planned {
+		return c, nil
+	}
+	files := p.given.named(name)
+	if len(files) == 0 {
+		files = p.neighbours.named(name)
+	}
+	switch {
+	case len(files) == 0:
+		return nil, fmt.Errorf("no valid file of %s lies beside %s or one folder below it; name one with a second --from", name, p.in.From[0])
+	case len(files) > 1:
+		return nil, fmt.Errorf("both %s and %s describe %s; name the right one with a second --from", files[0].Path, files[1].Path, name)
+	}
+	service, err := files[0].service()
+	if err != nil {
+		return nil, fmt.Errorf("the service.yaml of %s must lie beside %s: %w", name, files[0].Path, err)
+	}
+	if filepath.Dir(absolute(files[0].Path)) == filepath.Dir(absolute(p.in.From[0])) && files[0].Service == p.given[0].Service {
+		return nil, fmt.Errorf("%s shares its folder with the application; move it and its service.yaml into a folder of their own", files[0].Path)
+	}
+	if len(service.Volumes) == 0 {
+		p.copyOf[name] = nil
+		p.result.notCopied = append(p.result.notCopied, name)
+		return nil, nil
+	}
+	return p.addCopy(files[0], service)
+}
+
+// addURL gives the copy the URL of a server. Of several servers of one kind, the one with the usual name wins.
+func (c *environmentCopy) addURL(host string, server *environmentCopy) {
+	u := serverURL{Variable: server.Kind.variable, Of: server.Name, Host: host}
+	switch server.Kind.Secret {
+	case postgresKind.Secret:
+		user := cmp.Or(server.Env["POSTGRES_USER"], "postgres")
+		u.Prefix, u.Path = "postgres://"+escape(user), escape(cmp.Or(server.Env["POSTGRES_DB"], user))
+	case redisKind.Secret:
+		u.Prefix, u.Path = "redis://", "0"
+	default:
+		return
+	}
+	if i := slices.IndexFunc(c.URLs, func(other serverURL) bool { return other.Variable == u.Variable }); i < 0 {
+		c.URLs = append(c.URLs, u)
+	} else if host == server.Kind.host {
+		c.URLs[i] = u
+	}
+}
+
+// escape makes a text safe both in a URL and between a shell's double quotes.
+func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }

@@ -1,0 +1,43 @@
+// This file has what the recipes for PostgreSQL and Redis share.
+
+package recipe
+
+import (
+	"errors"
+	"io/fs"
+)
+
+// Store describes a server that keeps an application's data on one host.
+type Store struct {
+	Environment string
+	// Application is the environment that gets the server's URL.
+	Application string
+	Labels      []string
+	// Port is the one on the host's private address.
+	Port int
+	// Repository is restic's address for the backups, or "".
+	Repository string
+}
+
+func (s Store) check(folder string, r Recipe) error {
+	if err := checkEnvironment("ENV", s.Environment); err != nil {
+		return err
+	}
+	if err := checkEnvironment("--app", s.Application); err != nil {
+		return err
+	}
+	if s.Application == s.Environment {
+		return errors.New("--app: the server needs an environment of its own, such as db/production or redis/production")
+	}
+	return checkDescription(folder, r, s.Repository)
+}
+
+// storeFiles adds a password to the templates. A new one in a checkout of Git is harmless, because install.sh keeps the fleet's.
+func storeFiles(folder string, r Recipe, existing fs.FS) ([]File, error) {
+	password, err := secret(existing, "password", newPassword)
+	if err != nil {
+		return nil, err
+	}
+	rendered, err := render(folder, r)
+	return append([]File{ignoreSecrets(), password}, rendered...), err
+}

@@ -1,0 +1,28 @@
+# How Redis runs. After a change, repeat install.sh, which restarts the server. To use its command line:
+#   forgeyard env exec -it {{.Environment}} -- redis-cli -s /data/redis.sock
+
+image: redis:8
+protocol: tcp
+port: 6379
+
+volumes:
+  data: /data
+
+# This is the password. redis-cli reads it from the variable of this name.
+secrets: [REDISCLI_AUTH]
+
+# Redis runs as the user redis, and reads its configuration from standard input, so that ps does not show the password.
+# It appends each write to a file, which it syncs every second. It evicts no key, because a key may be a worker's job.
+run: |
+  chown -R redis /data
+  exec /usr/bin/setpriv --reuid redis --regid redis --clear-groups redis-server - <<END
+  requirepass "$REDISCLI_AUTH"
+  dir /data
+  unixsocket /data/redis.sock
+  appendonly yes
+  save ""
+  maxmemory-policy noeviction
+  END
+
+# If environment.yaml has a backup, Redis stops for the few seconds in which restic copies the last changes.
+backup: {stop: true}
