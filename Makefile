@@ -59,13 +59,13 @@ tutorial:
 	@.ci/ensure-program python3 python3
 
 programs: git tutorial
-	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, crane, ko, MinIO, Gitea and actionlint. What is missing is installed now."
+	@echo "These tests need PgBouncer, Chromium, nginx, systemd, Podman, Docker, BusyBox, promtool, axe-core, restic, Redis, crane, ko, MinIO, Gitea and actionlint. What is missing is installed now."
 	@.ci/ensure-program pgbouncer pgbouncer + chromium chromium fonts-dejavu-core + certutil libnss3-tools + curl curl \
 		+ nginx nginx-light + openssl openssl + systemd-analyze systemd + podman podman + runc runc + slirp4netns slirp4netns \
 		+ newuidmap uidmap + /usr/lib/podman/netavark netavark + /usr/lib/podman/aardvark-dns aardvark-dns + dockerd docker.io \
 		+ ip iproute2 + iptables iptables + busybox busybox-static + skopeo skopeo + gunicorn gunicorn + rsyslogd rsyslog \
 		+ docker-registry docker-registry + /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio + restic restic + age age \
-		+ jq jq + strace strace
+		+ jq jq + strace strace + redis-cli redis-tools
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko

@@ -42,18 +42,18 @@ fi
 exec "$@" -c listen_addresses='*' -c shared_buffers=16MB
 `
 
-// postgresImage makes an image of Debian's PostgreSQL, and returns its archive.
-func postgresImage(t *testing.T, rt *runtimes.Runtime) string {
+// postgresImage makes an image of Debian's PostgreSQL, and returns its archive. It adds further programs to the base image.
+func postgresImage(t *testing.T, rt *runtimes.Runtime, programs ...string) string {
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	require.NotEmpty(t, servers, "the test needs Debian's package postgresql")
 	bin, script := filepath.Dir(servers[0]), filepath.Join(t.TempDir(), "start")
 	require.NoError(t, os.WriteFile(script, []byte(startPostgres), 0o755))
 	rt.ImportBase(t, fmt.Sprintf(`
-		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so) /usr/bin/flock /usr/bin/setpriv"
+		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so) /usr/bin/flock /usr/bin/setpriv %s"
 		cp --parents -rL $programs $(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u) /usr/share/postgresql/[0-9]* /usr/share/zoneinfo/UTC .
 		cp %s start; mkdir -p etc run/postgresql var/lib/postgresql; ln -s /run var/run
-		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, bin, script))
-	return rt.Build(t, "localhost/postgres", "ENV PATH="+bin+":/bin PGDATA=/var/lib/postgresql/18/docker\nVOLUME /var/lib/postgresql\nSTOPSIGNAL SIGINT\n"+
+		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, bin, strings.Join(programs, " "), script))
+	return rt.Build(t, "localhost/postgres", "ENV PATH="+bin+":/bin PGDATA=/var/lib/postgresql/data\nVOLUME /var/lib/postgresql/data\nSTOPSIGNAL SIGINT\n"+
 		`ENTRYPOINT ["/start"]`+"\n"+`CMD ["postgres"]`)
 }
 
@@ -91,7 +91,7 @@ func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 // database is the environment of docs/database.md.
 const database = "db/production"
 
-// guideDatabase is a fleet that has followed docs/database.md, except for its last command.
+// guideDatabase is a fleet that has followed docs/database.md by hand, except for its last command.
 type guideDatabase struct {
 	*team
 	image, service string // the image's archive, and the text of service.yaml
@@ -102,7 +102,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	files, lines := guide(t, "database.md")
 	m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
 	image := postgresImage(t, rt)
-	service := strings.Replace(files["service.yaml"], "postgres:18", "image", 1) + "health: {steady: 500ms}\n"
+	service := strings.Replace(files["service.yaml"], "postgres:17", "image", 1) + "health: {steady: 500ms}\n"
 	m.write("service.yaml", service)
 	_, port, _ := strings.Cut(m.addresses[0], ":")
 	const hourly = `cron: "0 * * * *"`
@@ -110,7 +110,8 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	local := strings.NewReplacer(":5432", ":"+port, exampleBucket, m.newBucket(), hourly, distantCron())
 	m.write("database.yaml", local.Replace(files["database.yaml"])+"rollout: {watch: 0s}\n")
 	m.write("password.txt", "only-for-the-shop")
-	for _, line := range lines[:len(lines)-1] {
+	const recipeLines = 2 // TestRecipesCopyProductionWithoutTouchingIt runs the recipe.
+	for _, line := range lines[recipeLines : len(lines)-1] {
 		m.sh(strings.Replace(line, "--file service.yaml", "--file service.yaml --file "+image, 1))
 	}
 	return guideDatabase{m, image, service, lines[len(lines)-1]}
@@ -161,11 +162,11 @@ func TestDatabaseOfTheGuide(t *testing.T) {
 		goesOn("the start")
 		idle, err := pgx.Connect(t.Context(), url)
 		require.NoError(t, err)
-		code, out := deploy("18.2", "args: postgres -c work_mem=8MB")
+		code, out := deploy("17.2", "args: postgres -c work_mem=8MB")
 		require.Zero(t, code, out)
 		require.Error(t, idle.Ping(t.Context()), "an idle connection did not hold the old server up")
 		goesOn("a deployment")
-		code, out = deploy("18.3", "args: postgres -c no_such_setting=1")
+		code, out = deploy("17.3", "args: postgres -c no_such_setting=1")
 		require.Equal(t, 1, code, out)
 		require.Contains(t, out, "unrecognized configuration parameter")
 		goesOn("a failed deployment")

@@ -1,0 +1,174 @@
+//go:build e2e
+
+// This file runs the scripts of the recipes for Redis and staging, with a real PostgreSQL, Redis and restic.
+
+package services
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/scenario"
+)
+
+// recipeShop serves its version. Its migration and its worker each leave a row with the environment's name.
+const recipeShop = `image: shop.tar
+secrets: [DATABASE_URL, SECRET_KEY_BASE, MAIL_KEY]
+volumes: {uploads: /uploads}
+drain: 1s
+before: psql $DATABASE_URL -c "CREATE TABLE IF NOT EXISTS notes (note text); INSERT INTO notes VALUES ('migrated $FORGEYARD_ENVIRONMENT')"
+tasks:
+  report: {run: "true", cron: "0 0 1 6 *"}
+processes:
+  web:
+    run: echo $FORGEYARD_VERSION >/tmp/index.html; exec httpd -f -p $PORT -h /tmp
+    health: {steady: 100ms}
+  worker: &worker
+    run: psql $DATABASE_URL -c "INSERT INTO notes VALUES ('worked $FORGEYARD_ENVIRONMENT')"; exec sleep 3600
+    health: {steady: 500ms}
+`
+
+// recipeTeam is a fleet of one server on which the recipes have set up an application, its PostgreSQL and its Redis.
+type recipeTeam struct {
+	*team
+	bucket string
+}
+
+func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
+	t.Setenv("PATH", filepath.Dir(scenario.Binary(t))+":"+os.Getenv("PATH"))
+	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // as the keeper's unit does
+	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
+	m.bucket = "s3:" + m.newBucket()
+	// Debian's redis-server is a link to redis-check-rdb.
+	postgres := postgresImage(t, rt, "/usr/bin/redis-cli", "/usr/bin/redis-check-rdb")
+	tools := rt.Build(t, "localhost/tools", "RUN ln -s /usr/bin/redis-check-rdb /bin/redis-server; ln -s /usr/lib/postgresql/*/bin/psql /bin; "+
+		"echo redis:x:998:998::/:/bin/sh >>/etc/passwd; echo redis:x:998: >>/etc/group\nENV PATH=/usr/bin:/bin")
+	inTest := func(dir, image string) string {
+		return "cp " + image + " " + dir + "/image.tar; sed -i -E \"s/^image: .*/image: image.tar/; s/cron: .*/" + distantCron() + "/\" " + dir + "/*.yaml\n" +
+			"echo 'rollout: {watch: 0s}' >>" + dir + "/environment.yaml; echo 'health: {steady: 200ms}' >>" + dir + "/service.yaml\n"
+	}
+	m.sh("forgeyard recipe postgres db/production --app shop/production --backups " + m.bucket + "/db\n" + inTest("postgres", postgres) +
+		"postgres/install.sh backup.env\nrm production.yaml; cp " + tools + " shop.tar\n" +
+		"forgeyard recipe app shop/production --domain shop.localhost --database db/production --volume uploads=/uploads --backups " + m.bucket + "/shop\n" +
+		`sed -i -E "s/^domains.*/listen: 8080/; s/^rollout: \{/&watch: 0s, /; s/cron: .*/` + distantCron() + `/" production.yaml
+		echo 'env: {RAILS_ENV: production, SITE_URL: "https://shop.example.org"}' >>production.yaml
+		printf 'SECRET_KEY_BASE=decrypts-the-rows\nMAIL_KEY=for-customers\n' | forgeyard secret import - --env shop/production`)
+	m.write("service.yaml", recipeShop)
+	require.Contains(t, m.sh("forgeyard ship shop/production --settings production.yaml --commit none --version 1; forgeyard env receipt shop/production"),
+		"db/production", "the migration has a backup")
+	t.Log(m.sh("forgeyard recipe redis redis/production --app shop/production\n" + inTest("redis", tools) + "redis/install.sh"))
+	return m
+}
+
+// in runs a line of shell in a container of an environment, and returns its standard output.
+func (m recipeTeam) in(environment, line string) string {
+	m.t.Helper()
+	m.write("line", line)
+	return strings.TrimSpace(m.sh(`forgeyard env exec ` + environment + ` -- sh -ec "$(cat line)" 2>errors || { cat errors; false; }`))
+}
+
+func (m recipeTeam) notes(environment string) string {
+	return m.in(environment, `psql $DATABASE_URL -Atc 'SELECT note FROM notes'`)
+}
+
+func (m recipeTeam) redis(environment, command string) string {
+	return m.in(environment, `redis-cli --no-auth-warning -u "redis://default${REDIS_URL#redis://}" `+command)
+}
+
+func (m recipeTeam) status(environment string) (e model.Environment) {
+	require.NoError(m.t, json.Unmarshal([]byte(m.run("env", "status", environment, "-o", "json")), &e))
+	return e
+}
+
+// productionState returns what no copy may change: the repositories, the rollouts, the settings and the warnings.
+func (m recipeTeam) productionState() string {
+	state := m.sh(`set -a; . ./backup.env; for r in db shop; do for kind in snapshots packs locks; do
+		restic --no-cache --no-lock -q -r ` + m.bucket + `/$r list $kind | sort; done; done`)
+	for _, name := range []string{production, database, "redis/production"} {
+		e := m.status(name)
+		state += e.Live.ID + e.SetAt.String() + strings.Join(e.Data.Notes, "\n") + strings.Join(e.NewerSecrets, "\n") + e.Hosts[0].Warning + "\n"
+	}
+	return state + m.run("env", "plan", production)
+}
+
+func (m recipeTeam) checkRedis() {
+	t := m.t
+	require.Equal(t, "1", m.redis(production, "rpush queue job"))
+	require.Contains(t, m.in(production, "redis-cli -h redis ping"), "NOAUTH")
+	processes := m.sh(`ps -eo args`)
+	require.NotContains(t, processes, strings.TrimSpace(m.sh("cat redis/secrets/password")))
+	require.Equal(t, "998", m.in("redis/production", "stat -c %u /data/redis.sock"), "the server does not run as root")
+
+	live := m.status(production).Live.ID
+	m.sh("echo another-checkout >redis/secrets/password; redis/install.sh; forgeyard env restart redis/production --wait")
+	require.Equal(t, live, m.status(production).Live.ID, "repeating the script does not restart the application")
+	require.Equal(t, "job", m.in("redis/production", "redis-cli -s /data/redis.sock lindex queue 0"))
+	require.Equal(t, "1\n", m.sh("grep -c 'redis: redis/production' production.yaml"))
+}
+
+func TestRecipesCopyProductionWithoutTouchingIt(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		const staging, visit = "shop/staging", "curl -s -w %{http_code} 127.0.0.1:8081 "
+		m := newRecipeTeam(t, rt)
+		m.checkRedis()
+		m.in(production, `echo photo >/uploads/photo; psql $DATABASE_URL -c "INSERT INTO notes VALUES ('order')"`)
+		m.sh("forgeyard env var set shop/production PAYMENTS=https://live.example.org\n" +
+			"forgeyard env backup db/production; forgeyard env backup shop/production --init --secrets backup.env")
+		before := m.productionState()
+
+		t.Log(m.sh("forgeyard recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE"))
+		require.Contains(t, m.fails("staging/refill.sh"), "that shop/staging lacks: MAIL_KEY\n")
+		require.Nil(t, m.status("db/staging").Live, "nothing has started")
+		said := m.sh("printf 'MAIL_KEY=for-tests\nDATABASE_URL=postgres://postgres:%s@db/postgres\n' $(cat postgres/secrets/password) " +
+			">>staging/secrets/shop-staging.env; staging/refill.sh")
+		t.Log(said)
+		require.Contains(t, said, "lacks these variables of shop/production: PAYMENTS SITE_URL\n")
+		require.Contains(t, said, "runs at http://127.0.0.1:8081. Sign in with any name, and the password in staging/secrets/shop-staging.password")
+		require.Regexp(t, "401$", m.sh(visit))
+		signedIn := visit + "-u any:$(cat staging/secrets/shop-staging.password)"
+		require.Equal(t, "1\n200", m.sh(signedIn))
+		require.Equal(t, "photo decrypts-the-rows for-tests production",
+			m.in(staging, "echo $(cat /uploads/photo) $SECRET_KEY_BASE $MAIL_KEY $RAILS_ENV $SITE_URL $PAYMENTS"))
+		m.in(staging, `psql $DATABASE_URL -c "INSERT INTO notes VALUES ('trial')"`)
+		require.Equal(t, "1", m.redis(staging, "rpush queue trial"))
+		require.Regexp(t, "(?s)order.*migrated shop/staging.*trial", m.notes(staging))
+		require.NotContains(t, m.notes(staging), "worked shop/staging")
+		require.Nil(t, m.status(staging).Tasks[0].NextAt)
+		require.NotRegexp(t, "trial|staging", m.notes(production)+m.redis(production, "lrange queue 0 -1"))
+		require.Equal(t, before, m.productionState())
+		require.Empty(t, m.status("db/staging").Data.Notes)
+
+		t.Log("a later version has another worker, and neither a volume nor a backup")
+		m.write("service.yaml", strings.Replace(recipeShop, "volumes: {uploads: /uploads}\n", "", 1)+"  mailer: *worker\n")
+		m.sh(`sed -i '/^backup:/,/secrets:/c backup: none' production.yaml
+			forgeyard ship shop/production --settings production.yaml --keep-image --commit none --version 2`)
+		before = m.productionState()
+		t.Log(m.sh("staging/refill.sh"))
+		require.Equal(t, "2\n200", m.sh(signedIn))
+		require.NotRegexp(t, "trial|worked shop/staging", m.notes(staging))
+		require.Equal(t, "0", m.redis(staging, "llen queue"))
+		m.sh(`sed -i 's/^background: false/background: true/' staging/shop-staging.yaml
+			forgeyard env set staging/shop-staging.yaml && forgeyard env deploy shop/staging --wait`)
+		m.await("both workers run", func() bool { return strings.Count(m.notes(staging), "worked shop/staging") == 2 })
+		require.NotNil(t, m.status(staging).Tasks[0].NextAt)
+
+		t.Log(m.sh("staging/remove.sh; staging/remove.sh"))
+		require.NotContains(t, m.run("env", "list")+m.run("secret", "list"), "staging")
+		t.Log("a real environment has taken the name of a copy")
+		m.sh("echo '{name: db/staging, hosts: [env=production]}' | forgeyard env set -")
+		for _, script := range []string{"staging/refill.sh", "staging/remove.sh"} {
+			require.Contains(t, m.fails(script), "db/staging exists in this fleet, and is not a copy of db/production; nothing was changed")
+		}
+		m.sh("forgeyard env delete db/staging --yes; staging/refill.sh")
+		require.Equal(t, "2\n200", m.sh(signedIn))
+		require.Equal(t, before, m.productionState())
+	}, runtimes.Podman)
+}
