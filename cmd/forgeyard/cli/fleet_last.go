@@ -3,7 +3,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"net"
 	"slices"
 	"strings"
 
@@ -42,17 +44,27 @@ func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
 	if err != nil {
 		return err
 	}
-	restore := "forgeyard fleet restore RECOVERY-FILE --postgres URL --data"
-	if in.Folder.UsesLocalPostgres() {
-		restore = "forgeyard fleet restore RECOVERY-FILE --postgres local --data"
-	}
 	doc := lastBackupDocument{shell.APIVersion, "FleetLastBackup", move.Snapshot()}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + doc.Snapshot}, Draw: func(p *shell.Painter) {
 		p.Prose("%s: the last snapshot is %s. Visitors get the maintenance page, and nothing is written here any more, even after a reboot.",
 			p.Good("stopped"), doc.Snapshot)
-		p.Line("next, on the new server: %s", restore)
+		p.Line("next, on the new server: %s", restoreCommandOf(in.Folder))
 		p.Line("to give up the move:     %s", f.Advice("forgeyard fleet backup --resume"))
 	}})
+}
+
+// restoreCommandOf returns the command that continues a move. Only a single server with a DNS name can hand that name over.
+func restoreCommandOf(folder setup.Fleet) string {
+	command, machines := "forgeyard fleet restore RECOVERY-FILE --data --postgres ", folder.Machines()
+	if !folder.UsesLocalPostgres() {
+		command += "URL"
+	} else if command += "local"; len(machines) == 1 && net.ParseIP(machines[0]) == nil {
+		return command
+	}
+	for _, host := range machines {
+		command += " --replace " + host + "=NEW"
+	}
+	return command
 }
 
 func (f *fleetApp) confirmAndDepart(ctx context.Context, in installer.Installer, move *installer.Move, yes bool) error {
@@ -78,13 +90,12 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if err := move.CheckBegun(); err != nil {
 		return err
 	}
-	successor, err := move.Successor(ctx)
-	if err != nil {
-		successor = "another server may have restored this fleet; the repository cannot tell: " + err.Error()
-	}
-	if successor != "" {
-		danger := successor + "\nwhatever was written there is missing here, and both servers would run the workers and the backups"
-		if err := f.confirm(ctx, yes, danger, "Is that server switched off, and may its writes be lost?"); err != nil {
+	// The question is always asked, because a restore that is under way has left no snapshot yet.
+	successor, _ := move.Successor(ctx)
+	if move.Snapshot() != "" {
+		danger := cmp.Or(successor, "a new server may be restoring this fleet") +
+			"; whatever is written there is missing here, and both servers would run the workers and the backups"
+		if err := f.confirm(ctx, yes, danger, "Is any new server switched off, and may its writes be lost?"); err != nil {
 			return err
 		}
 	}

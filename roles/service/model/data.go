@@ -31,6 +31,8 @@ type BackupStatus struct {
 	Last       *Snapshot  `json:"last,omitempty"` // the newest complete snapshot
 	NextAt     *time.Time `json:"next_at,omitempty"`
 	Overdue    bool       `json:"overdue,omitempty"`
+	// Fork describes the snapshots of another history, among which a restored fleet could not choose by itself.
+	Fork string `json:"fork,omitempty"`
 }
 
 // Snapshot is one complete backup in a repository.

@@ -211,6 +211,11 @@ func (s environments) backUp(ctx context.Context, name string) error {
 	}
 	read := func(ctx context.Context) (service.Command, error) { return s.api.Command(ctx, name, c.ID) }
 	ended, err := await(ctx, s.note, read, func(c service.Command) (bool, string, error) { return c.State.Final(), "", nil })
+	for line := range strings.Lines(ended.Log) { // One of them says that the service had to be killed.
+		if warning, found := strings.CutPrefix(strings.TrimSpace(line), "== warning: "); found {
+			s.note("warning: %s: %s", name, warning)
+		}
+	}
 	if err == nil && ended.State != service.CommandSucceeded {
 		return fmt.Errorf("its backup has failed: %s", ended.Reason)
 	}

@@ -6,22 +6,22 @@
 package installer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-// moveReason is the reason of each maintenance that a last backup begins.
-const moveReason = "forgeyard fleet backup --last"
 
 const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume"
 
@@ -34,6 +34,9 @@ type Move struct {
 // NewMove reads how far the move has come.
 func NewMove(in Installer) (*Move, error) {
 	last, err := setup.ReadLastBackup(in.Folder.Dir)
+	if last != nil && last.Restored {
+		last = nil
+	}
 	return &Move{in: in, last: last}, err
 }
 
@@ -51,7 +54,15 @@ func (m *Move) save(last setup.LastBackup) error {
 }
 
 // Plan makes all checks that can refuse the last backup without changing anything.
-func (m *Move) Plan(ctx context.Context) (d plan.Departure, err error) {
+func (m *Move) Plan(ctx context.Context) (plan.Departure, error) {
+	d, err := m.depart(ctx)
+	if refusal, ok := errors.AsType[*cluster.Error](err); ok && m.last != nil { // The folder refuses the commands of other advice.
+		return d, refusal.Hinted(finishOrResume)
+	}
+	return d, err
+}
+
+func (m *Move) depart(ctx context.Context) (d plan.Departure, err error) {
 	if err := m.checkMachines(ctx); err != nil {
 		return d, err
 	}
@@ -67,7 +78,7 @@ func (m *Move) Plan(ctx context.Context) (d plan.Departure, err error) {
 		if err != nil {
 			return err
 		}
-		if now.State != fsm.Normal && now.Reason != moveReason {
+		if now.State != fsm.Normal && now.Reason != plan.MoveReason {
 			return plan.ErrBlocked.Because("the cluster is in maintenance (%s); nothing was changed", now.State).
 				Hinted("when that work is done: forgeyard cluster maintenance normal")
 		}
@@ -109,7 +120,7 @@ func (m *Move) Run(ctx context.Context, d plan.Departure) error {
 	defer unlock()
 	if m.last == nil {
 		if err := m.rehearse(ctx, d); err != nil {
-			return errBackup.Wrap(err, "").Hinted("nothing was stopped; fix the cause, and repeat forgeyard fleet backup --last")
+			return err
 		}
 	}
 	if err := m.save(d.Record); err != nil {
@@ -139,13 +150,22 @@ func (m *Move) SwitchOff(ctx context.Context) error {
 // rehearse takes every backup while the sites still serve. That finds a broken backup in time, and leaves less to upload later.
 func (m *Move) rehearse(ctx context.Context, d plan.Departure) error {
 	m.in.Note("backing everything up once while the sites still serve")
-	err := m.in.withEnvironments(func(s environments) error {
-		return inTurns(ctx, independent(d.BackUp), func(i int) error { return s.backUp(ctx, d.BackUp[i]) })
+	var list []service.Environment
+	var state model.FleetBackup
+	err := m.in.withEnvironments(func(s environments) (err error) {
+		if err := inTurns(ctx, independent(d.BackUp), func(i int) error { return s.backUp(ctx, d.BackUp[i]) }); err != nil {
+			return err
+		}
+		if state, err = m.backUpFleet(ctx); err != nil {
+			return err
+		}
+		list, err = s.list(ctx)
+		return err
 	})
-	if err == nil {
-		_, err = m.backUpFleet(ctx)
+	if err != nil && ctx.Err() == nil {
+		return errBackup.Because("%s", explain(err)).Hinted("nothing was stopped; fix the cause, and repeat forgeyard fleet backup --last")
 	}
-	return err
+	return cmp.Or(ctx.Err(), plan.CheckOneHistory(list, state.Fork))
 }
 
 func (m *Move) backUpFleet(ctx context.Context) (model.FleetBackup, error) {
@@ -192,7 +212,7 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 	if err != nil {
 		return err
 	}
-	if err := setClusterMaintenance(ctx, s.api, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: moveReason}); err != nil {
+	if err := setClusterMaintenance(ctx, s.api, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: plan.MoveReason}); err != nil {
 		return err
 	}
 	if list, err = s.list(ctx); err != nil {
@@ -205,7 +225,7 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 func (s environments) closeAndStop(ctx context.Context, name string, closes bool) (stop string, err error) {
 	if closes {
 		s.note("%s: showing the maintenance page", name)
-		if err := s.setMaintenance(ctx, name, moveReason); err != nil {
+		if err := s.setMaintenance(ctx, name, plan.MoveReason); err != nil {
 			return "", err
 		}
 	}
@@ -277,13 +297,13 @@ func (m *Move) Resume(ctx context.Context) error {
 	if err := e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOn) }); err != nil {
 		return err
 	}
-	for _, host := range m.in.Folder.Hosts {
-		if err := (units{m.in}).await(ctx, host, setup.Daemon, process{}); err != nil {
+	for _, step := range slices.DeleteFunc(e.plan.Steps, func(s plan.Step) bool { return s.Kind != plan.SwitchOn }) {
+		if err := (units{m.in}).await(ctx, step.Host, setup.Daemon, process{}); err != nil {
 			return err
 		}
 	}
 	// From now on the newest snapshot must not pass for the last one, because the sites will write again.
-	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed}); err != nil {
+	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed, Changed: m.last.Changed}); err != nil {
 		return err
 	}
 	if _, err := m.backUpFleet(ctx); err != nil && ctx.Err() == nil {
@@ -325,7 +345,7 @@ func (m *Move) Resume(ctx context.Context) error {
 // allowChanges ends the cluster's maintenance, if a last backup has begun it.
 func allowChanges(ctx context.Context, api API) error {
 	now, err := persist(ctx, api.Maintenance)
-	if err != nil || now.State == fsm.Normal || now.Reason != moveReason {
+	if err != nil || now.State == fsm.Normal || now.Reason != plan.MoveReason {
 		return err
 	}
 	return setClusterMaintenance(ctx, api, model.MaintenanceRequest{State: fsm.Normal})

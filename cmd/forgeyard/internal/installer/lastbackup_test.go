@@ -176,6 +176,7 @@ func TestInterruptedRestoreOfDataReplacesNoNewerWrite(t *testing.T) {
 				}
 				snapshot, apps, cluster := w.snapshot, w.savedApps, w.savedCluster
 				var outcome Restored
+				w.countFrom = "back up" // TestInterruptedRestoreFinishesWhenItIsRepeated covers the earlier steps.
 				changes := w.interruptEverywhere(func() {
 					w.replaceServers(apps, cluster)
 					w.snapshot, w.folder = snapshot, nil
@@ -241,5 +242,46 @@ func TestRemoveHereSparesAServerWithoutASuccessor(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, w.move(dir).Retire(t.Context(), retirement))
 		require.Equal(t, []string{"uninstall " + machine.Here}, w.changes)
+	})
+}
+
+func TestMoveRefusesMachinesWithOutdatedFiles(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.hasData = false
+		_, err := w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.ErrorContains(t, err, "a is the old server of a move")
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.writes["db/live"] = 1
+		_, err = w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.ErrorContains(t, err, "h has volumes of an earlier installation")
+	})
+}
+
+func TestThirdServerStartsWhatTheSecondCouldNot(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.broken["db/live"] = true
+		_, err := w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.Error(t, err)
+		_, err = w.RequestFleetBackup(t.Context(), model.FleetBackupRequest{})
+		require.NoError(t, err)
+
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.broken["db/live"] = false
+		outcome, err := w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.NoError(t, err)
+		require.False(t, outcome.Moved, "the blog has written since its last backup")
+		w.requireServing("shop/live", "blog/live")
+	})
+}
+
+func TestResumeNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		delete(w.machines, "c")
+		require.NoError(t, w.move(dir).Resume(t.Context()))
+		w.requireServing("shop/live", "blog/live")
 	})
 }

@@ -107,15 +107,18 @@ func (r *Restore) revive(ctx context.Context) error {
 		return ctx.Err()
 	}
 	r.outcome.Revived = slices.Sorted(slices.Values(r.progress.Revived))
-	if _, err := call1(ctx, r.in, API.RequestFleetBackup, model.FleetBackupRequest{}); err != nil { // The hourly backup follows anyway.
-		r.in.Note("the fleet has not begun its next backup: %v", err)
-	}
 	if failure != nil {
 		return plan.ErrRestore.Because("not all environments are back: %s", explain(failure)).
 			Hinted("fix the cause, and repeat the command; it leaves alone what runs. To finish by hand, repeat it without --data")
 	}
 	r.in.Note("the environments are back after %s", time.Since(began).Round(100*time.Millisecond))
-	return nil
+	if err := r.in.Folder.Backup().ForgetLast(); err != nil {
+		return err
+	}
+	if _, err := (Backups{Installer: r.in, Overwrite: true}).Request(ctx, model.FleetBackupRequest{}); err != nil && ctx.Err() == nil {
+		r.in.Note("the fleet has not begun its next backup: %v", err) // The hourly one follows anyway.
+	}
+	return ctx.Err()
 }
 
 // formerName returns the name under which the fleet knows a replaced machine.

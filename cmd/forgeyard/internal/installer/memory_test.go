@@ -67,7 +67,8 @@ type memory struct {
 	memoryApps
 
 	changes     []string
-	interruptAt int // the number of the change after which the command is interrupted
+	interruptAt int    // the number of the change after which the command is interrupted
+	countFrom   string // countFrom, if it is set, is the change that has the number 1.
 	interrupt   context.CancelFunc
 }
 
@@ -117,7 +118,8 @@ func (w *memory) change(ctx context.Context, what string, do func()) error {
 	if ctx.Err() == nil {
 		do()
 		w.write()
-		if w.changes = append(w.changes, what); len(w.changes) == w.interruptAt {
+		w.changes = append(w.changes, what)
+		if first := slices.Index(w.changes, w.countFrom); w.interruptAt > 0 && len(w.changes)-max(first, 0) == w.interruptAt && (first >= 0 || w.countFrom == "") {
 			w.interrupt()
 		}
 	}
@@ -167,7 +169,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		case machine.Stop:
 			delete(m.Units, setup.Unit(args[0]))
 		case machine.Standby:
-			if delete(m.Units, setup.DaemonUnit); args[0] == "off" {
+			delete(m.Units, setup.DaemonUnit)
+			if m.Standby = args[0] == "on"; !m.Standby {
 				m.Units[setup.DaemonUnit] = machine.Process{}
 			}
 		case machine.Reboot:
@@ -298,7 +301,7 @@ func (w *memory) FleetBackup(context.Context) (model.FleetBackup, error) { retur
 func (w *memory) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
 	return w.backup, w.change(ctx, "back up", func() {
 		w.backup = model.FleetBackup{Repository: in.Repository, FolderDigest: in.Folder.Digest}
-		if w.snapshot == nil {
+		if w.folder = in.Folder.Content; w.snapshot == nil {
 			w.snapshot = in.Folder.Content
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -80,7 +81,7 @@ func (m *memoryApps) describe(name string) service.Environment {
 	}
 	e := service.Environment{Name: name, Settings: app.settings, Live: &app.live, Hosts: []service.HostStatus{status}, Data: &service.Data{Home: "h"}}
 	if app.maintenance {
-		e.Maintenance = &service.Maintenance{}
+		e.Maintenance = &service.Maintenance{Reason: plan.MoveReason}
 	}
 	return e
 }

@@ -48,7 +48,7 @@ func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	if failure != nil {
 		return failure
 	}
-	return r.in.Folder.Backup().EndRestore()
+	return errors.Join(r.in.Folder.Backup().ForgetLast(), r.in.Folder.Backup().EndRestore())
 }
 
 func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {

@@ -242,9 +242,11 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Names: map[string]string{}, Ticket: &firststart.Restoring{
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
-	r.progress.Move = r.last
-	if err := r.in.Folder.Backup().ForgetLast(); err != nil { // The record belongs to the old server's folder.
-		return p, err
+	if r.progress.Move = r.last; r.last != nil {
+		own := setup.LastBackup{Stopped: r.last.Stopped, Closed: r.last.Closed, Changed: r.last.Changed, Restored: true}
+		if err := r.in.Folder.Backup().SaveLast(own); err != nil {
+			return p, err
+		}
 	}
 	notes, err := r.moveStore(ctx)
 	if err != nil {
@@ -260,6 +262,9 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	}
 	p.Notes = append(p.Notes, r.authorityNotes(ctx, facts.Machines)...)
 	facts.Drill = drill
+	if r.last != nil && r.last.Complete {
+		facts.Occupied = slices.DeleteFunc(slices.Clone(r.in.Folder.DeployHosts), func(host string) bool { return len(r.progress.Volumes[r.in.label(host)]) == 0 })
+	}
 	decided, err := plan.Restore(facts)
 	if err != nil {
 		return p, err

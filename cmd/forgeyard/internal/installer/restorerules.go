@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -47,7 +48,7 @@ func ruleNotes(environments []service.Environment, last *setup.LastBackup) (note
 			state, fix := k.Explain(e.Name)
 			notes, kept[k.Rule] = append(notes, fmt.Sprintf("%s: %s; %s", e.Name, state, fix)), true
 		}
-		if e.Maintenance != nil && !kept[service.MaintenanceRule] && (last == nil || !slices.Contains(last.Closed, e.Name)) {
+		if e.Maintenance != nil && !kept[service.MaintenanceRule] && e.Maintenance.Reason != plan.MoveReason {
 			notes = append(notes, fmt.Sprintf("%s is in maintenance, as it was at the snapshot; to end that: forgeyard env maintenance off %[1]s", e.Name))
 		}
 		switch s := e.Settings; {

@@ -34,12 +34,9 @@ func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	}
 	r.Host = machines[i]
 	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1}
-	if facts.Moved {
-		facts.Successor, facts.NoRepository = m.Successor(ctx)
-	} else {
+	if facts.Successor, facts.NoRepository = m.Successor(ctx); facts.Successor == "" {
 		addresses, _ := m.in.LookupHost(ctx, r.Host) // An unknown name proves nothing.
-		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host) &&
-			!slices.ContainsFunc(state.Addresses, func(own netip.Addr) bool { return slices.Contains(addresses, own.String()) })
+		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host)
 	}
 	evidence, err := plan.Retire(facts)
 	if err != nil {

@@ -10,17 +10,23 @@ import (
 	"path/filepath"
 )
 
-// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that is taken back.
+// lastBackupName is the record's file. It exists from the start of forgeyard fleet backup --last until that is taken back,
+// or until a new server has started the environments.
 const lastBackupName = "last-backup.json"
 
 // LastBackup records what forgeyard fleet backup --last has changed. It is a stored format.
 type LastBackup struct {
 	Stopped []string `json:"stopped"` // Stopped lists the environments that ran before.
 	Closed  []string `json:"closed"`  // Closed lists the environments whose maintenance the command has begun.
+	// Changed lists the environments with settings that were not deployed. A stopped environment no longer shows that.
+	Changed []string `json:"changed,omitempty"`
 	// Complete is set once every environment is stopped and backed up, and the fleet accepts no more changes.
 	Complete bool `json:"complete"`
 	// Snapshot is the fleet's last snapshot. The record inside that snapshot lacks it.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Restored marks the new server's copy, which blocks no command. It stays until the environments run again, because a
+	// restore from one of that server's first snapshots must still know what ran.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // ReadLastBackup returns nil if the folder has no such record.
@@ -56,7 +62,7 @@ func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.D
 func refuseAfterLastBackup(dir string) error {
 	last, err := ReadLastBackup(dir)
 	switch {
-	case last == nil:
+	case last == nil, last.Restored:
 		return err
 	case last.Snapshot == "":
 		return errFolder.Because("the last backup of the fleet in %s has not finished", dir).

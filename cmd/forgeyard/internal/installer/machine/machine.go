@@ -71,6 +71,7 @@ type State struct {
 	Platform string        // such as linux/amd64
 	Member   bool          // its daemon has joined, and has its data
 	LostLog  bool          // its daemon has run, and its Raft log has been deleted since
+	Standby  bool          // its daemon was switched off after a last backup
 	Node     string        // the id in its daemon's certificate
 	Version  setup.Version // Version is the folder version that was last applied.
 
@@ -148,6 +149,8 @@ func parseState(out []byte) State {
 			s.CommandIsCopy = true
 		case "lost-log":
 			s.LostLog = true
+		case "standby":
+			s.Standby = true
 		case "member":
 			s.Member = true
 		case "file":

@@ -11,6 +11,14 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// MoveReason is the reason of each maintenance that a last backup begins.
+const MoveReason = "forgeyard fleet backup --last"
+
+// isClosedBy reports whether an environment is still in the maintenance that a last backup has begun.
+func isClosedBy(last setup.LastBackup, e service.Environment) bool {
+	return e.Maintenance != nil && e.Maintenance.Reason == MoveReason && slices.Contains(last.Closed, e.Name)
+}
+
 // Departure says what a last backup does.
 type Departure struct {
 	Record setup.LastBackup
@@ -38,8 +46,11 @@ func Depart(environments []service.Environment, volumes map[string][]string, ear
 		if ran {
 			d.Record.Stopped, d.Sites = append(d.Record.Stopped, e.Name), append(d.Sites, e.Settings.Domains...)
 		}
-		if ran && len(e.Settings.Domains) > 0 && (e.Maintenance == nil || slices.Contains(earlier.Closed, e.Name)) {
+		if ran && len(e.Settings.Domains) > 0 && (e.Maintenance == nil || isClosedBy(earlier, e)) {
 			d.Record.Closed = append(d.Record.Closed, e.Name)
+		}
+		if e.Changed || slices.Contains(earlier.Changed, e.Name) {
+			d.Record.Changed = append(d.Record.Changed, e.Name)
 		}
 		d.addData(e, ran, volumes)
 	}
@@ -60,6 +71,25 @@ func (d *Departure) addData(e service.Environment, ran bool, volumes map[string]
 	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
 		d.Losses = append(d.Losses, fmt.Sprintf("%s: %s", e.Name, e.Hosts[i].Unkept))
 	}
+}
+
+// CheckOneHistory fails if the new server would have to ask which snapshot to take, at a time when the sites are closed.
+// fleetFork describes other histories of the fleet's own snapshots.
+func CheckOneHistory(environments []service.Environment, fleetFork string) error {
+	var accept []string
+	if fleetFork != "" {
+		accept = append(accept, "forgeyard fleet backup --accept")
+	}
+	for _, e := range environments {
+		if e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Fork != "" {
+			accept = append(accept, "forgeyard env backup "+e.Name+" --accept")
+		}
+	}
+	if accept == nil {
+		return nil
+	}
+	return ErrBlocked.Because("the backups also have the snapshots of a rehearsal or of another copy of the fleet; nothing was stopped").
+		Hinted("switch that copy off, and if this fleet is the real one, run: %s", strings.Join(accept, "; "))
 }
 
 // CheckStillStopped fails if an environment was started between its stop and the moment at which the fleet stopped accepting
@@ -84,7 +114,7 @@ func Resume(environments []service.Environment, last setup.LastBackup) (r Recove
 		if IsStopped(e) {
 			revival.Actions = append(revival.Actions, Start)
 		}
-		if e.Maintenance != nil && slices.Contains(last.Closed, e.Name) {
+		if isClosedBy(last, e) {
 			revival.Actions = append(revival.Actions, Open)
 		}
 		r.Revivals = append(r.Revivals, revival)
@@ -92,11 +122,17 @@ func Resume(environments []service.Environment, last setup.LastBackup) (r Recove
 	return r
 }
 
-// SwitchDaemons takes a step on every daemon, and refuses a name that does not lead to this folder's machine.
+// SwitchDaemons takes a step on every daemon, and refuses a name that does not lead to this folder's machine. A majority is
+// enough to switch the daemons on, so that the loss of one machine does not keep the sites closed.
 func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	var elsewhere []string
+	silent := slices.DeleteFunc(slices.Clone(f.Daemons), Machine.reached)
 	for _, m := range f.Daemons {
 		switch {
+		case !m.reached() && kind == SwitchOn && 2*len(silent) < len(f.Daemons):
+			p.Remarks = append(p.Remarks, fmt.Sprintf("warning: %s does not answer. If it is lost: forgeyard fleet remove %[1]s --lost. "+
+				"If it returns, delete /etc/systemd/system/forgeyard.service.d/standby.conf there, and run: forgeyard fleet apply", m.Host))
+			continue
 		case !m.reached():
 			elsewhere = append(elsewhere, m.Host+" does not answer: "+m.Unreachable)
 		case !m.isOurs():
@@ -130,8 +166,11 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 	case f.Moved && f.DaemonRuns:
 		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its last backup; nothing was changed").
 			Hinted("finish the move first: forgeyard fleet backup --last")
+	case f.Moved && f.NoRepository != nil && f.NameLeadsAway:
+		return "its fleet has taken its last backup, and that name now leads to another machine", nil
 	case f.Moved && f.NoRepository != nil:
-		return fmt.Sprintf("its fleet has taken its last backup; whether another server has restored that is unknown: %v", f.NoRepository), nil
+		return "", ErrBlocked.Because("the repository cannot tell whether another server has restored this fleet; nothing was changed: %v", f.NoRepository).
+			Hinted("repeat the command when the repository answers, or when %s leads to the new server", f.Host)
 	case f.Moved && f.Successor == "":
 		return "", ErrBlocked.Because("no other server has restored this fleet's last backup yet; nothing was changed").
 			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")

@@ -129,14 +129,14 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	isDown := e.HealthState() != service.Healthy
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
-	case isDown && !e.Changed && hosts.allEmptied(used): // A deployment would also apply settings that have changed.
+	case isDown && !e.Changed && !slices.Contains(last.Changed, e.Name) && hosts.allEmptied(used): // A deployment would also apply settings that have changed.
 		revival.Actions = append(revival.Actions, Migrate)
 	case IsStopped(e):
 		revival.Actions = append(revival.Actions, Start)
 	case isDown && len(used) > 0 && revival.Actions == nil:
 		revival.Actions = append(revival.Actions, Retry)
 	}
-	if e.Maintenance != nil && slices.Contains(last.Closed, e.Name) {
+	if isClosedBy(last, e) {
 		revival.Actions = append(revival.Actions, Open)
 	}
 	if revival.Host == "" && revival.NewHome {

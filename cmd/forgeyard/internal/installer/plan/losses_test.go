@@ -37,7 +37,7 @@ func withoutVolumes(e service.Environment) service.Environment {
 }
 
 func stopped(e service.Environment) service.Environment {
-	e.Live, e.Maintenance = &service.Rollout{ID: "stop", Action: service.Stop}, &service.Maintenance{}
+	e.Live, e.Maintenance = &service.Rollout{ID: "stop", Action: service.Stop}, &service.Maintenance{Reason: MoveReason}
 	return e
 }
 
@@ -88,6 +88,9 @@ func TestRecoveryStartsWhatRanBefore(t *testing.T) {
 		"forgeyard env rollback app --wait", "forgeyard env maintenance off app",
 		"forgeyard env home db-copy empty", "forgeyard env rollback db-copy --wait", "forgeyard env deploy staging --wait",
 	}, r.Commands())
+	last.Changed = []string{"staging"}
+	r = Recover([]service.Environment{stopped(copied), stopped(staging)}, newServer(), last, nil)
+	require.Contains(t, r.Commands(), "forgeyard env rollback staging --wait", "settings that were not deployed stay so")
 }
 
 func TestRecoveryReplacesNoFilesThatMayBeNewer(t *testing.T) {
@@ -120,6 +123,9 @@ func TestLastBackupIsRefusedUnlessEveryStopCanBeConfirmed(t *testing.T) {
 	}
 
 	shop := stopped(at("shop", "empty"))
+	require.NoError(t, CheckOneHistory([]service.Environment{shop}, ""))
+	shop.Data.Backup = &service.BackupStatus{Fork: "a rehearsal"}
+	require.ErrorContains(t, CheckOneHistory([]service.Environment{shop}, ""), "another copy of the fleet")
 	require.NoError(t, CheckStillStopped([]service.Environment{shop, {Name: "new"}}, map[string]string{"shop": "stop"}))
 	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop}, map[string]string{"shop": "an earlier stop"}), "started shop meanwhile")
 	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop, at("blog", "")}, map[string]string{"shop": "stop"}), "started blog meanwhile")
@@ -134,7 +140,8 @@ func TestOnlyAReplacedMachineIsRetired(t *testing.T) {
 		{RetirementFacts{Moved: true, DaemonRuns: true, Successor: "restored"}, "still runs"},
 		{RetirementFacts{Moved: true}, "no other server has restored"},
 		{RetirementFacts{Moved: true, Successor: "restored"}, ""},
-		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, ""},
+		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, "cannot tell"},
+		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true}, ""},
 		{RetirementFacts{DaemonRuns: true, NameLeadsAway: true}, ""},
 	} {
 		if evidence, err := Retire(c.facts); c.want == "" {

@@ -39,6 +39,7 @@ type RestoreFacts struct {
 	Answering []string          // the daemons that answer under their old names
 	Platform  string            // Platform is that of the snapshot's binary, or "" if the operator chose another binary.
 	Drill     bool
+	Occupied  []string // Occupied lists the hosts that have files of environments. It is set only in a planned move.
 
 	Database   setup.Target
 	NoDatabase error // why the server cannot be asked, or cannot load the dump
@@ -112,6 +113,14 @@ func (r *Restoration) addMachine(f RestoreFacts, m Machine) error {
 			Hinted("point that name at a new machine, or add --replace %s=NEW; with nothing after = the machine is left out", m.Host)
 	case m.State.Runs(setup.DaemonUnit):
 		return errFleetRunning(m.Host)
+	case m.State.Standby && f.Drill:
+		r.Machines[m.Host] = "has taken the last backup of a move, so a restore would need another machine"
+	case m.State.Standby:
+		return ErrRestore.Because("%s is the old server of a move, and its files may be outdated; nothing was changed", m.Host).
+			Hinted("restore on the new machine, with --replace %s=NEW; to run the fleet on the old one again, run there: forgeyard fleet backup --resume", m.Host)
+	case slices.Contains(f.Occupied, m.Host) && (m.isEmpty() || m.Has(setup.Daemon)) && !f.Drill:
+		return ErrRestore.Because("%s has volumes of an earlier installation, which would take the place of the last backup; nothing was changed", m.Host).
+			Hinted("use an empty machine, or uninstall Forgeyard there, and move the folder /var/lib/forgeyard-host away")
 	case m.isEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
 		return ErrRestore.Because("%s cannot run the snapshot's binary for %s", m.Host, f.Platform).Hinted("name one that it can run with --binary")
 	case m.isEmpty():

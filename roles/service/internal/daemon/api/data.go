@@ -73,6 +73,7 @@ func (p place) data() *model.Data {
 	d.Notes = slices.Concat(d.Notes, p.judged().LiveBackupProblems(), p.portNotes(p.Settings.Uses))
 	if b := p.Settings.Backup; b != nil {
 		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
+		d.Backup.Fork = wire.ForkAdvice(p.LastBackup.In(b.Repository).Fork, p.Name)
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
 			d.Backup.NextAt = &next
 		}

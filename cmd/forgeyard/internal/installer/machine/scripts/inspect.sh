@@ -10,6 +10,7 @@ fi
 [ -L "$root/usr/local/bin/forgeyard" ] || [ ! -f "$root/usr/local/bin/forgeyard" ] || echo command-is-copy
 [ ! -e "$root/var/lib/forgeyard/raft" ] || [ -e "$root/var/lib/forgeyard/first-start.json" ] || echo member
 [ ! -e "$root/var/lib/forgeyard/identity/raft-marker.json" ] || [ -e "$root/var/lib/forgeyard/raft/raft.db" ] || echo lost-log
+[ ! -e "$root/etc/systemd/system/forgeyard.service.d/standby.conf" ] || echo standby
 [ ! -e "$home/owner" ] || echo "owner $(cat "$home/owner")"
 [ ! -e "$home/installed-keys" ] || [ ! -e "$root$(cut -d ' ' -f 2 "$home/installed-keys")" ] || sed 's/^/recorded /' "$home/installed-keys"
 [ ! -e "$home/installed" ] || sed 's/^/recorded /' "$home/installed"

@@ -1,8 +1,6 @@
 # setaside: moves the state and the identity of a stopped daemon into a folder beside them, so that it can start as a new node.
 cd "${DESTDIR:-}/var/lib/forgeyard" 2>/dev/null || exit 0
 systemctl stop forgeyard.service 2>/dev/null || true
-standby=${DESTDIR:-}/etc/systemd/system/forgeyard.service.d/standby.conf
-[ ! -e "$standby" ] || { rm "$standby"; systemctl daemon-reload; }
 as=
 [ -n "${DESTDIR:-}" ] || as="runuser -u forgeyard --"
 aside=$($as mktemp -d "set-aside-$(date -u +%Y%m%dT%H%M%SZ)-XXXXXX")
