@@ -32,7 +32,7 @@ type fakeService struct {
 // views counts the irregularities in the delivery of views, so that the test can check that they occurred.
 type views struct {
 	back    int // results that were older than one already delivered
-	lower   int // those of them with an epoch below one that had been wanted
+	lower   int // how many of them have an epoch below one that had been wanted
 	merged  int // results that covered several changes
 	doubled int // results that the watcher received twice
 }

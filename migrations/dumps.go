@@ -1,5 +1,5 @@
-// Waiting for pg_dump. A dump locks all tables until it ends. A migration that queued for such a lock would block every reader
-// that came after it.
+// This file waits for pg_dump. A dump locks all tables until it ends. A migration that queued for such a lock would block every
+// reader that came after it.
 
 package migrations
 

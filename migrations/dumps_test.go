@@ -1,4 +1,4 @@
-// A migration beside a running dump.
+// This file tests a migration while pg_dump is running.
 
 package migrations_test
 

@@ -1,4 +1,4 @@
-// Tests of the jobs module: its replacement for two foreign keys, and applying it while daemons run.
+// This file tests the jobs module: its replacement for two foreign keys, and applying it while daemons run.
 
 package migrations_test
 

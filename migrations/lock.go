@@ -1,5 +1,5 @@
-// The migration lock: a session lock on a connection of its own, so that it can neither be taken on one
-// session and released on another nor outlive the process.
+// This file implements the migration lock: a session lock on a connection of its own, so that it can neither be taken on one session
+// and released on another nor outlive the process.
 
 package migrations
 

@@ -1,4 +1,4 @@
-// Tests that migrations are repeatable, locked and never reversed, and tests of the app role's limited privileges.
+// This file tests that migrations are repeatable, locked and never reversed, and tests of the app role's limited privileges.
 
 package migrations_test
 

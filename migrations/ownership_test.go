@@ -1,4 +1,4 @@
-// The column-ownership tables of DESIGN.md against the real schema.
+// This file compares the tables of column ownership in DESIGN.md with the real schema.
 
 package migrations_test
 

@@ -1,4 +1,4 @@
-// Finding the primary among the hosts of a DSN, for connections that change the schema.
+// This file finds the primary among the hosts of a DSN, for connections that change the schema.
 
 package migrations
 

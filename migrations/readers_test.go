@@ -1,4 +1,4 @@
-// The packages that query the tables of services, which the test of imports cannot see.
+// This file checks which packages query the tables of services, because the test of imports cannot see that.
 
 package migrations_test
 

@@ -1,4 +1,4 @@
-// The facts of an API, written so that they do not depend on the package that declares a type.
+// This file lists the facts of a Go API in a form that does not depend on the package that declares a type.
 
 package main
 

@@ -1,4 +1,4 @@
-// The kinds of work that routes start, and the maintenance states that forbid them.
+// This file contains the kinds of work that routes start, and the maintenance states that forbid them.
 
 package access
 

@@ -1,5 +1,5 @@
-// Rejecting two ambiguous inputs that encoding/json accepts. It merges the values of a repeated key, and decodes null
-// in a list or a map as a zero value. Either could run a different command than the user wrote.
+// This file rejects two ambiguous inputs that encoding/json accepts. That package merges the values of a repeated key, and decodes
+// null in a list or a map as a zero value. Either could run a different command than the user wrote.
 
 package access
 

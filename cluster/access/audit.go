@@ -1,4 +1,4 @@
-// What a handler adds to the audit record that the server writes for its route.
+// This file lets a handler add details to the audit record that the server writes for its route.
 
 package access
 
@@ -7,7 +7,7 @@ import "context"
 // AuditNote is the handler's part of an audit record.
 type AuditNote struct {
 	Target string // what was acted on; the request's path when empty
-	Detail string // before and after, and the caller's reason
+	Detail string // the state before and after the change, and the caller's reason
 	Skip   bool   // nothing was attempted, as in a dry run
 }
 

@@ -1,4 +1,4 @@
-// Routes whose callers may authenticate by signing the request.
+// This file supports routes whose callers may authenticate by signing the request.
 
 package access
 

@@ -1,4 +1,4 @@
-// The caller: who makes a request and what it may do, carried by the request's context.
+// This file defines the caller, which says who makes a request and with which permissions. The request's context carries it.
 
 package access
 

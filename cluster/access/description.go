@@ -1,4 +1,4 @@
-// A route's description, from which the OpenAPI document is made.
+// This file defines the description of a route, from which the OpenAPI document is generated.
 
 package access
 

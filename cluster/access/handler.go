@@ -1,4 +1,4 @@
-// The adapter between a handler that returns its result and net/http.
+// This file contains the adapter between a handler that returns its result and net/http.
 
 package access
 

@@ -1,4 +1,4 @@
-// The key under which a repeated request returns its first result.
+// This file reads a request's idempotency key, with which a repeated request returns its first result.
 
 package access
 

@@ -1,4 +1,4 @@
-// Typed query parameters.
+// This file parses typed query parameters.
 
 package access
 

@@ -28,7 +28,7 @@ const (
 const (
 	ReleaseRead    Permission = "release.read"
 	ReleaseCreate  Permission = "release.create"
-	ReleasePromote Permission = "release.promote" // also retry, roll back and cancel
+	ReleasePromote Permission = "release.promote" // It also permits retrying, rolling back and cancelling.
 	ReleaseApprove Permission = "release.approve"
 	ReleaseManage  Permission = "release.manage" // change channels, give up a stuck promotion
 )
@@ -36,14 +36,14 @@ const (
 // The permissions of deployments.
 const (
 	DeployRead  Permission = "deploy.read"
-	DeployApply Permission = "deploy.apply" // also plan, abort and roll back
+	DeployApply Permission = "deploy.apply" // It also permits planning, aborting and rolling back.
 	HookCall    Permission = "hook.call"
 )
 
 // The permissions of repositories and builds.
 const (
-	BuildRead    Permission = "build.read"  // also repositories
-	BuildStart   Permission = "build.start" // also rerun
+	BuildRead    Permission = "build.read"  // It also permits reading repositories.
+	BuildStart   Permission = "build.start" // It also permits reruns.
 	BuildCancel  Permission = "build.cancel"
 	BuildApprove Permission = "build.approve" // approve the build of a fork's commit
 	RepoManage   Permission = "repo.manage"
@@ -51,8 +51,8 @@ const (
 
 // The permissions of a team's services.
 const (
-	EnvRead   Permission = "env.read"   // also rollouts, hosts and the services' output
-	EnvDeploy Permission = "env.deploy" // also abort, roll back, restart and stop
+	EnvRead   Permission = "env.read"   // It also permits reading rollouts, hosts and the services' output.
+	EnvDeploy Permission = "env.deploy" // It also permits aborting, rolling back, restarting and stopping.
 	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
 	EnvExec   Permission = "env.exec"   // run any command with a service's secrets and data
 )

@@ -1,4 +1,4 @@
-// Scopes: a permission limited to a name or a prefix, such as env.deploy:shop/staging or release.promote:shop/*.
+// This file implements scopes. A scope is a permission limited to a name or a prefix, such as env.deploy:shop/staging or release.promote:shop/*.
 
 package access
 

@@ -1,4 +1,4 @@
-// What a limited permission may look like, and which names it covers.
+// This file tests the syntax of a scoped permission, and which names it covers.
 
 package access
 

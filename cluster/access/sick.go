@@ -1,4 +1,4 @@
-// How a client with several daemons avoids the sick one.
+// This file lets a client with several daemons avoid one that is sick, which means much slower than the others.
 
 package access
 

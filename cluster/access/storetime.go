@@ -1,4 +1,4 @@
-// The timeout for storing an upload.
+// This file contains the timeout for storing an upload.
 
 package access
 

@@ -1,4 +1,4 @@
-// An activation that is asked for just before a member's new build is committed.
+// This file tests an activation that is requested just before a member's new build is committed.
 
 package admin_test
 

@@ -1,5 +1,4 @@
-// Aliases of this package's API types. They are declared in cluster/model, so that a client need not import this
-// package.
+// This file declares aliases of this package's API types. They are declared in cluster/model, so that a client need not import this package.
 
 package admin
 

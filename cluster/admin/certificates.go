@@ -1,4 +1,4 @@
-// Which certificates the members use and trust, and the revocation of certificates.
+// This file reports which certificates the members use and trust, and revokes certificates.
 
 package admin
 

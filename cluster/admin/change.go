@@ -1,4 +1,4 @@
-// The request and the answer of drain, undrain, remove and transfer-leader, and the wait for roles to move.
+// This file contains the request and the answer of drain, undrain, remove and transfer-leader, and the wait for roles to move.
 
 package admin
 

@@ -1,4 +1,4 @@
-// Drain and undrain: take leadership and roles off a member, and make it eligible again.
+// This file implements drain, which takes leadership and roles off a member, and undrain, which makes the member eligible again.
 
 package admin
 

@@ -1,5 +1,4 @@
-// The leader's background tasks: transferring leadership when it should not lead, finishing removals, and expiring
-// maintenance.
+// This file contains the leader's background tasks: transferring leadership when it should not lead, finishing removals, and expiring maintenance.
 
 package admin
 

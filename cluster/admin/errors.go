@@ -1,4 +1,4 @@
-// The errors of administrative commands, each with its stable code.
+// This file contains the errors of administrative commands, each with its stable code.
 
 package admin
 

@@ -1,4 +1,4 @@
-// Maintenance: reading and setting the cluster-wide state, and ending it when it expires.
+// This file reads and sets the cluster's maintenance state, and clears it when it expires.
 
 package admin
 

@@ -1,5 +1,4 @@
-// Removing a member. It becomes Draining and then Leaving, and is removed from Raft's configuration and then from the
-// member list.
+// This file removes a member. It becomes Draining and then Leaving, and is removed from Raft's configuration and then from the member list.
 
 package admin
 

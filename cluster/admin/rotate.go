@@ -1,4 +1,4 @@
-// Rotation of the authority: the fleet's checks before each step, committed under the TrustRootRotation scope.
+// This file checks the fleet before each step of a rotation of the certificate authority, and commits the step under the TrustRootRotation scope.
 
 package admin
 

@@ -1,4 +1,4 @@
-// Retiring an authority when the list of revoked certificates is full.
+// This file tests retiring an authority when the list of revoked certificates is full.
 
 package admin
 

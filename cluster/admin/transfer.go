@@ -1,4 +1,4 @@
-// Leadership transfer, and which voters may take over.
+// This file transfers leadership, and decides which voters may take over.
 
 package admin
 

@@ -1,4 +1,4 @@
-// The account at the authority that issues the certificates of domains.
+// This file configures the ACME account with which certificates for domains are ordered.
 
 package config
 

@@ -1,4 +1,4 @@
-// Tests of the example configuration, the precedence of layers, and errors that name the line and the key.
+// This file tests the example configuration, the precedence of layers, and errors that name the line and the key.
 
 package config
 

@@ -1,4 +1,4 @@
-// The range of the setting postgres.connections.
+// This file defines the allowed range of the setting postgres.connections.
 
 package config
 

@@ -1,4 +1,4 @@
-// The settings of deployments, and their OPENAGENTS_ aliases.
+// This file contains the settings of deployments, and their OPENAGENTS_ aliases.
 
 package config
 

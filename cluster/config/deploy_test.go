@@ -1,4 +1,4 @@
-// The deployment settings and their aliases.
+// This file tests the deployment settings and their aliases.
 
 package config
 

@@ -1,4 +1,4 @@
-// Validating connection strings before the driver can misinterpret them.
+// This file validates connection strings before the driver can misinterpret them.
 
 package config
 

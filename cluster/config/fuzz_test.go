@@ -1,4 +1,4 @@
-// Fuzzing of the configuration, connection strings and the identity file.
+// This file fuzzes the configuration, connection strings and the identity file.
 
 package config
 

@@ -1,5 +1,4 @@
-// The node's identity on disk. It is written once and is authoritative from then on. Names and addresses are not part
-// of it.
+// This file stores the node's identity on disk. It is written once and is authoritative from then on. Names and addresses are not part of it.
 
 package config
 

@@ -1,4 +1,4 @@
-// The node's identity survives everything but a new enrolment.
+// This file tests that a node's identity changes only when the node is enrolled again.
 
 package config
 

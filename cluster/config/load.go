@@ -1,4 +1,5 @@
-// Loading in layers: flag > FORGEYARD_… environment > file > default, remembering where each value came from.
+// This file loads the configuration, and remembers where each value came from. A flag wins over a FORGEYARD_ variable, that over the
+// file, and that over the default.
 
 package config
 
@@ -32,7 +33,7 @@ const (
 type Origin struct {
 	Layer Layer
 	Place string
-	value ron.Value // to point at it in later errors; zero unless from the file
+	value ron.Value // kept so that later errors can point at it; zero unless it comes from the file
 }
 
 func (o Origin) String() string {
@@ -46,7 +47,7 @@ func (o Origin) String() string {
 type Options struct {
 	File    string            // from --config; if empty, the file is searched for
 	Environ []string          // as os.Environ gives it
-	Flags   map[string]string // by dotted path, only those that were given
+	Flags   map[string]string // the flags that were given, keyed by the setting's dotted path
 	Search  []string          // files to try when neither File nor FORGEYARD_CONFIG names one
 }
 

@@ -1,4 +1,4 @@
-// The receivers of notifications: how they are written, shown and checked.
+// This file parses, shows and validates the settings of notification receivers.
 
 package config
 

@@ -1,4 +1,4 @@
-// Sign-in by OpenID Connect: the provider, and what its groups may do.
+// This file configures sign-in by OpenID Connect: the provider, and the permissions of its groups.
 
 package config
 

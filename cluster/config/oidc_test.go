@@ -1,4 +1,4 @@
-// The settings of sign-in: what loads, what is shown, and what is refused.
+// This file tests which settings of sign-in are loaded, shown and refused.
 
 package config
 

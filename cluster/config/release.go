@@ -1,4 +1,4 @@
-// The publishers of releases: how they are written, shown and checked.
+// This file parses, shows and validates the settings of release publishers.
 
 package config
 

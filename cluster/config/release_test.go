@@ -1,4 +1,4 @@
-// Tests of the publishers' configuration.
+// This file tests the publishers' configuration.
 
 package config
 

@@ -1,4 +1,4 @@
-// Writing a configuration: the commented example, and what `config show` prints. Both load again.
+// This file writes the commented example configuration and the output of `config show`. Both can be loaded again.
 
 package config
 

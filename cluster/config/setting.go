@@ -1,4 +1,4 @@
-// The list of settings, read from the struct tags, so that file, environment, flags and help can never disagree.
+// This file contains the list of settings, read from the struct tags, so that file, environment, flags and help can never disagree.
 
 package config
 

@@ -1,4 +1,4 @@
-// The forges whose repositories are built: how they are written, shown and checked.
+// This file parses, shows and validates the settings of the forges whose repositories are built.
 
 package config
 

@@ -1,4 +1,4 @@
-// Validation, which reports all problems at once, each with its line and a hint.
+// This file validates the configuration, and reports all problems together, each with its line and a hint.
 
 package config
 

@@ -1,4 +1,4 @@
-// The interface between doctor and the sender of notifications.
+// This file contains the interface between doctor and the sender of notifications.
 
 package diagnosis
 

@@ -1,4 +1,4 @@
-// What the loss of machines does to PostgreSQL, the artifact store and the applications.
+// This file predicts what the loss of machines does to PostgreSQL, the artifact store and the applications.
 
 package diagnosis
 
@@ -14,7 +14,7 @@ type Impact string
 const (
 	ImpactNone     Impact = "none"
 	ImpactUnknown  Impact = "unknown"
-	ImpactDegraded Impact = "degraded" // it goes on with fewer machines, possibly after a failover
+	ImpactDegraded Impact = "degraded" // it continues with fewer machines, possibly after a failover
 	ImpactIndirect Impact = "indirect" // it runs, but an environment that it uses does not work
 	ImpactDown     Impact = "down"
 )

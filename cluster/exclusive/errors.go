@@ -1,4 +1,4 @@
-// The errors of exclusive operations.
+// This file contains the errors of exclusive operations.
 
 package exclusive
 

@@ -1,4 +1,4 @@
-// Exclusive operations against the standalone engine: who may begin, take over and complete one.
+// This file tests who may begin, take over and complete an exclusive operation, against the standalone engine.
 
 package exclusive
 

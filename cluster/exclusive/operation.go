@@ -114,7 +114,7 @@ func (op *Operation) await(ctx context.Context) {
 
 func (op *Operation) held() bool { return op.heldIn(op.operations.backend.View()) }
 
-// heldIn reports whether the operation is under way, as far as the view tells.
+// heldIn reports whether the operation is in progress, as far as the view tells.
 func (op *Operation) heldIn(v cluster.View) bool {
 	if op.completed.Load() {
 		return false

@@ -1,4 +1,4 @@
-// Deriving the state of a scope from a view.
+// This file derives the state of a scope from a view.
 
 package exclusive
 

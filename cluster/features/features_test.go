@@ -1,4 +1,4 @@
-// The declared compatibility matrix must match the manual and the upgrade test.
+// This file tests that the declared compatibility matrix matches the manual and the upgrade test.
 
 package features
 

@@ -1,4 +1,4 @@
-// Building a status from one node's observations. This code is pure, and does no I/O.
+// This file builds a status from one node's observations. This code is pure, and does no I/O.
 
 package health
 

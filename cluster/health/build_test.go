@@ -1,4 +1,4 @@
-// Tests of Build: golden documents for whole situations, tables for single verdicts.
+// This file tests Build: golden documents for whole situations, tables for single verdicts.
 
 package health
 

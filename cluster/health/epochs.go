@@ -1,4 +1,4 @@
-// Checking that the epochs in the database are consistent with those committed in Raft.
+// This file checks that the epochs in the database are consistent with those committed in Raft.
 
 package health
 

@@ -1,4 +1,4 @@
-// The epochs of Raft and of PostgreSQL side by side: which pairs are consistent.
+// This file tests which pairs of an epoch in Raft and an epoch in PostgreSQL are consistent.
 
 package health
 

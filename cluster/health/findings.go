@@ -1,4 +1,4 @@
-// Findings: what is wrong, the evidence, and a fix that can be pasted. Status, doctor, why and the console show the same ones.
+// This file defines findings. Each has a problem, its evidence, and a fix that can be pasted. Status, doctor, why and the console show the same ones.
 
 package health
 

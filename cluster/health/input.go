@@ -1,4 +1,4 @@
-// The observations of one node from which a status is built.
+// This file contains the observations of one node from which a status is built.
 
 package health
 

@@ -1,4 +1,4 @@
-// No test of this package leaves a goroutine behind.
+// This file checks that no test of this package leaks a goroutine.
 
 package health
 

@@ -1,4 +1,4 @@
-// Observer gathers what one node knows, so that a status can be answered at once.
+// This file implements the Observer, which collects one node's knowledge in advance, so that a status request need not wait.
 
 package health
 

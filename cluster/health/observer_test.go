@@ -1,4 +1,4 @@
-// Tests of the Observer in virtual time, and of the routes over it.
+// This file tests the Observer in virtual time, and of the routes over it.
 
 package health
 

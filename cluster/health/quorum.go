@@ -1,4 +1,4 @@
-// Quorum: is there a majority, and how many more voters may fail.
+// This file computes whether there is a quorum, and how many more voters may fail.
 
 package health
 

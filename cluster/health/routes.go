@@ -1,4 +1,4 @@
-// The HTTP routes of the status model.
+// This file contains the HTTP routes of the status model.
 
 package health
 

@@ -1,4 +1,4 @@
-// The rows of a status. Every member and every role has one, however little is known about it.
+// This file builds the rows of a status. Every member and every role has one, however little is known about it.
 
 package health
 

@@ -1,4 +1,4 @@
-// The backend of a standalone node: the same state machine and commands as a fleet, without consensus.
+// This file implements the backend of a standalone node: the same state machine and commands as a fleet, without consensus.
 
 // Package local is the coordination engine of one standalone node. It
 // applies the same commands to the same state machine as a fleet does, keeps
@@ -269,7 +269,7 @@ func (b *Backend) isClosed() bool {
 	}
 }
 
-// Close stops the engine and frees the directory. Proposals under way are answered or fail.
+// Close stops the engine and frees the directory. Proposals in progress are answered or fail.
 func (b *Backend) Close() error {
 	b.closing.Do(func() {
 		close(b.done)

@@ -1,4 +1,4 @@
-// Tests of the standalone engine: the conformance suite, and its epochs and files across restarts and torn writes.
+// This file tests the standalone engine: the conformance suite, and its epochs and files across restarts and torn writes.
 
 package local
 

@@ -1,5 +1,4 @@
-// Corrupted files of a standalone node must either yield the original state, or be refused with a code and left
-// unchanged.
+// This file tests that corrupted files of a standalone node either yield the original state, or are refused with a code and left unchanged.
 
 package local
 

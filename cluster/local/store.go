@@ -1,4 +1,4 @@
-// The durable state of a standalone node: one checksummed file, replaced as a whole.
+// This file stores the durable state of a standalone node in one checksummed file, replaced as a whole.
 
 package local
 

@@ -1,4 +1,4 @@
-// The views, leadership and health reports of a standalone node. None of these methods blocks.
+// This file contains the views, leadership and health reports of a standalone node. None of these methods blocks.
 
 package local
 

@@ -1,4 +1,4 @@
-// Who may talk to this node: the policy behind transport.Config.Admit.
+// This file decides which peers may connect to this node. It is the policy behind transport.Config.Admit.
 
 package membership
 

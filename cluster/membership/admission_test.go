@@ -1,4 +1,4 @@
-// Tests of the admission policy, and of confirming the membership of an unknown peer.
+// This file tests the admission policy, and of confirming the membership of an unknown peer.
 
 package membership
 
@@ -136,7 +136,7 @@ func TestUnknownPeerNeedsAMajorityOfKnownVoters(t *testing.T) {
 	all := []fsm.NodeID{self, a, b}
 	for name, x := range map[string]struct {
 		known    []fsm.NodeID
-		newest   []fsm.NodeID // in the log, not committed
+		newest   []fsm.NodeID // members that are in the log, but not committed yet
 		answers  voters
 		admitted bool
 	}{

@@ -1,4 +1,4 @@
-// Aliases of this package's API types. They are declared in cluster/model, so that a client need not link Raft.
+// This file declares aliases of this package's API types. They are declared in cluster/model, so that a client need not link Raft.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Node addresses: from the committed view, or else from a join reply.
+// This file looks up the addresses of nodes in the committed view, or else in a join reply.
 
 package membership
 

@@ -1,4 +1,4 @@
-// The errors of joining and of membership changes, each with its stable code.
+// This file contains the errors of joining and of membership changes, each with its stable code.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Aliases of the feature version check, kept because this package has released these names.
+// This file declares aliases of the feature version check, kept because this package has released these names.
 
 package membership
 

@@ -1,4 +1,4 @@
-// A fleet of real engines over real QUIC on a simulated network, in a bubble's virtual time, with tokens and audit in memory.
+// This file runs a test fleet of real engines over real QUIC on a simulated network, in virtual time. Tokens and audit records stay in memory.
 
 package membership
 

@@ -1,5 +1,5 @@
-// The cluster's side of joining. The certificate identifies the node, the token proves an operator's consent, and a
-// log entry makes it a member.
+// This file contains the cluster's side of joining. The certificate identifies the node, the token proves an operator's consent, and
+// a log entry makes it a member.
 
 package membership
 

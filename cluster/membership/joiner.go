@@ -1,4 +1,4 @@
-// The new node's side of joining: find the leader, redeem the token, then request the log until it arrives.
+// This file contains the new node's side of joining: find the leader, redeem the token, then request the log until it arrives.
 
 package membership
 

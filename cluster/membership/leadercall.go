@@ -1,4 +1,4 @@
-// LeaderCall: the one way to run an administrative call on the leader from any node.
+// This file implements LeaderCall, through which any node runs an administrative call on the leader.
 
 package membership
 

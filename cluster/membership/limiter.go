@@ -1,4 +1,4 @@
-// The rate limit of join attempts, for each source and in total.
+// This file contains the rate limit of join attempts, for each source and in total.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Observers: members without a log or a vote, which fetch the committed view from the leader.
+// This file supports observers, which are members without a log or a vote. They fetch the committed view from the leader.
 
 package membership
 

@@ -1,4 +1,4 @@
-// A panic in a goroutine of this package is logged or reaches the caller. It does not end the process.
+// This file tests that a panic in a goroutine of this package is logged or reaches the caller. It does not end the process.
 
 package membership
 

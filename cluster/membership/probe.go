@@ -1,4 +1,4 @@
-// Probing: which members answer right now.
+// This file probes which members answer right now.
 
 package membership
 

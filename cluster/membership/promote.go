@@ -1,4 +1,4 @@
-// Promotion: an operator makes a caught-up learner a voter.
+// This file lets an operator promote a learner that has caught up to a voter.
 
 package membership
 

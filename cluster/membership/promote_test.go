@@ -1,4 +1,4 @@
-// The pure parts of promotion, and the HTTP routes.
+// This file tests the pure functions of promotion, and the HTTP routes.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Whether a learner is ready to vote: pure predicates over what the leader knows.
+// This file decides whether a learner is ready to vote, with pure predicates over what the leader knows.
 
 package membership
 

@@ -1,4 +1,4 @@
-// Repair: the leader carries out committed membership changes, including those that a crashed leader left unfinished.
+// This file lets the leader carry out committed membership changes, including those that a crashed leader left unfinished.
 
 package membership
 

@@ -1,4 +1,4 @@
-// The repair loop reports its failures and its recovery.
+// This file tests that the repair loop reports its failures and its recovery.
 
 package membership
 

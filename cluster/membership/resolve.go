@@ -1,4 +1,4 @@
-// Which member an operator means: a name, an id or a unique prefix of either.
+// This file resolves an operator's reference to a member, which is a name, an id or a unique prefix of either.
 
 package membership
 

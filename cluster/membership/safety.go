@@ -1,4 +1,4 @@
-// Safety checks: pure predicates that say whether a member may be stopped, drained, removed or promoted.
+// This file contains the pure predicates that decide whether a member may be stopped, drained, removed or promoted.
 
 package membership
 

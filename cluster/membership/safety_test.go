@@ -1,4 +1,4 @@
-// Tests of the safety checks over small fleets.
+// This file tests the safety checks over small fleets.
 
 package membership
 

@@ -1,4 +1,4 @@
-// A change is retried after a concurrent configuration change, and after no other error.
+// This file tests that a change is retried after a concurrent configuration change, and after no other error.
 
 package membership
 

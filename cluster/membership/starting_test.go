@@ -1,4 +1,4 @@
-// Joining while seeds or leaders are still starting, or while one seed refuses and others answer.
+// This file tests joining while seeds or leaders are still starting, or while one seed refuses and others answer.
 
 package membership
 

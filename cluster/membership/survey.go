@@ -1,4 +1,4 @@
-// Survey: whether a member of the cluster still runs at an address, asked before a recovery.
+// This file checks, before a recovery, whether a member of the cluster still runs at an address.
 
 package membership
 

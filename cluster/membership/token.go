@@ -1,4 +1,4 @@
-// Join tokens: 256 random bits that are printed once; only their SHA-256 is kept.
+// This file implements join tokens. A token has 256 random bits and is printed once. Only its SHA-256 is stored.
 
 package membership
 

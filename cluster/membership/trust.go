@@ -1,4 +1,4 @@
-// cluster trust: an operator admits a Raft peer that the voters known to this node cannot confirm.
+// This file implements `cluster trust`, with which an operator admits a Raft peer that the voters known to this node cannot confirm.
 
 package membership
 

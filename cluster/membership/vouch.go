@@ -1,5 +1,5 @@
-// Confirming an unknown peer's membership. A node with an outdated view asks the voters that it knows, so that it does
-// not lock out a leader that joined while it was away.
+// This file confirms an unknown peer's membership. A node with an outdated view asks the voters that it knows, so that it does not
+// lock out a leader that joined while it was away.
 
 package membership
 

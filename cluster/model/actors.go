@@ -1,4 +1,4 @@
-// A daemon's tree of actors.
+// This file defines the API documents of a daemon's tree of actors.
 
 package model
 

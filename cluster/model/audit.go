@@ -1,4 +1,4 @@
-// The audit log's entries.
+// This file defines the API documents of the audit log.
 
 package model
 

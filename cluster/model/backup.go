@@ -1,4 +1,4 @@
-// The documents of the fleet's own backup.
+// This file contains the documents of the fleet's own backup.
 
 package model
 

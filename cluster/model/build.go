@@ -1,4 +1,4 @@
-// A daemon's build.
+// This file defines the API document that describes a daemon's build.
 
 package model
 

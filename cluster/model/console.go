@@ -1,4 +1,4 @@
-// Sign-in links of the console.
+// This file defines the API documents of the console's sign-in links.
 
 package model
 

@@ -1,4 +1,4 @@
-// The documents of service tokens, of the command line's login, and of revoked sessions.
+// This file contains the documents of service tokens, of the command line's login, and of revoked sessions.
 
 package model
 

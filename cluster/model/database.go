@@ -1,4 +1,4 @@
-// What a daemon finds in the database.
+// This file defines the API documents that report the state of the database as a daemon sees it.
 
 package model
 

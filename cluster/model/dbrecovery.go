@@ -1,4 +1,4 @@
-// The recovery of the database.
+// This file defines the API documents for recovering the database.
 
 package model
 

@@ -1,4 +1,4 @@
-// The document of the event streams.
+// This file defines the API document that the event streams send.
 
 package model
 

@@ -1,4 +1,4 @@
-// Lists and exports of coordination state.
+// This file defines the API documents for listing and exporting coordination state.
 
 package model
 

@@ -1,4 +1,4 @@
-// Adding, promoting and trusting members.
+// This file defines the API documents for adding, promoting and trusting members.
 
 package model
 

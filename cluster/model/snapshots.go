@@ -1,4 +1,4 @@
-// A node's Raft snapshots.
+// This file defines the API documents of a node's Raft snapshots.
 
 package model
 

@@ -1,4 +1,4 @@
-// The recovery of the artifact store.
+// This file defines the API documents for recovering the artifact store.
 
 package model
 

@@ -1,4 +1,4 @@
-// The members' builds, and which of them may run together.
+// This file defines the API documents that list the members' builds, and which of them may run together.
 
 package model
 

@@ -1,4 +1,4 @@
-// Fenced operations: each is counted, traced and logged once, with its role and epochs.
+// This file counts, traces and logs each fenced operation once, with its role and epochs.
 
 package obs
 

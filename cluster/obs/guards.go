@@ -1,4 +1,4 @@
-// Guards: how often each role's guard was revoked and why, and how long a grant takes to become active.
+// This file measures how often and why each role's guard was revoked, and how long a granted role takes to become active.
 
 package obs
 

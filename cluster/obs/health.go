@@ -1,4 +1,4 @@
-// Quorum, maintenance, actors and the reconciler's findings, read at each scrape.
+// This file exports the metrics of the quorum, maintenance, actors and the reconciler's findings, which it reads at each scrape.
 
 package obs
 

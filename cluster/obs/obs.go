@@ -1,4 +1,4 @@
-// The names of coordination's metrics and spans, and helpers to create them.
+// This file contains the names of coordination's metrics and spans, and helpers to create them.
 
 // Package obs exposes coordination state as Prometheus metrics and trace spans. Collectors read the current state
 // through the ordinary interfaces at each scrape, and keep no copy. Events (fenced operations, revocations and
@@ -51,7 +51,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(prometheus.BuildFQName(namespace, "", name), help, labels, nil)
 }
 
-// scrape is one collection under way.
+// scrape is one collection in progress.
 type scrape chan<- prometheus.Metric
 
 func (s scrape) gauge(d *prometheus.Desc, v float64, labels ...string) {

@@ -1,4 +1,4 @@
-// Tests of each metric's name and value, with a real standalone engine where one is needed.
+// This file tests each metric's name and value, with a real standalone engine where one is needed.
 
 package obs
 

@@ -1,4 +1,4 @@
-// Proposals: how long a commit takes and what fails, seen from the process that proposes.
+// This file measures the commit latency and the failures of proposals, in the process that proposes them.
 
 package obs
 

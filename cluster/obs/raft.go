@@ -1,4 +1,4 @@
-// Consensus and roles, read from the backend and the Service at each scrape.
+// This file exports the metrics of consensus and roles, which it reads from the backend and the Service at each scrape.
 
 package obs
 

@@ -1,4 +1,4 @@
-// The state that the planner carries from one plan to the next.
+// This file contains the state that the planner carries from one plan to the next.
 
 package placement
 

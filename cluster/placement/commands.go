@@ -1,4 +1,4 @@
-// The two commands of a plan, and the codes that say why a role was vacated.
+// This file contains the two commands of a plan, and the codes that say why a role was vacated.
 
 package placement
 

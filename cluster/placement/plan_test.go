@@ -1,4 +1,4 @@
-// Tests of single plans: who may plan, what memory is kept, how the back-off grows.
+// This file tests single plans: who may plan, what memory is kept, how the back-off grows.
 
 package placement
 

@@ -1,4 +1,4 @@
-// Property tests: whatever happens to a fleet, every plan is legal, exact, deterministic and stable.
+// This file tests with random faults that every plan is legal, exact, deterministic and stable.
 
 package placement
 

@@ -1,4 +1,4 @@
-// Golden scenarios: what happens to a fleet, and every command the planner answers with.
+// This file compares the planner's commands in each scenario with a golden file.
 
 package placement
 

@@ -1,4 +1,4 @@
-// A fleet in miniature: nodes that report, a real state machine, a planner whose commands are applied at once.
+// This file simulates a small fleet, with nodes that report, a real state machine, and a planner whose commands are applied immediately.
 
 package placement
 

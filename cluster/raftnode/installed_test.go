@@ -221,7 +221,7 @@ func TestInstalledSnapshotIsNotWrittenAgain(t *testing.T) {
 	})
 }
 
-// leaveBehind writes so many entries that an absent node needs a snapshot to catch up.
+// leaveBehind writes enough entries that an absent node needs a snapshot to catch up.
 func (m *member) leaveBehind(entries int) {
 	m.f.t.Helper()
 	short := m.node.lib.raft.ReloadableConfig()

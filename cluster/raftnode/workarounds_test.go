@@ -59,7 +59,7 @@ func TestLastPositionComesFromTheLogOrAnInstalledSnapshot(t *testing.T) {
 // an end: an update of the library that renamed it would bring back a wait for ever.
 func TestEveryRaftFutureIsUnblockedByShutdown(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, f *fleet) {
-		n := f.others(f.leader())[0].node // which refuses most of them, and answers at once
+		n := f.others(f.leader())[0].node // This follower refuses most of them, and answers immediately.
 		for name, asked := range map[string]raft.Future{
 			"apply":         n.lib.raft.Apply(nil, time.Second),
 			"barrier":       n.lib.raft.Barrier(time.Second),

@@ -1,4 +1,4 @@
-// The checks, as pure functions from the committed view and the database's facts to findings.
+// This file implements the checks, as pure functions from the committed view and the database's facts to findings.
 
 package reconcile
 

@@ -1,4 +1,4 @@
-// One case for each check, and what a sweep does with what it finds.
+// This file tests each check, and how a sweep handles its findings.
 
 package reconcile
 

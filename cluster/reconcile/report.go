@@ -1,4 +1,4 @@
-// What a sweep found.
+// This file defines the report of a sweep's findings.
 
 // Package reconcile detects disagreements between the committed coordination state, the database and the fleet. It only
 // reports them, and other components repair them: the planner moves roles, the next holder inspects an abandoned

@@ -1,4 +1,4 @@
-// Open returns what was sealed. It rejects anything else, or reports it as unsealed.
+// This file tests that Open returns what was sealed. It rejects anything else, or reports it as unsealed.
 
 package seal
 

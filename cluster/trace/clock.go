@@ -1,4 +1,4 @@
-// The time scale of a trace: monotonic, shared by all processes of the machine, virtual in a synctest bubble.
+// This file defines the clock of a trace. It is monotonic and shared by all processes of the machine, and virtual in a synctest bubble.
 
 package trace
 

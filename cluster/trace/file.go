@@ -1,4 +1,4 @@
-// A trace file: appended without buffering, so that a killed process leaves complete lines only.
+// This file appends to a trace file without buffering, so that a killed process leaves only complete lines.
 
 package trace
 

@@ -1,4 +1,4 @@
-// Fuzzing of the trace reader. A killed writer can leave any prefix of a file.
+// This file fuzzes the trace reader. A killed writer can leave any prefix of a file.
 
 package trace
 

@@ -1,4 +1,4 @@
-// Traces written and read again: whole lines, torn ends, writes that are lost.
+// This file tests writing and reading traces, including truncated files and lost writes.
 
 package trace
 

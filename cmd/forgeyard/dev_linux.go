@@ -1,4 +1,4 @@
-// forgeyard dev and demo, which use Linux's process and namespace calls.
+// This file adds forgeyard dev and demo, which use Linux's process and namespace calls.
 
 package main
 

@@ -40,7 +40,7 @@ const (
 	ErrorSwallowed Name = "error-swallowed" // a step of a rollout that was not stored counts as a success
 	GuardMissing   Name = "guard-missing"   // a build's run is submitted without the role's fence
 
-	MoveIgnoresStop      Name = "move-ignores-stop"       // an old home goes on serving after its stop for a move
+	MoveIgnoresStop      Name = "move-ignores-stop"       // an old home keeps serving after its stop for a move
 	EmptiedHomeStarts    Name = "emptied-home-starts"     // a new home that has lost its disk starts empty
 	StopEndsWithDatabase Name = "stop-ends-with-database" // a restored database lets an old home serve again
 

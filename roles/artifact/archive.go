@@ -1,4 +1,4 @@
-// Archives of trees. The work is done in internal/tarball.
+// This file exposes packing and unpacking directory trees, which internal/tarball implements.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Tests that malicious archives are rejected and cannot write outside their directory.
+// This file tests that malicious archives are rejected and cannot write outside their directory.
 
 package artifact
 

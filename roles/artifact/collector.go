@@ -1,4 +1,4 @@
-// Garbage collection: blobs that no row has referenced for a grace period are deleted.
+// This file implements garbage collection, which deletes blobs that no row has referenced for a grace period.
 
 package artifact
 

@@ -1,5 +1,4 @@
-// Tests of garbage collection. Referenced blobs stay, others are deleted after the grace period, and no race loses a
-// blob.
+// This file tests garbage collection. Referenced blobs stay, others are deleted after the grace period, and no race loses a blob.
 
 package artifact
 
@@ -175,7 +174,7 @@ func collectAfterASuccessor(t *testing.T, p *plane) {
 	checks := 0
 	report, err := collect(r, fence{1, 7}, func() {
 		if checks++; checks == len(markSQL)+1 { // it has chosen its garbage, and is paused before the first deletion
-			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // in an empty store, so that the garbage stays
+			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // Use an empty store, so that the garbage stays.
 			require.NoError(t, err)
 		}
 	})

@@ -1,4 +1,4 @@
-// Tests of the contract that every store must meet.
+// This file tests the contract that every store must meet.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Copying one store into another.
+// This file copies one store into another.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Moving a directory's blobs into a bucket.
+// This file tests moving a directory's blobs into a bucket.
 
 package artifact
 

@@ -1,5 +1,4 @@
-// Corrupted files of the artifact store must never be read as valid or as another cluster's, and must be left
-// unchanged.
+// This file tests that corrupted files of the artifact store are never read as valid or as another cluster's, and are left unchanged.
 
 package artifact
 

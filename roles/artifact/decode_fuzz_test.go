@@ -1,4 +1,4 @@
-// Fuzzing of digests, store URLs and stored log chunks.
+// This file fuzzes digests, store URLs and stored log chunks.
 
 package artifact
 

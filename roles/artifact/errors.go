@@ -1,4 +1,4 @@
-// The errors of stores, archives and logs.
+// This file contains the errors of stores, archives and logs.
 
 package artifact
 

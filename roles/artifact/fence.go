@@ -1,4 +1,4 @@
-// The fence of garbage collection: PostgreSQL stops a collector that a successor has overtaken, and makes it wait for a backup.
+// This file fences garbage collection. PostgreSQL stops a collector that has been replaced, and makes a collector wait for a backup.
 
 package artifact
 

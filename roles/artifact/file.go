@@ -1,4 +1,4 @@
-// The file store: a directory that every daemon reaches.
+// This file implements the file store: a directory that every daemon reaches.
 //
 //	cluster               the id of the cluster that owns the store
 //	site, question, answer  notes: see site.go

@@ -1,4 +1,4 @@
-// What only the file store must survive: crashes between two steps, full disks, lost mounts.
+// This file tests the faults that only the file store must survive: crashes between two steps, full disks and lost mounts.
 
 package artifact
 

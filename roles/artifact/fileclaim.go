@@ -1,4 +1,4 @@
-// The marker that records which cluster owns a file store.
+// This file contains the marker that records which cluster owns a file store.
 
 package artifact
 

@@ -1,5 +1,5 @@
-// Collecting garbage on a full disk. A collection must read the store's clock and ask whether another site uses the store, and
-// that site must be able to answer. Each of these writes has a spare file, which is overwritten in place when no new file fits.
+// This file collects garbage on a full disk. A collection must read the store's clock and ask whether another site uses the store,
+// and that site must be able to answer. Each of these writes has a spare file, which is overwritten in place when no new file fits.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// The kept area of a store: blobs of releases and deployments, which no run references.
+// This file contains the kept area of a store: blobs of releases and deployments, which no run references.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Tests of the kept area.
+// This file tests the kept area.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Collection of the kept area spares what deployments and their rollbacks need.
+// This file tests that garbage collection of the kept area preserves what deployments and their rollbacks need.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Remembering which blobs of the kept area are damaged.
+// This file remembers which blobs of the kept area are damaged.
 //
 // A build or a release does not send a layer that the store says it has. So a daemon that reads a damaged blob leaves a
 // note in the store, and every daemon then reports that blob as missing until it is stored again.

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The contract also runs in buckets that are far away or have a vendor's limits.
+// This file runs the store's contract tests against buckets that are far away or have a vendor's limits.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Reading a log: the rows in order, their chunks from the store.
+// This file reads a log, by listing its rows in order and fetching their chunks from the store.
 
 package artifact
 
@@ -33,7 +33,7 @@ type chunk struct {
 	start  int64
 	length int
 	digest []byte
-	raw    []byte // in place of a digest: the whole of a small log
+	raw    []byte // the whole content of a small log, which then has no digest
 }
 
 // Read calls fn with the bytes of a lease's log from an offset to its present end, in order, each piece at most

@@ -1,4 +1,4 @@
-// The round trips that a reader of a log waits for, counted in virtual time.
+// This file counts, in virtual time, the round trips that a reader of a log waits for.
 
 package artifact
 

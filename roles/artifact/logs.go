@@ -1,4 +1,4 @@
-// Logs: an attempt's output as compressed chunks in the store and rows that say where each belongs.
+// This file stores an attempt's log as compressed chunks in the store, with rows that record the position of each.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Tests that logs neither lose nor repeat bytes, whichever daemon receives them.
+// This file tests that logs neither lose nor repeat bytes, whichever daemon receives them.
 
 package artifact
 

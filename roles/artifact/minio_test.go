@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The S3 store on a real server, in a bucket with Object Lock.
+// This file tests the S3 store on a real server, in a bucket with Object Lock.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Opening a store by its URL.
+// This file opens a store by its URL.
 
 package artifact
 

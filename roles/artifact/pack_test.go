@@ -1,4 +1,4 @@
-// Packing: the same tree gives the same bytes, and comes back as it was.
+// This file tests that packing the same tree gives the same bytes, and that unpacking restores the tree.
 
 package artifact
 

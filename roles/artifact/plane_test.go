@@ -1,4 +1,4 @@
-// A real database with leases in it, under the logs and the collection.
+// This file provides a real database with leases, for the tests of logs and garbage collection.
 
 package artifact
 

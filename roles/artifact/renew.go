@@ -1,4 +1,4 @@
-// Protecting a stored blob for a new reference, without uploading it again.
+// This file protects a stored blob for a new reference, without uploading it again.
 
 package artifact
 

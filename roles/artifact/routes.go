@@ -1,4 +1,4 @@
-// The HTTP routes of collection: what the last one found, and starting one.
+// This file contains the HTTP routes that start a garbage collection and report the last one.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// The S3 store: objects in a bucket.
+// This file implements the S3 store: objects in a bucket.
 //
 //	<prefix>/cluster                      the id of the cluster that owns the store
 //	<prefix>/clock                        rewritten now and then, to learn whether writes work

@@ -1,4 +1,4 @@
-// What only the S3 store must survive: a server that fails, answers late, or receives a deletion late.
+// This file tests the faults that only the S3 store must survive: a server that fails, answers late, or receives a deletion late.
 
 package artifact
 

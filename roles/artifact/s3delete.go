@@ -1,4 +1,4 @@
-// How the S3 store deletes: only copies that it has listed and checked.
+// This file deletes from the S3 store, and only copies that it has listed and checked.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// What the errors of the S3 client mean. The cause is part of the message, because only the message reaches a client.
+// This file classifies the errors of the S3 client. The cause is part of the message, because only the message reaches a client.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// Opening an S3 store: its URL, its credentials and its marker.
+// This file opens an S3 store: its URL, its credentials and its marker.
 
 package artifact
 

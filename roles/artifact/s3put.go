@@ -1,4 +1,4 @@
-// How the S3 store writes a blob, unless it has a fresh and intact copy.
+// This file writes a blob to the S3 store, unless the store has a fresh and intact copy.
 
 package artifact
 

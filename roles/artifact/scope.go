@@ -1,4 +1,4 @@
-// The exclusive scope that makes a collection the only one in the fleet.
+// This file contains the exclusive scope that makes a collection the only one in the fleet.
 
 package artifact
 

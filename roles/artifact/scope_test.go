@@ -1,4 +1,4 @@
-// The scope of collection, held against a real state machine.
+// This file tests the exclusive scope of garbage collection against a real state machine.
 
 package artifact
 

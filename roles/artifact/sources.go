@@ -1,4 +1,4 @@
-// Storing uploaded file trees. An archive is validated during its upload, and an invalid one is not stored.
+// This file stores uploaded file trees. An archive is validated during its upload, and an invalid one is not stored.
 
 package artifact
 

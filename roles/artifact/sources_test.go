@@ -1,4 +1,4 @@
-// Tests that uploaded trees are validated, and are unpacked intact.
+// This file tests that uploaded trees are validated, and are unpacked intact.
 
 package artifact
 

@@ -1,4 +1,4 @@
-// The SQL of logs and of collection.
+// This file contains the SQL of logs and of collection.
 
 package artifact
 

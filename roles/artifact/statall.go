@@ -1,4 +1,4 @@
-// Looking up many blobs of the kept area with few round trips.
+// This file looks up many blobs of the kept area with few round trips.
 
 package artifact
 

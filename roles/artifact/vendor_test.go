@@ -1,4 +1,4 @@
-// The S3 store in a bucket with a vendor's limits: what it asks, how often, and what it says when it is refused.
+// This file tests the S3 store in a bucket with a vendor's limits: which requests it sends, how often, and its errors when they are refused.
 
 package artifact
 

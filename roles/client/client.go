@@ -217,7 +217,7 @@ func (c *Client) Close() {
 	}
 }
 
-// Get reads path into out. It goes on to the next endpoint when one is down,
+// Get reads path into out. It tries the next endpoint when one is down,
 // hangs, or says that it cannot serve now.
 func (c *Client) Get(ctx context.Context, path string, query url.Values, out any) error {
 	if len(query) > 0 {
@@ -281,7 +281,7 @@ type request struct {
 	method, path, key string
 	body              []byte
 	header            http.Header
-	stream            io.Reader // in place of body: size bytes, closed after the call
+	stream            io.Reader // sent instead of body; it has size bytes, and is closed after the call
 	size              int64
 }
 

@@ -31,7 +31,7 @@ func (c *Client) UndrainMember(ctx context.Context, in cluster.MemberRequest) (c
 	return postChange[cluster.Change](ctx, c, v1("cluster", "undrain"), in.DryRun, in)
 }
 
-// RemoveMember removes a member for good.
+// RemoveMember removes a member permanently.
 func (c *Client) RemoveMember(ctx context.Context, in cluster.MemberRequest) (cluster.Change, error) {
 	return postChange[cluster.Change](ctx, c, v1("cluster", "remove"), in.DryRun, in)
 }

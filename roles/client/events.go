@@ -29,7 +29,7 @@ type Event struct {
 // Events describes a stream of events, which is read from a cursor.
 type Events struct {
 	Path     string
-	Subject  string // only events about it or something below it; "" for all
+	Subject  string // selects the events about this subject or anything below it; "" selects all
 	After    string // the cursor, which advances as events are read; if empty, the daemon chooses the start
 	Patience time.Duration
 	Past     bool              // read only past events, and stop when the daemon marks their end

@@ -64,7 +64,7 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	case at != strconv.FormatInt(l.Offset, 10):
 		return fmt.Errorf("the log of %s was asked for from byte %d and came from byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
 	}
-	if l.Attempt == 0 { // the next daemon must go on with the same attempt, also when there is a newer one by then
+	if l.Attempt == 0 { // the next daemon must continue with the same attempt, also when there is a newer one by then
 		l.Attempt, _ = strconv.Atoi(resp.Header.Get(runner.LogAttemptHeader))
 	}
 	n, err := io.Copy(w, r)

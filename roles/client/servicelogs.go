@@ -52,7 +52,7 @@ func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogRea
 // Trouble returns the Error of the last page.
 func (r *LogReader) Trouble() string { return r.trouble }
 
-// Next returns the next page. After a page with an Error it goes on where it was.
+// Next returns the next page. After a page with an Error it resumes where it stopped.
 func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 	s := r.search
 	logs, err := r.client.SearchServiceLog(ctx, s.Environment, r.Host, s.Query, s.Lines, r.after)

@@ -54,7 +54,7 @@ func (e *brokenError) Unwrap() error { return e.err }
 // Broken returns an error that marks a response as interrupted, so that the stream resumes at the next endpoint.
 func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(format, args...)} }
 
-// Follow reads a stream to its end, or until ctx ends. It goes on at the next
+// Follow reads a stream to its end, or until ctx ends. It continues at the next
 // endpoint when one is down, breaks off, falls silent, or cannot serve now.
 func (c *Client) Follow(ctx context.Context, s Stream) error {
 	served, pause := time.Now(), backoff.Pause{First: minPause, Limit: maxPause}
@@ -142,7 +142,7 @@ func tooManyRestarts(err error) error {
 func (s Stream) once(ctx context.Context, e *endpoint) (progress bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(ReadTimeout, func() { cancel(errSilent) }) // until the answer begins
+	watch := time.AfterFunc(ReadTimeout, func() { cancel(errSilent) }) // The timer runs only until the response begins.
 	defer watch.Stop()
 	defer func() {
 		if broken := (*brokenError)(nil); errors.As(err, &broken) && errors.Is(context.Cause(ctx), errSilent) {

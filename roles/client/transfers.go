@@ -1,7 +1,7 @@
 // This file transfers large amounts of the input and output of an Exec.
 //
 // These calls ask only the endpoint that answered last, and may move nothing. CommandOutput and SendCommandInput always
-// go on from where they have ended, also at another daemon.
+// continue from where they have ended, also at another daemon.
 
 package client
 

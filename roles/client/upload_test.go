@@ -23,7 +23,7 @@ func TestLargeUploadHasTimeToBeStored(t *testing.T) {
 	source := Upload{Path: "/v1/sources", Size: size, Open: func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(make([]byte, size))), nil
 	}}
-	storesIn := func(d time.Duration) answer { // after the last byte
+	storesIn := func(d time.Duration) answer { // The delay starts after the last byte.
 		return func(r *http.Request) (*http.Response, error) {
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				return nil, err

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A rolling deployment waits for maintenance and for the quorum, and leaves an unknown step alone.
+// This file tests that a rolling deployment waits for maintenance and for the quorum, and leaves an unknown step alone.
 
 package deploy_test
 

@@ -1,4 +1,4 @@
-// The Bus, which delivers wake-ups inside one daemon and collects those to send to other daemons.
+// This file implements the Bus, which delivers wake-ups inside one daemon and collects those to send to other daemons.
 
 package events
 

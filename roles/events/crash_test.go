@@ -1,5 +1,4 @@
-// Tests that a cursor survives a crash of PostgreSQL, after which transaction ids that never reached the disk are
-// reused.
+// This file tests that a cursor survives a crash of PostgreSQL, after which transaction ids that never reached the disk are reused.
 
 package events_test
 

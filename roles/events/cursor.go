@@ -1,4 +1,4 @@
-// Cursor: a reader's place in the outbox, opaque to clients.
+// This file defines Cursor, which is a reader's position in the outbox and is opaque to clients.
 
 package events
 

@@ -1,4 +1,4 @@
-// What the tests of other packages may set.
+// This file exports settings for the tests of other packages.
 
 package events
 

@@ -1,4 +1,4 @@
-// Tests of faults that are known from production use of similar systems.
+// This file tests faults that are known from production use of similar systems.
 
 package events_test
 

@@ -1,4 +1,4 @@
-// Transactions of other databases hold no event back.
+// This file tests that transactions in other databases do not delay events.
 
 package events_test
 

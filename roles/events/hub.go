@@ -1,4 +1,4 @@
-// The Hub, which reads the outbox once per daemon for any number of clients.
+// This file implements the Hub, which reads the outbox once per daemon for any number of clients.
 //
 // Each client has its own cursor and pulls the events after it, from a ring buffer if they are recent and from the
 // outbox otherwise. Nothing is queued for a client, so one that stops reading costs only its own connection.

@@ -1,4 +1,4 @@
-// Fuzzing of what a notification carries: whoever may write to the database can send any text.
+// This file fuzzes what a notification carries: whoever may write to the database can send any text.
 
 package events
 

@@ -57,7 +57,7 @@ func TestNotifierWakesOtherDaemons(t *testing.T) {
 	for _, w := range woken {
 		p.wait(w, "orders on a")
 	}
-	buses[1].Notify(events.Logs) // of no interest here
+	buses[1].Notify(events.Logs) // This test ignores notifications about logs.
 	buses[1].Notify(events.Orders)
 	p.wait(woken[2], "orders on b")
 }

@@ -1,4 +1,4 @@
-// The Projector, with which the leader records changes of the committed view as events.
+// This file implements the Projector, with which the leader records changes of the committed view as events.
 
 package events
 
@@ -21,7 +21,7 @@ import (
 
 const (
 	reloadEvery  = 5 * time.Second // covers lost notifications of view changes
-	stalledAfter = 2 * time.Minute // for one pass
+	stalledAfter = 2 * time.Minute // the time after which one pass counts as stalled
 	seenEvery    = time.Hour       // how often current facts are marked as seen, so that retention keeps them
 )
 

@@ -1,4 +1,4 @@
-// The committed view becomes events, each fact once.
+// This file tests that each change of the committed view becomes exactly one event.
 
 package events_test
 

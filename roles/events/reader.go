@@ -1,4 +1,4 @@
-// Reader: pages of the outbox in the order in which every reader sees them.
+// This file implements Reader, which pages through the outbox in an order that is the same for every reader.
 
 package events
 

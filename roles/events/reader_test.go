@@ -1,4 +1,4 @@
-// Tests that paging misses no event although transactions commit out of order, and that it reports pruned events.
+// This file tests that paging misses no event although transactions commit out of order, and that it reports pruned events.
 
 package events_test
 

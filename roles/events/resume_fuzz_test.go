@@ -1,4 +1,4 @@
-// Fuzzing of where a client says it left off: the header of a browser's reconnect and the parameter.
+// This file fuzzes the position from which a client resumes, both in the header of a browser's reconnect and in the parameter.
 
 package events
 

@@ -1,4 +1,4 @@
-// Streams: clients that change daemons, come late, stall, or are many.
+// This file tests event streams with clients that change daemons, connect late or stall, and with many clients.
 
 package events_test
 

@@ -110,7 +110,7 @@ func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin 
 	return origin, nil
 }
 
-// measure returns the figures that can indicate a loss of data.
+// measure returns the statistics that can indicate a loss of data.
 func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err error) {
 	size = measures{At: m.Time, DumpBytes: m.Files[dumpFile].Size}
 	if was := cmp.Or(a.results.Baseline, &size); max(was.DumpBytes, size.DumpBytes) > smallDump {

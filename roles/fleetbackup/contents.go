@@ -1,4 +1,4 @@
-// The files of a snapshot: writing them, and the manifest that describes them.
+// This file writes the files of a snapshot, and the manifest that describes them.
 
 package fleetbackup
 

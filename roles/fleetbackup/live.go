@@ -1,4 +1,4 @@
-// Checking the files of a snapshot's live releases against a store. It reads the dump itself, so it needs no database.
+// This file checks the files of a snapshot's live releases against a store. It reads the dump itself, so it needs no database.
 
 package fleetbackup
 

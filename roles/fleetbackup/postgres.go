@@ -1,4 +1,4 @@
-// pg_dump and pg_restore: finding a version that fits, and running it.
+// This file finds and runs a pg_dump and a pg_restore that fit the server's version.
 
 package fleetbackup
 

@@ -1,4 +1,4 @@
-// Ending a program together with its parent.
+// This file makes a child program exit together with its parent.
 
 package fleetbackup
 

@@ -1,4 +1,4 @@
-// Finding the releases whose files have gone from the artifact store.
+// This file finds the releases whose files have gone from the artifact store.
 
 package fleetbackup
 

@@ -1,4 +1,4 @@
-// The repository, and how programs are run for it.
+// This file opens the backup's repository, and runs programs for it.
 
 package fleetbackup
 

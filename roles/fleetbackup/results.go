@@ -51,7 +51,7 @@ type results struct {
 	Fork   string        `json:"fork,omitempty"`  // describes the other histories in the repository
 }
 
-// measures are the figures of a snapshot that can indicate a loss of data.
+// measures are the statistics of a snapshot that can indicate a loss of data.
 type measures struct {
 	Snapshot     string `json:"snapshot,omitempty"` // the snapshot's id
 	Bytes        int64  `json:"bytes"`

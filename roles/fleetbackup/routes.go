@@ -1,4 +1,4 @@
-// The routes of the backup.
+// This file contains the routes of the backup.
 
 package fleetbackup
 

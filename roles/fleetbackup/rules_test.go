@@ -1,4 +1,4 @@
-// The decisions of the backup. testkit/suites/install runs it with the real programs.
+// This file tests the decisions of the fleet's backup. testkit/suites/install runs the backup with the real programs.
 
 package fleetbackup
 

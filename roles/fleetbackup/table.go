@@ -1,4 +1,4 @@
-// The one row of forge.fleet_backup.
+// This file accesses the single row of forge.fleet_backup.
 
 package fleetbackup
 
@@ -43,7 +43,7 @@ const (
 	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
 		coordination.clock(), repository <> '' AND ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `,
 		repository <> '' AND site <> ` + siteSQL + `, ` + serverSQL
-	// onlyOriginSQL empties the results. The history goes on, because the fleet may return to a repository, or use a copy of one.
+	// onlyOriginSQL empties the results. The history continues, because the fleet may return to a repository, or use a copy of one.
 	onlyOriginSQL = `jsonb_strip_nulls(jsonb_build_object('origin', b.results->'origin'))`
 	requestSQL    = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
@@ -91,7 +91,7 @@ func (t table) storeOrigin(ctx context.Context, attempt int64, origin restic.Ori
 	return t.updateHeld(ctx, attempt, `results = jsonb_set(results, '{origin}', $2)`, origin)
 }
 
-// switchOff also ends a running attempt. The row stays, because the numbers of attempts must go on rising.
+// switchOff also ends a running attempt. The row stays, because the numbers of attempts must keep rising.
 func (t table) switchOff(ctx context.Context) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET repository = '', lease_until = NULL, served = requested, options = '{}',
 		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)

@@ -1,4 +1,4 @@
-// forgeyard migrate against one daemon.
+// This file tests forgeyard migrate against one daemon.
 
 package migration_test
 

@@ -1,4 +1,4 @@
-// The role: it runs the first unfinished step, under the ClusterMigration scope.
+// This file implements the MigrationCoordinator, which runs the first unfinished step under the ClusterMigration scope.
 
 package migration
 
@@ -24,7 +24,7 @@ import (
 const (
 	idlePoll    = time.Minute      // asserts the fence, and covers a lost wake-up
 	blockedPoll = 5 * time.Second  // while a member or a setting holds a step back
-	failedPause = 30 * time.Second // before a failed step is tried again
+	failedPause = 30 * time.Second // the pause before a failed step is retried
 	// batchPause leaves PostgreSQL to the fleet's other work between two batches.
 	batchPause = 10 * time.Millisecond
 

@@ -1,4 +1,4 @@
-// What holds a step back.
+// This file decides what blocks a migration step.
 
 package migration
 

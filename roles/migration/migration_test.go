@@ -1,4 +1,4 @@
-// Three daemons under virtual time, of which some run a build without the steps.
+// This file tests migration steps on three daemons in virtual time, of which some run a build without the steps.
 
 package migration_test
 

@@ -1,4 +1,4 @@
-// The daemon module: the MigrationCoordinator, and the report of version skew.
+// This file implements the daemon module: the MigrationCoordinator, and the report of version skew.
 
 package migration
 

@@ -1,4 +1,4 @@
-// The routes, their document, and the findings for doctor.
+// This file contains the routes of migrations, their document, and the findings for doctor.
 
 package migration
 

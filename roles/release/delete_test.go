@@ -1,4 +1,4 @@
-// Deleting and pruning releases, and what garbage collection then frees.
+// This file tests deleting and pruning releases, and what garbage collection then frees.
 
 package release_test
 

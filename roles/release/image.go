@@ -1,4 +1,4 @@
-// Reading the archive or the layout of an image, for a client that uploads it layer by layer.
+// This file reads the archive or the layout of an image, for a client that uploads it layer by layer.
 
 package release
 

@@ -1,4 +1,4 @@
-// The daemon module: the ReleaseCoordinator, its routes, and the publishers of the configuration.
+// This file implements the daemon module: the ReleaseCoordinator, its routes, and the publishers of the configuration.
 
 package release
 

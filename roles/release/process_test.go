@@ -1,6 +1,7 @@
 //go:build e2e
 
-// Real processes: a release from a run, a coordinator that is stopped inside each request to a bucket, and the benchmark.
+// This file tests with real processes a release from a run, and a coordinator that is stopped inside each request to a bucket. It
+// also has the benchmark.
 
 package release_test
 

@@ -1,4 +1,4 @@
-// Tests of forgeyard release: promotions, approvals, failures and their repair, and invalid input.
+// This file tests forgeyard release: promotions, approvals, failures and their repair, and invalid input.
 
 package release_test
 

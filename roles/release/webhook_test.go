@@ -1,4 +1,4 @@
-// Webhooks as Standard Webhooks describes them: what is retried, when, and what a receiver can stop.
+// This file tests webhooks against Standard Webhooks: which deliveries are retried and when, and how a receiver stops them.
 
 package release_test
 

@@ -21,7 +21,7 @@ type leaders struct {
 	mu           sync.Mutex
 	last, former fsm.NodeID
 	replaced     time.Time
-	leaderless   time.Time // since when no leader is known; zero while one is
+	leaderless   time.Time // when the last known leader was lost; zero while one is known
 }
 
 // follow notes every change of the leader until ctx is done.

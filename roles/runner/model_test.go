@@ -143,7 +143,7 @@ func (b *bench) finish(lease string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.running[lease])
-	b.running[lease] = make(chan struct{}) // until Run has returned
+	b.running[lease] = make(chan struct{}) // It stays open until Run has returned.
 }
 
 // offered is the model's state of a lease.

@@ -94,7 +94,7 @@ func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 	require.NotContains(t, []string{ann, bob}, cy)
 }
 
-// A source that was uploaded long ago is stored again at submission, so that garbage collection spares it. A repeated
+// A source that was uploaded long ago is stored again at submission, so that garbage collection keeps it. A repeated
 // submission no longer needs the source.
 func TestSubmissionProtectsAnOldSourceFromCollection(t *testing.T) {
 	t.Parallel()

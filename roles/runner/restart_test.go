@@ -53,7 +53,7 @@ func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 }
 
 // Supervisors that are killed together with their agent leave their jobs running. The restarted agent kills those
-// before it releases the leases, and spares the jobs of other agents.
+// before it releases the leases, and does not affect the jobs of other agents.
 func TestRestartedAgentKillsOrphans(t *testing.T) {
 	orphan := func(dir string) (pid int) {
 		lease := rand.Text()

@@ -1,4 +1,4 @@
-// The host's program and the daemon's run on different machines, and share only the protocol and the model.
+// This file tests that the host's program and the daemon's run on different machines, and share only the protocol and the model.
 
 package service
 

@@ -105,7 +105,7 @@ func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	return replaced
 }
 
-// closeSessions spares sockets that are still connecting, because a busy server may need long to begin a session.
+// closeSessions skips sockets that are still connecting, because a busy server may need long to begin a session.
 func (s *sockets) closeSessions() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

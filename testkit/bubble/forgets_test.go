@@ -1,4 +1,4 @@
-// A leader that is killed forgets nothing.
+// This file tests that a leader that is killed forgets nothing.
 
 package bubble
 

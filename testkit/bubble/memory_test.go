@@ -22,7 +22,7 @@ import (
 )
 
 // A voter that restarts on an empty disk has lost its votes and the entries that it acknowledged. It must exit with an
-// explanation, while the other members go on.
+// explanation, while the other members continue.
 func TestVoterWithAnEmptyDiskExitsInsteadOfRejoining(t *testing.T) {
 	sample.Costly(t)
 	db := pgtest.New(t)

@@ -34,19 +34,19 @@ type Node struct {
 	place   int
 	Name    string
 	ID      fsm.NodeID
-	Trace   *trace.Recorder // of the current incarnation
+	Trace   *trace.Recorder // the trace of the current incarnation
 	cluster netip.AddrPort
 	agents  netip.AddrPort
 	dir     string
 	id      *pki.Identity
-	api     atomic.Pointer[pipeListener] // of the current incarnation
+	api     atomic.Pointer[pipeListener] // the listener of the current incarnation
 	engine  atomic.Pointer[cluster.Backend]
 	line    *line // connections of the current or last incarnation
 	daemon  *daemon.Daemon
 	exited  chan string
 	ending  chan error        // receives the last incarnation's result, which is nil after a requested stop
 	killed  bool              // it was ended by Kill
-	traces  []*trace.Recorder // of all incarnations
+	traces  []*trace.Recorder // the traces of all incarnations
 }
 
 // Start runs the daemon as a new incarnation, once the last one has ended. After

@@ -120,7 +120,7 @@ func rough(t *testing.T, test func(t *testing.T, f *roughFleet)) {
 		defer f.slowDisks(0)
 		f.StartAgent("agent-1", 4, f.ran.executor(time.Millisecond))
 		f.awaitHealthy()
-		f.pass(3 * time.Second) // until early election is armed
+		f.pass(3 * time.Second) // Wait until early election is armed.
 		test(t, f)
 	})
 }

@@ -22,7 +22,7 @@ type Flat struct {
 
 // Trend summarizes a series after its warm-up.
 type Trend struct {
-	First, Median, Last float64 // of the samples after the warm-up
+	First, Median, Last float64 // These summarize the samples after the warm-up.
 	Growth              float64 // the median slope multiplied by the measured period
 	Allowed             float64
 }

@@ -29,7 +29,7 @@ const (
 // drained is the timeout for the work that remains after the faults.
 const drained = 25 * time.Minute
 
-// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable PostgreSQL while faults go on for
+// TestChaosJobs submits FORGEYARD_CHAOS_JOBS jobs (10,000) to a fleet with a durable PostgreSQL while faults continue for
 // FORGEYARD_CHAOS_JOBS_MINUTES (10): daemons, agents and PostgreSQL, each broken every few seconds. Then it checks the
 // tables, the agents' own journals, what clients were told, logs and outputs against each other. It fails too when a
 // kind of fault did not happen often enough.

@@ -27,11 +27,11 @@ type figure struct {
 }
 
 // The figures, and how much each may grow over the measured time.
-func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // of each agent, and of all daemons
-func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // of all daemons
+func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // measured for each agent, and for all daemons together
+func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // measured for all daemons together
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
-func connections() figure { return figure{"database connections", Flat{Least: 3}} } // of all daemons
+func connections() figure { return figure{"database connections", Flat{Least: 3}} } // measured for all daemons together
 
 // part is a share of the preceding sum. It has no bound of its own, and shows where the sum grew.
 func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
@@ -63,7 +63,7 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 	return m
 }
 
-// take samples every figure. No fault may be under way.
+// take samples every figure. No fault may be in progress.
 func (m *measures) take(t *testing.T) {
 	t.Helper()
 	// A daemon holds more of these while it leads, owns a role or serves agents. Faults move that work, so only the sum is judged.

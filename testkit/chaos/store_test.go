@@ -25,7 +25,7 @@ import (
 
 const (
 	storeAgents    = 4
-	storePipelines = 25 // of traffic
+	storePipelines = 25 // the number of pipelines in the traffic
 	storeSpan      = time.Minute
 	storeLease     = "20s" // so that a job's heartbeat says soon what it waits for
 	storeBound     = 3 * time.Minute
@@ -132,7 +132,7 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 func endsOrNoSlotIsFree(ctx context.Context, t *testing.T, w *scenario.World, run string) (ended bool) {
 	t.Helper()
 	for {
-		var state runner.JobState // of its one job
+		var state runner.JobState // the state of its only job
 		require.NoError(t, w.Query(ctx, `SELECT state FROM forge.jobs WHERE run_id = $1`, []any{run}, &state))
 		if state == runner.JobSucceeded {
 			return true

@@ -18,7 +18,7 @@ type Kind struct {
 type Blow struct {
 	Kind   string
 	Victim int           // index of the target, modulo the number of candidates
-	Lasts  time.Duration // until it is undone
+	Lasts  time.Duration // how long the fault lasts before it is undone
 	Rest   time.Duration // pause before the next fault
 }
 

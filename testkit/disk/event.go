@@ -15,7 +15,7 @@ type Op uint8
 const (
 	Write Op = iota + 1
 	Truncate
-	Sync // of a file or a directory
+	Sync // a sync of a file or a directory
 	Create
 	Mkdir
 	Rename

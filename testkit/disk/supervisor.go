@@ -68,7 +68,7 @@ func (p *Process) Inject(f Fault) {
 	p.faults = append(p.faults, &activeFault{Fault: f})
 }
 
-// takeOver receives the listener and lets the process go on.
+// takeOver receives the listener and lets the process continue.
 func (p *Process) takeOver(socket int) error {
 	oob := make([]byte, unix.CmsgSpace(4))
 	// Time out if the process never calls Confine, which is a bug in the test.

@@ -113,7 +113,7 @@ func TestRecord(t *testing.T) {
 		}
 		seen[loss.String()] = found
 	}
-	x := func(from, to int) string { // which bytes of the write are there
+	x := func(from, to int) string { // It reports which bytes of the write are there.
 		b := append([]byte("durable"), make([]byte, to-7)...)
 		for i := from; i < to; i++ {
 			b[i] = 'x'

@@ -70,11 +70,11 @@ func (o *orders) send(owner int, mutation uint8) {
 
 // agent holds the agent's persistent state, its current order, and the history that the invariants need.
 type agent struct {
-	mark  uint8 // on disk
+	mark  uint8 // the watermark on disk
 	noted uint8 // leases, on disk
 
 	busy         bool
-	epoch, lease uint8 // of the current order
+	epoch, lease uint8 // the epoch and lease of the current order
 	pc           uint8
 
 	seen uint8 // the highest epoch of any order it has answered for

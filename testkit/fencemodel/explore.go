@@ -78,7 +78,7 @@ func Explore(p Protocol, b Bounds) Result {
 	return r
 }
 
-// older reports whether a mutation of an epoch below e is under way.
+// older reports whether a mutation of an epoch below e is in progress.
 func (w world) older(e uint8) bool {
 	for i := range w.sessions {
 		for _, s := range w.sessions[i] {

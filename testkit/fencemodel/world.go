@@ -59,9 +59,9 @@ type move struct {
 	of    uint8 // the owner whose session a raise ends
 	done  uint8 // what that owner had done before
 	task  task
-	op    Op // of a step
+	op    Op // set for a step
 
-	epoch, lease uint8 // of an order
+	epoch, lease uint8 // set for an order
 	agentOp      AgentOp
 	refused      bool // the agent refused the order
 

@@ -72,7 +72,7 @@ type Options struct {
 type Step struct {
 	Subject string        // "postgres", "node-a", …
 	State   string        // "ready", "leader", "voter", …
-	Took    time.Duration // since the start of the fleet
+	Took    time.Duration // the time since the start of the fleet
 	Detail  string        // address or path
 }
 

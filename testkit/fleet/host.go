@@ -23,7 +23,7 @@ type Host struct {
 	Name    string
 	Address netip.Addr // address of the host's public ports
 	Link    *HostProcess
-	Keeper  *HostProcess // killing it kills the services; its proxy goes on while it is paused
+	Keeper  *HostProcess // killing it kills the services; its proxy keeps running while it is paused
 
 	fleet *Fleet
 	dir   string

@@ -35,8 +35,8 @@ type Node struct {
 	ownAgents   netip.AddrPort
 	http        netip.AddrPort
 	space       *namespace // nil if the daemon shares this process's network
-	proxy       *Proxy     // to PostgreSQL
-	apiProxy    *Proxy     // to its API, from outside its network
+	proxy       *Proxy     // the node's proxy to PostgreSQL
+	apiProxy    *Proxy     // the proxy to the node's API, from outside its network
 	disk        *disk      // holds the data directory; nil without Options.DataSpace
 
 	mu     sync.Mutex

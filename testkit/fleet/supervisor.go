@@ -29,7 +29,7 @@ type supervisor struct {
 
 	mu     sync.Mutex // held for a whole call, so no caller sees a half-replaced daemon
 	closed bool
-	newest provider.Request // with the highest generation and epoch
+	newest provider.Request // the request with the highest generation and epoch
 	images map[*Process]string
 }
 

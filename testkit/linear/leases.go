@@ -49,7 +49,7 @@ type leased struct {
 	attempt   int
 	holder    string
 	active    bool
-	completed bool // by the holder
+	completed bool // whether the holder has completed the lease
 }
 
 func (s leased) String() string {

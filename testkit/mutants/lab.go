@@ -1,4 +1,4 @@
-// Lab: compiles test binaries with and without a fault, and runs their tests.
+// This file implements Lab, which compiles test binaries with and without a planted fault, and runs their tests.
 
 package mutants
 
@@ -26,7 +26,7 @@ const testTimeout = 5 * time.Minute
 // Lab keeps compiled test binaries, and how their tests went without a fault.
 // It is used by one goroutine.
 type Lab struct {
-	root     string            // of the module
+	root     string            // the root folder of the module
 	dir      string            // where the binaries are
 	binaries map[string]string // by package
 	clean    map[Test]Run

@@ -1,4 +1,4 @@
-// The catalog is whole, its patches apply, and what counts as caught.
+// This file tests that the catalog is complete and its patches apply, and when a mutant counts as caught.
 
 package mutants
 

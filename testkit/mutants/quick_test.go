@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The quickest mutants are killed. Each needs a compilation with its patch.
+// This file tests that the quickest mutants are caught. Each needs a compilation with its patch.
 
 package mutants
 

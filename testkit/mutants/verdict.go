@@ -1,4 +1,4 @@
-// Verdict: what counts as caught.
+// This file decides whether a test has caught a mutant.
 
 package mutants
 

@@ -27,7 +27,7 @@ type Network struct {
 	holds map[netip.AddrPort]time.Time // when each Hold expires
 	last  map[link]uint64              // the newest packet that arrived, in the order of sending
 	rate  int                          // bytes per second in each direction; 0 is unlimited
-	busy  map[link]time.Time           // until when a direction transmits what was sent before
+	busy  map[link]time.Time           // until when each direction is busy transmitting earlier packets
 	seq   uint64
 	stats Stats
 	spent map[link]int // packets that a cut of this direction has stopped
@@ -57,7 +57,7 @@ type Weather struct {
 type Stats struct {
 	Sent      int // written by somebody
 	Delivered int // put into somebody's queue
-	Lost      int // by the loss rate, a cut, a full queue or because nobody listens
+	Lost      int // packets lost to the loss rate, a cut, a full queue or a missing listener
 	Refused   int // written by connected sockets to where nobody listens, or to where they are rejected
 
 	Dropped    int // the part of Lost that is due to the loss rate

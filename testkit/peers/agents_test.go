@@ -32,7 +32,7 @@ func (p *plane) bare(b *testing.B, n, slots int) (stop func()) {
 		link, err := net.Dialer(id).Dial(ctx, "daemon")
 		require.NoError(b, err)
 		require.NoError(b, link.Send(ctx, runner.Message{Hello: &runner.Hello{Protocol: runner.ProtocolVersion, Session: id, Slots: slots}}))
-		out := make(chan runner.Message, 4*slots) // a lease has at most two messages under way
+		out := make(chan runner.Message, 4*slots) // a lease has at most two messages in flight
 		all.Go(func() { speak(ctx, link, out) })
 		all.Go(func() { answer(ctx, link, out) })
 	}

@@ -34,7 +34,7 @@ type rivers struct {
 	client *river.Client[pgx.Tx]
 }
 
-// newRiver migrates a database and makes a client whose workers may run so many jobs at a time.
+// newRiver migrates a database and makes a client whose workers may run the given number of jobs at a time.
 func newRiver(b *testing.B, srv *postgres.Server, db string, workers int) *rivers {
 	b.Helper()
 	require.NoError(b, srv.Bootstrap(b.Context(), db))

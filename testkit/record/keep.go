@@ -1,4 +1,4 @@
-// What one run adds to the record.
+// This file adds the fault counts of one test run to the record.
 
 package record
 

@@ -1,4 +1,4 @@
-// A run is added to the record when all of it has passed, at its very end.
+// This file tests that a run is added to the record when all of it has passed, at its very end.
 
 package record
 

@@ -1,4 +1,4 @@
-// The record adds up what earlier runs of these commits counted, and nothing else.
+// This file tests that the record sums the counts of earlier runs of these commits, and nothing else.
 
 package record
 

@@ -24,7 +24,7 @@ type Interceptor func(w http.ResponseWriter, r *http.Request, server http.Handle
 
 // Server is an S3 server with one bucket.
 type Server struct {
-	URL       string // of a publisher in the bucket
+	URL       string // the URL of a publisher in the bucket
 	t         testing.TB
 	backend   *s3mem.Backend
 	intercept atomic.Pointer[Interceptor]

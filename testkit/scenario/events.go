@@ -136,7 +136,7 @@ func (l *Listener) take(id, data string) {
 	l.heard = append(l.heard, heard{c.XID, c.Seq, m.Kind, string(m.Data)})
 }
 
-// Cut drops the connection; the client goes on with another daemon.
+// Cut drops the connection; the client continues with another daemon.
 func (l *Listener) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

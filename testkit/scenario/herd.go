@@ -158,7 +158,7 @@ type AgentFault struct {
 	Make, Undo func(testing.TB, *World, *fleet.Agent)
 }
 
-// PauseFault stops the agent's process; its job goes on until its supervisor ends it.
+// PauseFault stops the agent's process; its job continues until its supervisor ends it.
 func PauseFault() AgentFault {
 	return AgentFault{
 		Make: func(t testing.TB, _ *World, a *fleet.Agent) { require.NoError(t, a.Pause(bounded(t))) },

@@ -26,8 +26,8 @@ type undo struct {
 type nemesis struct {
 	w     *world
 	undos []undo
-	asked chan func()   // to be done on the goroutine of the test
-	cuts  map[*cut]bool // in force
+	asked chan func()   // functions to run on the test's goroutine
+	cuts  map[*cut]bool // the cuts that are in force
 	lost  bool          // a disk was lost already
 
 	progress progress

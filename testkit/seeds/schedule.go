@@ -54,8 +54,8 @@ const Leader = -1
 
 // Step is one scheduled fault, with its time, target and duration.
 type Step struct {
-	At    time.Duration // after the traffic began
-	Lasts time.Duration // until it is undone; 0 when there is nothing to undo
+	At    time.Duration // the time after the start of the traffic
+	Lasts time.Duration // how long the fault lasts before it is undone; 0 when there is nothing to undo
 	Kind  Kind
 	Who   int           // a node index or Leader; the next node is used if that one is not eligible
 	Other int           // the other end of a cut, as an offset from the victim's index
@@ -75,7 +75,7 @@ type Schedule struct {
 // faultLimits limits how often a kind of fault is drawn and how long it lasts.
 type faultLimits struct {
 	kind           Kind
-	most           int // in a schedule of a minute
+	most           int // the maximum count in a schedule of one minute
 	atLeast, under time.Duration
 }
 

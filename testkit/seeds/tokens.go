@@ -102,7 +102,7 @@ func (w *world) stranger(id ...*bubble.Stranger) *bubble.Stranger {
 // note writes a line into the log of the run.
 func (w *world) note(format string, args ...any) { w.log.Info(fmt.Sprintf(format, args...)) }
 
-// problem notes a violation; the run goes on and fails at its end.
+// problem notes a violation; the run continues and fails at its end.
 func (w *world) problem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	w.log.Error(text)

@@ -24,7 +24,7 @@ import (
 // Bounds of the traffic.
 const (
 	pauseMost  = 1200 * time.Millisecond // between two runs
-	clientsMax = 8                       // submissions under way
+	clientsMax = 8                       // submissions in progress
 	tryAgain   = 300 * time.Millisecond  // delay after an inconclusive response
 	workMost   = 1500 * time.Millisecond // longest duration of a job
 	slowAnswer = time.Second             // slower responses are logged
@@ -43,7 +43,7 @@ type traffic struct {
 	log  *slog.Logger
 	stop context.CancelFunc // stops new submissions
 	work sync.WaitGroup
-	room chan struct{} // a token for each submission under way
+	room chan struct{} // a token for each submission in progress
 
 	mu       sync.Mutex
 	rnd      *rand.Rand
@@ -53,7 +53,7 @@ type traffic struct {
 	problems []string
 }
 
-// startTraffic submits runs until halt; submissions under way go on until they
+// startTraffic submits runs until halt; submissions in progress continue until they
 // are answered or ctx ends.
 func startTraffic(ctx context.Context, seed uint64, node func(i int) *bubble.Node, log *slog.Logger) *traffic {
 	tr := &traffic{

@@ -44,7 +44,7 @@ const (
 	ownLeases = agents * slots // leases of the run that fills all slots
 )
 
-// recover is the second phase: every fault is over, and the fleet must go on by itself.
+// recover is the second phase: every fault is over, and the fleet must continue by itself.
 func (w *world) recover() {
 	healed := time.Now()
 	w.note("all faults are over")

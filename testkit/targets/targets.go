@@ -33,7 +33,7 @@ func Configure(cfg *config.Config) { cfg.Deploy.Allow = deploytest.Allow() }
 // Traffic deploys versions 1, 2, 3 and so on, and meanwhile asks one daemon after the other which version it runs.
 type Traffic struct {
 	ctx     context.Context
-	client  func(n int) *http.Client // of the nth daemon; numbers wrap around
+	client  func(n int) *http.Client // returns a client of the nth daemon; numbers wrap around
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 

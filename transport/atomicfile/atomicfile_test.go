@@ -1,4 +1,4 @@
-// A file is replaced completely or not at all, and no temporary file is left behind.
+// This file tests that a file is replaced completely or not at all, and no temporary file is left behind.
 
 package atomicfile
 

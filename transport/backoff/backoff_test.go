@@ -1,4 +1,4 @@
-// Pauses double, stop at their limit, and are cancelled with their context.
+// This file tests that backoff pauses double, stop at their limit, and are cancelled with their context.
 
 package backoff
 

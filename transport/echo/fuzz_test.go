@@ -1,4 +1,4 @@
-// Fuzzing of the two packets: anyone may send one to the port.
+// This file fuzzes the two packet types, because anyone may send one to the port.
 
 package echo
 

@@ -21,7 +21,7 @@ const (
 	// maxLifelines is far above the number of voters. A connection beyond it resets the oldest.
 	maxLifelines = 64
 	greetWait    = 2 * time.Second
-	acceptPause  = 100 * time.Millisecond // after an error, such as a lack of file descriptors
+	acceptPause  = 100 * time.Millisecond // the pause after an error, such as a lack of file descriptors
 )
 
 // keepAlive keeps a firewall's connection state alive, and detects a lifeline that is blocked. It wakes only the

@@ -1,4 +1,4 @@
-// Connecting to a name whose addresses come from the cache.
+// This file connects to a name whose addresses come from the cache.
 
 package lookup
 

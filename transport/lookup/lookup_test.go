@@ -1,4 +1,4 @@
-// Tests of lookups with slow, failing and changing name servers, in virtual time.
+// This file tests lookups with slow, failing and changing name servers, in virtual time.
 
 package lookup
 

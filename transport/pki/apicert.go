@@ -1,4 +1,4 @@
-// The API certificate: a certificate with host names, for clients such as curl, Prometheus and browsers.
+// This file implements the API certificate: a certificate with host names, for clients such as curl, Prometheus and browsers.
 
 package pki
 

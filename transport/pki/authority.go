@@ -1,4 +1,4 @@
-// Authority: the small certificate authority of one cluster, run by its operator.
+// This file implements Authority, the small certificate authority of one cluster, which its operator runs.
 
 package pki
 

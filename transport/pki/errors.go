@@ -1,4 +1,4 @@
-// Errors: why a certificate was refused, each with a stable code and the next step.
+// This file defines the reasons for refusing a certificate, each with a stable code and the next step.
 
 package pki
 

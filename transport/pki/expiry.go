@@ -1,4 +1,4 @@
-// Log warnings about certificates that expire soon or files that cannot be loaded.
+// This file logs warnings about certificates that expire soon or files that cannot be loaded.
 
 package pki
 

@@ -1,4 +1,4 @@
-// Extending the authorities: new certificates for their existing keys. Unlike a rotation, this needs no running fleet.
+// This file extends the authorities: new certificates for their existing keys. Unlike a rotation, this needs no running fleet.
 
 package pki
 

@@ -1,4 +1,4 @@
-// Fuzzing of certificates: the name inside, and the PEM files that operators put in place.
+// This file fuzzes certificates: the name inside, and the PEM files that operators put in place.
 
 package pki
 

@@ -1,4 +1,4 @@
-// Identity: this process's certificate, key and trusted authorities, re-read when the files change.
+// This file implements Identity, which holds this process's certificate, key and trusted authorities, and reloads them when the files change.
 
 package pki
 

@@ -1,4 +1,4 @@
-// Renewal: replacing a certificate, its key and its authority file in place, and the record of what was issued.
+// This file renews a certificate, by replacing it, its key and its authority file in place, and records what was issued.
 
 package pki
 

@@ -1,4 +1,4 @@
-// Revocation: the certificates and authorities that an identity refuses, and what it reports about its own trust.
+// This file tracks the certificates and authorities that an identity refuses, and reports what the identity trusts.
 
 package pki
 

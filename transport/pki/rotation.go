@@ -26,7 +26,7 @@ type Rotation struct {
 }
 
 // StartRotation creates a second authority for the same cluster and adds it to
-// ca.crt. The old one goes on signing. A rotation that was started is returned as it is.
+// ca.crt. The old one keeps signing. A rotation that was started is returned as it is.
 func StartRotation(dir string, v Validity) (*Rotation, error) {
 	ca, err := LoadAuthority(dir)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Tests of renewal, rotation and revocation on an authority's directory.
+// This file tests renewal, rotation and revocation on an authority's directory.
 
 package pki
 

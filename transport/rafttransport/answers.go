@@ -1,4 +1,4 @@
-// The encoding of Raft's responses.
+// This file contains the encoding of Raft's responses.
 
 package rafttransport
 

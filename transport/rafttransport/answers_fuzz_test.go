@@ -1,4 +1,4 @@
-// Fuzzing of the responses that a peer's Raft sends.
+// This file fuzzes the responses that a peer's Raft sends.
 
 package rafttransport
 

@@ -25,7 +25,7 @@ const (
 	benchRounds    = 12
 	benchOps       = 200 // one after the other, in each round
 	benchProposers = 64
-	benchBurst     = 2000 // by all proposers together, in each round
+	benchBurst     = 2000 // the number of proposals by all proposers together, in each round
 	benchCommand   = 200  // bytes
 	benchTimer     = time.Second
 )

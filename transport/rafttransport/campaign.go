@@ -1,4 +1,4 @@
-// What early election needs of the transport: when a leader was last heard, and a TimeoutNow to this node itself.
+// This file provides what an early election needs from the transport: the time of the leader's last message, and a TimeoutNow to this node itself.
 
 package rafttransport
 

@@ -1,4 +1,4 @@
-// Client: requests to other nodes, one long-lived stream for each kind of traffic, one request on it at a time.
+// This file sends requests to other nodes. Each kind of traffic has one long-lived stream, which carries one request at a time.
 
 package rafttransport
 
@@ -42,7 +42,7 @@ type streamKey struct {
 }
 
 // peerStream is the stream to one node for one kind of traffic. The token in turn is
-// held by the request under way.
+// held by the request in progress.
 type peerStream struct {
 	turn   chan struct{}
 	stream *transport.Stream // nil when it must be opened; owned by the holder of turn

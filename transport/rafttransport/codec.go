@@ -1,4 +1,4 @@
-// The encoding of Raft's requests. The first byte is the message type, and every count is checked before it is used.
+// This file contains the encoding of Raft's requests. The first byte is the message type, and every count is checked before it is used.
 
 package rafttransport
 

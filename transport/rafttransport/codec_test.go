@@ -1,4 +1,4 @@
-// Tests that Raft's messages survive encoding, and that arbitrary input never causes a panic.
+// This file tests that Raft's messages survive encoding, and that arbitrary input never causes a panic.
 
 package rafttransport
 

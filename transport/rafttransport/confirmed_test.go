@@ -1,4 +1,4 @@
-// Tests that leadership is confirmed as of the send time of an append that a majority acknowledged.
+// This file tests that leadership is confirmed as of the send time of an append that a majority acknowledged.
 
 package rafttransport_test
 

@@ -1,4 +1,4 @@
-// What the transport learns from the engine above it: the current timeouts, and its state in a term.
+// This file defines what the transport reads from the engine above it: the current timeouts, and the engine's state in a term.
 
 package rafttransport
 
@@ -13,7 +13,7 @@ import (
 type Engine interface {
 	// Follows reports whether this node is a follower in exactly this term.
 	Follows(term uint64) bool
-	// RefusesPreVote reports whether a campaign for this term would disturb an election that is under way.
+	// RefusesPreVote reports whether a campaign for this term would disturb an election that is in progress.
 	RefusesPreVote(term uint64) bool
 }
 

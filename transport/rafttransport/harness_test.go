@@ -1,4 +1,4 @@
-// Harness: real raft nodes over real QUIC, on loopback or on a simulated network.
+// This file runs real Raft nodes over real QUIC for tests, on loopback or on a simulated network.
 
 package rafttransport_test
 

@@ -1,4 +1,4 @@
-// Tests that a node cannot claim another node's id, in any request or response.
+// This file tests that a node cannot claim another node's id, in any request or response.
 
 package rafttransport_test
 

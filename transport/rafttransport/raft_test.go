@@ -1,4 +1,4 @@
-// Three real raft nodes over QUIC.
+// This file tests three real raft nodes over QUIC.
 
 package rafttransport_test
 

@@ -1,5 +1,4 @@
-// Delaying repeats, which are empty appends with no new information for a follower, so that an idle leader sends only
-// heartbeats.
+// This file delays repeats, which are empty appends with no new information for a follower, so that an idle leader sends only heartbeats.
 
 package rafttransport
 

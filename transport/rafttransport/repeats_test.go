@@ -1,4 +1,4 @@
-// Which appends wait, and what ends the wait.
+// This file tests which repeated appends are delayed, and what releases them.
 
 package rafttransport
 

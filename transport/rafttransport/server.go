@@ -1,4 +1,4 @@
-// Server: requests of other nodes. Who the sender is comes from its certificate; its headers must agree.
+// This file serves the requests of other nodes. A sender is identified by its certificate, and its headers must agree with that.
 
 package rafttransport
 

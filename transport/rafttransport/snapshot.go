@@ -1,4 +1,4 @@
-// Snapshot: the transfer of one snapshot in chunks, bounded by progress and not by total time.
+// This file transfers one snapshot in chunks. The transfer times out when it makes no progress, and has no total timeout.
 
 package rafttransport
 

@@ -1,4 +1,4 @@
-// Tests that snapshot transfers have no total timeout, fail when they stall, and do not delay other traffic.
+// This file tests that snapshot transfers have no total timeout, fail when they stall, and do not delay other traffic.
 
 package rafttransport_test
 

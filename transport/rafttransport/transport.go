@@ -52,7 +52,7 @@ type Transport struct {
 	ctx    context.Context // cancelled when Close begins
 	cancel context.CancelFunc
 	rpcs   chan raft.RPC
-	work   tasks.Group // calls and handlers under way
+	work   tasks.Group // calls and handlers in progress
 
 	mu          sync.Mutex
 	heartbeat   func(raft.RPC)
@@ -123,7 +123,7 @@ func (t *Transport) SetHeartbeatHandler(cb func(raft.RPC)) {
 
 // AppendEntriesPipeline is not offered: with the library's defaults a pipeline
 // can deadlock after a follower's disk stalls, and then replicates nothing while
-// heartbeats go on. One request at a time costs a round trip per batch.
+// heartbeats continue. One request at a time costs a round trip per batch.
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }

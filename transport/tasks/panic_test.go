@@ -1,4 +1,4 @@
-// A goroutine's panic reaches its owner, with the stack on which it began.
+// This file tests that a goroutine's panic reaches its owner, with the stack on which it began.
 
 package tasks_test
 

@@ -1,4 +1,4 @@
-// Tests that a Group waits for all started tasks, and starts none afterwards.
+// This file tests that a Group waits for all started tasks, and starts none afterwards.
 
 package tasks_test
 

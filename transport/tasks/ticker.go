@@ -1,4 +1,4 @@
-// Aligned timers: periodic work is due at multiples of its period on the wall clock, so that one wake-up serves all of it.
+// This file aligns timers. Periodic work is due at multiples of its period on the wall clock, so that one wake-up serves all of it.
 
 package tasks
 

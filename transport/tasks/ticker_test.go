@@ -1,4 +1,4 @@
-// Tickers tick together whenever they were started.
+// This file tests that tickers tick together whenever they were started.
 
 package tasks
 

@@ -1,4 +1,4 @@
-// A key file that is corrupted on disk must either yield the same key, or make no token valid.
+// This file tests that a key file that is corrupted on disk either yields the same key, or makes no token valid.
 
 package token
 

@@ -1,4 +1,4 @@
-// Fuzzing of tokens and key files. Only the exact text that was signed may be accepted.
+// This file fuzzes tokens and key files. Only the exact text that was signed may be accepted.
 
 package token
 

@@ -1,5 +1,4 @@
-// Granting tokens. A daemon decides on a token's claims and records them. It has no signing key, so it cannot create a
-// token alone.
+// This file grants tokens. A daemon decides on a token's claims and records them. It has no signing key, so it cannot create a token alone.
 
 package token
 

@@ -1,4 +1,4 @@
-// Keys: a signing key stays with its operator; its public half, a .pub file, is all that daemons hold.
+// This file handles the keys of tokens. A signing key stays with its operator, and daemons hold only its public half, a .pub file.
 
 package token
 

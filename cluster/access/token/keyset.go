@@ -1,4 +1,4 @@
-// The public keys that a daemon trusts. The configured files and directories are reloaded as tokens are verified.
+// This file loads the public keys that a daemon trusts. The configured files and directories are reloaded as tokens are verified.
 
 package token
 

@@ -1,4 +1,4 @@
-// Tests of verifying tokens, granting them, and removing trusted keys.
+// This file tests verifying tokens, granting them, and removing trusted keys.
 
 package token
 

@@ -1,4 +1,4 @@
-// Token verification. Each refusal has its own error, and no error contains the token.
+// This file verifies tokens. Each refusal has its own error, and no error contains the token.
 
 package token
 

@@ -1,4 +1,4 @@
-// The decoder: values into Go structs by `ron:"name"` tags, with suggestions for names that do not exist.
+// This file decodes values into Go structs by their `ron:"name"` tags, and suggests a name for an unknown field.
 
 package ron
 

@@ -1,4 +1,4 @@
-// The parser: tokens to values. One token of look-ahead, bounded depth.
+// This file parses tokens into values, with one token of look-ahead and a limit on nesting.
 
 package ron
 

@@ -1,4 +1,4 @@
-// Tests of the syntax that the reader accepts, and of the exact text of its errors.
+// This file tests the syntax that the reader accepts, and of the exact text of its errors.
 
 package ron
 

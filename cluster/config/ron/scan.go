@@ -1,4 +1,4 @@
-// The scanner: characters to tokens.
+// This file splits the input into tokens.
 
 package ron
 

@@ -1,4 +1,4 @@
-// Each variant of an input must give the same value as its plain form.
+// This file tests that each variant of an input gives the same value as its plain form.
 
 package userinput_test
 

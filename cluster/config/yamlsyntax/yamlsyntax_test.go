@@ -1,4 +1,4 @@
-// The advice that is added to the library's errors.
+// This file tests the advice that is added to the library's errors.
 
 package yamlsyntax
 

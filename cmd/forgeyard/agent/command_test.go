@@ -1,4 +1,4 @@
-// An agent that is started without its files.
+// This file tests starting an agent without its files.
 
 package agent
 

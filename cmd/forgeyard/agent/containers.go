@@ -1,4 +1,4 @@
-// The flags that let an agent run jobs in containers.
+// This file contains the flags that let an agent run jobs in containers.
 
 package agent
 

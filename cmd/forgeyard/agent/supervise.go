@@ -1,4 +1,4 @@
-// What an agent's process does beside running the agent: supervise one job, and handle signals.
+// This file contains the other duties of the agent's program, which are supervising one job and handling signals.
 
 package agent
 

@@ -1,4 +1,4 @@
-// An agent stops on a signal whatever context it was given.
+// This file tests that an agent stops on a signal whatever context it was given.
 
 package agent
 

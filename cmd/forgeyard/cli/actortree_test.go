@@ -1,4 +1,4 @@
-// forgeyard actors --tree.
+// This file tests forgeyard actors --tree.
 
 package cli
 

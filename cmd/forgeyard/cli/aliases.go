@@ -1,4 +1,4 @@
-// The public names of the internal packages: the terminal, exit codes and the documents that commands print.
+// This file contains the public names of the internal packages: the terminal, exit codes and the documents that commands print.
 
 package cli
 

@@ -1,4 +1,4 @@
-// `build check` reads a service.yaml beside the build file.
+// This file tests that `build check` reads a service.yaml beside the build file.
 
 package cli_test
 

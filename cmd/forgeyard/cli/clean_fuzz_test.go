@@ -1,4 +1,4 @@
-// Fuzzing of what reaches the terminal: names, reasons and output that others wrote.
+// This file fuzzes the sanitizing of untrusted names, reasons and output before they reach the terminal.
 
 package cli
 

@@ -1,4 +1,4 @@
-// What config check adds to the syntax: the files and secrets that a start would read.
+// This file lets `config check` verify the files and secrets that a starting daemon would read.
 
 package cli
 

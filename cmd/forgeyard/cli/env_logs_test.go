@@ -1,4 +1,4 @@
-// The logs of an environment, as a daemon of an earlier release serves them.
+// This file tests the logs of an environment, as a daemon of an earlier release serves them.
 
 package cli
 

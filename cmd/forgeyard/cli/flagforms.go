@@ -1,4 +1,4 @@
-// Flags take durations and paths in the same forms as the configuration file.
+// This file lets flags take durations and paths in the same forms as the configuration file.
 
 package cli
 

@@ -1,4 +1,4 @@
-// Following: run submit --wait and cluster status --watch.
+// This file tests `run submit --wait` and `cluster status --watch`.
 
 package cli
 
@@ -111,7 +111,7 @@ func TestCtrlCLeavesTheRunRunning(t *testing.T) {
 	require.Contains(t, s.err.String(), "still running: forgeyard run show 01JDVW0000000000000000RUN1\n")
 }
 
-// stopAfter cancels once so many writes were made.
+// stopAfter cancels after the given number of writes.
 type stopAfter struct {
 	text   bytes.Buffer
 	left   int

@@ -142,7 +142,7 @@ func (a *app) writeServer(ctx context.Context, f setup.Init) (written setup.Resu
 	}
 	f.Amend = true
 	err = a.withAdmin(ctx, &f.Database, func() error { written, err = f.Write(ctx); return err })
-	written.Waiting = []string{} // The command goes on to install them.
+	written.Waiting = []string{} // The command proceeds to install them.
 	written.Warnings = slices.DeleteFunc(written.Warnings, func(w string) bool { return w == setup.FewDaemonsWarning })
 	return written, setupError(err)
 }

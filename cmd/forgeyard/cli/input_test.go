@@ -1,4 +1,4 @@
-// Input as people save and type it gives the same result as the clean form, or a message that names the cause.
+// This file tests that input as people save and type it gives the same result as the clean form, or a message that names the cause.
 
 package cli
 

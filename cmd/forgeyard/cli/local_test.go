@@ -1,4 +1,4 @@
-// Commands that need no daemon: pki, config, explain, version; and the command tree itself.
+// This file tests the command tree, and the commands that need no daemon: pki, config, explain and version.
 
 package cli
 

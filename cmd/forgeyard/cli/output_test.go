@@ -1,4 +1,4 @@
-// The output contract: every format of every read, widths, colour, and clean pipes.
+// This file tests the output of every read-only command in every format, at several widths, with colour, and in a pipe.
 
 package cli
 

@@ -85,7 +85,7 @@ func lacksFeature(err error) bool {
 }
 
 // checkHosts refuses to retire an authority that a host may still need, because that host would stop its services with volumes.
-// An agent loses no data, and may be gone for good, so it is only named.
+// An agent loses no data, and may be gone permanently, so it is only named.
 func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
 	switch {

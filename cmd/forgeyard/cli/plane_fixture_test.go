@@ -1,4 +1,4 @@
-// Documents of the job plane, as a daemon answers them.
+// This file contains fixtures of a daemon's responses about runs, jobs and agents.
 
 package cli
 

@@ -1,4 +1,4 @@
-// The other commands of the job plane: finding runs, artifacts, cancel, why, agents, gc, completion and help.
+// This file tests the remaining commands for runs and agents: finding runs, artifacts, cancel, why, agents, gc, completion and help.
 
 package cli
 

@@ -1,4 +1,4 @@
-// Prose on a narrow terminal, and the tables of an outage.
+// This file tests prose on a narrow terminal, and the tables that are shown during an outage.
 
 package cli
 

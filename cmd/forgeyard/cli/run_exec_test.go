@@ -1,4 +1,4 @@
-// run exec and run submit --follow: a command's output, its exit code, and what Ctrl-C does.
+// This file tests the output, the exit code and the handling of Ctrl-C in `run exec` and `run submit --follow`.
 
 package cli
 

@@ -1,4 +1,4 @@
-// Logs: what a pipe, a terminal and a program get, and logs that are cut again and again.
+// This file tests the output of logs to a pipe, a terminal and a program, and resuming after repeated disconnects.
 
 package cli
 

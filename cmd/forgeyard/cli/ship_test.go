@@ -1,4 +1,4 @@
-// The wrong command lines of somebody who wants to deploy an application.
+// This file tests the errors for the wrong commands that a user may try in order to deploy an application.
 
 package cli
 

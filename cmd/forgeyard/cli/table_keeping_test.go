@@ -1,4 +1,4 @@
-// The audit log and the history keep their reasons in a narrow terminal.
+// This file tests that the audit log and the history keep their reasons in a narrow terminal.
 
 package cli
 

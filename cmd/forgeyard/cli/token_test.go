@@ -1,4 +1,4 @@
-// Tokens and credentials of the command line: made against a real server over its socket, used over TLS.
+// This file tests the command line's tokens and credentials, which are created over a real server's socket and then used over TLS.
 
 package cli
 

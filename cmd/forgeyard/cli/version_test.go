@@ -1,4 +1,4 @@
-// The version that a binary reports, however it was built.
+// This file tests the version that a binary reports, however it was built.
 
 package cli
 

@@ -1,4 +1,4 @@
-// What `forgeyard dev` prints: progress while the fleet starts, then where things are and what to try.
+// This file prints the progress of `forgeyard dev` while the fleet starts, and then its addresses and the commands to try.
 
 package dev
 

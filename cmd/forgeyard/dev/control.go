@@ -1,4 +1,4 @@
-// The control socket of a running `forgeyard dev`: its sub-commands break and fix the fleet through it.
+// This file implements the control socket of a running `forgeyard dev`: its sub-commands break and fix the fleet through it.
 
 package dev
 

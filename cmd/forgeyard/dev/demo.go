@@ -1,4 +1,4 @@
-// This file implements `forgeyard demo`: kills the leader amid jobs, pushes, a promotion, a deployment and a rollout,
+// This file implements `forgeyard demo`: kills the leader during jobs, pushes, a promotion, a deployment and a rollout,
 // and gives its verdict as the exit code.
 
 package dev
@@ -104,7 +104,7 @@ type victim struct {
 	epoch fsm.Epoch
 }
 
-// stage kills the owner of a role amid its work. attempt returns errMissed to be run again; n counts from 1.
+// stage kills the owner of a role during its work. attempt returns errMissed to be run again; n counts from 1.
 type stage struct {
 	name    string
 	role    fsm.Role

@@ -1,4 +1,4 @@
-// The demo's stage of builds: the SourceCoordinator dies between a push and its run.
+// This file implements the demo's stage for builds, which kills the SourceCoordinator between a push and its run.
 
 package dev
 

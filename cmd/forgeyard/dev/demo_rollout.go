@@ -1,4 +1,4 @@
-// The demo's stage of services: the DeploymentCoordinator dies amid a rollout, while requests reach every host.
+// This file implements the demo's stage for services, which kills the DeploymentCoordinator during a rollout while requests reach every host.
 
 package dev
 

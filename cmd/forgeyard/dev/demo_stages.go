@@ -1,4 +1,4 @@
-// The demo's stages: how each interrupts its coordinator, and what must hold afterwards.
+// This file defines how each stage of the demo interrupts its coordinator, and what must hold afterwards.
 
 package dev
 

@@ -1,4 +1,4 @@
-// HTTPS without root, DNS or the internet: the hosts' ports, and the command that requests a name below localhost.
+// This file serves HTTPS without root, DNS or the internet. It has the hosts' ports, and the command that requests a name below localhost.
 
 package dev
 

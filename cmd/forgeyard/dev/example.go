@@ -1,4 +1,4 @@
-// The example of `forgeyard dev --example`: a small web service is pushed, built, released and deployed.
+// This file contains the example of `forgeyard dev --example`: a small web service is pushed, built, released and deployed.
 
 package dev
 
@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	exampleName    = "hello" // of the repository and the project
+	exampleName    = "hello" // the name of the repository and of the project
 	exampleChannel = exampleName + "/stable"
 	exampleDomain  = exampleName + ".localhost"
 )

@@ -1,4 +1,4 @@
-// The fleet's hosts as the example and the demo use them: their label, an environment on them, and their answers.
+// This file gives the example and the demo access to the fleet's hosts: their label, an environment on them, and their responses.
 
 package dev
 

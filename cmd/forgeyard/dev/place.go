@@ -1,4 +1,4 @@
-// Where a fleet of `forgeyard dev` lives: its directory, and the pointer by which sub-commands find it.
+// This file manages the directory of a `forgeyard dev` fleet, and the pointer by which subcommands find it.
 
 package dev
 

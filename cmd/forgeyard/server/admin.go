@@ -1,4 +1,4 @@
-// The administration socket: a unix socket that only its owner may open.
+// This file implements the administration socket: a unix socket that only its owner may open.
 
 package server
 

@@ -1,4 +1,4 @@
-// The names of this package's documents, which cluster/model declares so that a client can use them alone.
+// This file contains the names of this package's documents, which cluster/model declares so that a client can use them alone.
 
 package server
 

@@ -1,4 +1,4 @@
-// Stopping: streams end at once, other requests finish, and nothing waits for idle connections.
+// This file stops the server. Streams are closed immediately, other requests finish, and idle connections are not waited for.
 
 package server
 

@@ -1,4 +1,4 @@
-// Holding back the success of a change until the database has confirmed it.
+// This file delays the success response to a change until the database has confirmed the change.
 
 package server
 

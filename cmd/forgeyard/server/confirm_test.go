@@ -1,4 +1,4 @@
-// A change is acknowledged only after the database has confirmed it.
+// This file tests that a change is acknowledged only after the database has confirmed it.
 
 package server_test
 

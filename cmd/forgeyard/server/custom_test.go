@@ -1,4 +1,4 @@
-// A module's own permission: granted, held by a token, and demanded by a route.
+// This file tests that a module's own permission can be granted, held by a token, and required by a route.
 
 package server
 

@@ -98,7 +98,7 @@ func (s *Server) stream(next http.Handler) http.Handler {
 			}
 		}()
 		next.ServeHTTP(out, r.WithContext(ctx))
-		_ = out.extend() // for the bytes that net/http flushes after the handler
+		_ = out.extend() // Extend the deadline for the bytes that net/http flushes after the handler.
 	})
 }
 

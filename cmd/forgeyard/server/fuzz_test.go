@@ -1,4 +1,4 @@
-// Fuzzing of the headers that decide whether a browser was tricked: Host, Origin, Content-Type.
+// This file fuzzes the headers that protect a browser from forged requests: Host, Origin and Content-Type.
 
 package server
 

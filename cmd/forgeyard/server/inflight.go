@@ -1,4 +1,4 @@
-// Requests in flight, which a drain waits for.
+// This file tracks the requests in flight, so that a drain can wait for them.
 
 package server
 

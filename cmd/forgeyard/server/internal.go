@@ -1,4 +1,4 @@
-// Calls of the API from inside the process, as the console makes them.
+// This file lets code in the same process, such as the console, call the API.
 
 package server
 

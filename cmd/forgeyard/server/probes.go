@@ -1,4 +1,4 @@
-// The server's own routes: /livez, /readyz, /health, /metrics and /v1/version.
+// This file contains the server's own routes: /livez, /readyz, /health, /metrics and /v1/version.
 
 package server
 

@@ -1,4 +1,4 @@
-// Answers for the Go clients of released builds, which fail on the name of a role that they do not know.
+// This file adapts responses for the Go clients of released builds, which fail on the name of a role that they do not know.
 
 package server
 

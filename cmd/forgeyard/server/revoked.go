@@ -1,4 +1,4 @@
-// A stream ends when its caller's certificate, token or session is revoked or expires.
+// This file closes a stream when its caller's certificate, token or session is revoked or expires.
 
 package server
 

@@ -86,7 +86,7 @@ type Server struct {
 	wait     sync.WaitGroup
 	failed   chan error
 	uploads  chan struct{} // a semaphore for uploads
-	small    chan struct{} // the same for small uploads
+	small    chan struct{} // the same limit for small uploads
 	streams  chan struct{} // a semaphore for streams
 
 	stopping context.Context // canceled when Close begins, which stops the streams

@@ -1,4 +1,4 @@
-// The configuration of an image that is not loaded.
+// This file reads the configuration of an image without loading the image.
 
 package container
 

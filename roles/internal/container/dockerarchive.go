@@ -1,4 +1,4 @@
-// An OCI layout as the archive that every version of `docker load` reads.
+// This file converts an OCI layout to an archive that every version of `docker load` reads.
 
 package container
 

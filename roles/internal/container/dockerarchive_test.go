@@ -1,4 +1,4 @@
-// The archive that Docker is given in place of a layout.
+// This file tests the archive that Docker is given in place of a layout.
 
 package container
 

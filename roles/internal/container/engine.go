@@ -1,4 +1,4 @@
-// What a container runtime can do on this machine. Without a cgroup to write to, it drops limits and still runs the container.
+// This file detects what a container runtime can do on this machine. Without a cgroup to write to, a runtime drops limits and still runs the container.
 
 package container
 
@@ -41,7 +41,7 @@ func controllerOf(arg string) Controller {
 type engine struct {
 	docker          bool
 	rootless        bool
-	oldPodman       bool // before version 4
+	oldPodman       bool // whether Podman is older than version 4
 	containerdStore bool // Docker keeps its images in containerd
 	oneUser         bool // it has no subordinate ids
 	stacksProfiles  bool // see Runtime.NeedsLauncher

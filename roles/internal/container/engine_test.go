@@ -1,4 +1,4 @@
-// Runtimes that these tests cannot run: each is a script that answers as its manual says.
+// This file tests runtimes that cannot run here. Each is replaced by a script that answers as the runtime's manual says.
 
 package container
 

@@ -29,7 +29,7 @@ import (
 // the size and the digests.
 type Image struct {
 	ID                    string
-	Digest                string // only Podman has it
+	Digest                string // Only Podman reports a digest.
 	RepoTags, RepoDigests []string
 	Architecture          string
 	Size                  int64
@@ -121,7 +121,7 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 		return Image{}, err
 	}
 	image, err := describeLayout(os.DirFS(layout))
-	alone = alone && r.loads.running.Load() == 1 // of two names that an image gets at once, one can be lost
+	alone = alone && r.loads.running.Load() == 1 // If an image gets two names concurrently, one of them can be lost.
 	if err == nil && image.ID == "sha256:"+id && alone && r.loads.named.Load() {
 		image.ID, image.RepoTags = id, []string{name + ":latest"}
 		return image, nil

@@ -1,4 +1,4 @@
-// The copy of this program that is the first process of a container.
+// This file manages the copy of this program that is the first process of a container.
 
 package container
 

@@ -1,4 +1,4 @@
-// Old copies of the launcher do not pile up.
+// This file tests that old copies of the launcher do not pile up.
 
 package container
 

@@ -1,4 +1,4 @@
-// Reading where a container listens from the kernel's tables.
+// This file tests reading where a container listens from the kernel's tables.
 
 package container
 

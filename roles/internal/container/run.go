@@ -1,4 +1,4 @@
-// The command that runs a container.
+// This file builds the command that runs a container.
 
 package container
 

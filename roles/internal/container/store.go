@@ -1,4 +1,4 @@
-// The stores of images, and rootless Podman's files, which may belong to subordinate users.
+// This file handles the stores of images, and rootless Podman's files, which may belong to subordinate users.
 
 package container
 

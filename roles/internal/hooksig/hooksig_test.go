@@ -1,4 +1,4 @@
-// The proofs of each forge.
+// This file tests the verification of each forge's webhook signature or token.
 
 package hooksig
 

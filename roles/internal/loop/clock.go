@@ -1,4 +1,4 @@
-// Noticing that the database's clock has been set back.
+// This file notices that the database's clock has been set back.
 
 package loop
 

@@ -1,4 +1,4 @@
-// The worker pool: one goroutine for each key, so that slow or failing work delays only what has the same key.
+// This file implements the worker pool: one goroutine for each key, so that slow or failing work delays only what has the same key.
 
 package loop
 
@@ -48,7 +48,7 @@ type worker struct {
 	entry    actors.Entry
 	attempt  *attempt // nil between attempts
 	inFlight bool     // its row stays after a success
-	err      error    // of the last attempt
+	err      error    // the error of the last attempt
 	failures int
 	retryAt  time.Time
 }
@@ -69,7 +69,7 @@ type Work func(ctx, calls context.Context) error
 // WithPool returns a loop whose step hands work to a pool. newStep is called for each run of the loop. The keys of
 // finished workers are freed before each step, so what the step reads includes what they have committed.
 //
-// A restart of the loop interrupts the workers' outside calls. Their transactions go on, and their keys stay busy.
+// A restart of the loop interrupts the workers' outside calls. Their transactions continue, and their keys stay busy.
 func WithPool[K comparable](c Config, newStep func(*Pool[K]) Step) actors.Loop {
 	return actors.Loop{Name: c.Name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
 		retained, release := actors.EntryOf(ctx).Retain(func() actors.Retained { return newPool[K](ctx, c.Wake) })
@@ -213,7 +213,7 @@ func (p *Pool[K]) launch(ctx context.Context, w *worker, work Work) {
 
 func (p *Pool[K]) patience() time.Duration { return cmp.Or(p.Patience, workerPatience) }
 
-// Failures returns why each stalled or failing key cannot go on.
+// Failures returns why each stalled or failing key cannot continue.
 func (p *Pool[K]) Failures() map[K]error {
 	failures := map[K]error{}
 	for key, w := range p.workers {

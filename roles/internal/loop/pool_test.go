@@ -1,4 +1,4 @@
-// The pool: a panic backs off as an error does, and neither holds up another key.
+// This file tests that a worker backs off after a panic as after an error, and that neither delays another key.
 
 package loop
 

@@ -1,4 +1,4 @@
-// The limit of a pool: how many of its workers may run at a time.
+// This file contains the limit of a pool: how many of its workers may run at a time.
 
 package loop
 

@@ -1,4 +1,4 @@
-// The limit of a pool.
+// This file tests the limit on a pool's concurrent workers.
 
 package loop
 

@@ -1,4 +1,4 @@
-// Masking secrets in a stream of output.
+// This file masks secrets in a stream of output.
 
 package masking
 
@@ -108,7 +108,8 @@ func (m *Masker) pass(n int) error {
 	if n == 0 {
 		return nil
 	}
-	if m.covered == 0 && !slices.ContainsFunc(m.secrets, func(s []byte) bool { return bytes.Contains(m.held, s) }) { // as in almost all output
+	// This is the fast path, which almost all output takes.
+	if m.covered == 0 && !slices.ContainsFunc(m.secrets, func(s []byte) bool { return bytes.Contains(m.held, s) }) {
 		_, err := m.w.Write(m.held[:n])
 		m.held, m.masking = append(m.held[:0], m.held[n:]...), false
 		return err

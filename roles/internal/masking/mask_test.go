@@ -1,4 +1,4 @@
-// Masking, however a job's output is split into writes.
+// This file tests masking, however a job's output is split into writes.
 
 package masking
 

@@ -1,4 +1,4 @@
-// The gate of a channel: whether a promotion may go on, must wait, or must fail.
+// This file decides at a channel's gate whether a promotion may continue, must wait, or must fail.
 
 package outcome
 

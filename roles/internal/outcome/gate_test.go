@@ -1,4 +1,4 @@
-// The gate's decision and the outcome behind it, from facts alone.
+// This file tests the gate's decision, and the outcome that it is based on, as pure functions.
 
 package outcome
 

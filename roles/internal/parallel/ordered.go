@@ -1,4 +1,4 @@
-// Fetching ahead of a reader that needs the results in order.
+// This file fetches ahead of a reader that needs the results in order.
 
 package parallel
 

@@ -1,4 +1,4 @@
-// Tests of the limit and of failures, in virtual time.
+// This file tests the limit and of failures, in virtual time.
 
 package parallel
 

@@ -1,4 +1,4 @@
-// Moving from a sick or unready daemon to a fitter one. A link is ended only after the other daemon has answered.
+// This file moves a link from a sick or unready daemon to a healthier one. The link is closed only after the other daemon has answered.
 
 package redial
 

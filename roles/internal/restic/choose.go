@@ -1,4 +1,4 @@
-// Choosing the snapshot of a restore for which nobody has named one.
+// This file chooses the snapshot for a restore when the user has not named one.
 
 package restic
 

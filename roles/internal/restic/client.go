@@ -1,4 +1,4 @@
-// The command lines of restic.
+// This file contains the command lines of restic.
 
 package restic
 

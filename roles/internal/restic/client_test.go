@@ -1,5 +1,5 @@
-// The client against the answers of restic's versions, including those that come with a wrong exit code. The end-to-end tests run
-// the real program.
+// This file tests the client against the answers of restic's versions, including those that come with a wrong exit code. The
+// end-to-end tests run the real program.
 
 package restic
 

@@ -1,5 +1,5 @@
 // This file tracks histories of snapshots. A recovery of a fleet begins a second history of snapshots while the first
-// may go on, as after a rehearsal. Each snapshot records the points that it continues, so no clock is needed to tell a
+// may continue, as after a rehearsal. Each snapshot records the points that it continues, so no clock is needed to tell a
 // fleet's past from another fleet's present.
 
 package restic
@@ -72,9 +72,9 @@ func (o Origin) Begins(last Origin) bool {
 
 // Past has the origins of the snapshots from which a new one descends. Each may be zero.
 type Past struct {
-	Recorded Origin // of the last snapshot that the fleet's database has recorded
-	Taken    Origin // of the last snapshot that the host has begun; a restored database may have forgotten it
-	Restored Origin // of the snapshot from which the host has its files
+	Recorded Origin // the origin of the last snapshot that the fleet's database has recorded
+	Taken    Origin // the origin of the last snapshot that the host has begun; a restored database may have forgotten it
+	Restored Origin // the origin of the snapshot from which the host has its files
 }
 
 // Continue completes an origin that has only a fleet, a generation and a number. The branch points of a history are fixed by

@@ -1,4 +1,4 @@
-// The rules of histories, checked against a model that knows where each snapshot's data has come from.
+// This file tests the rules of histories, checked against a model that knows where each snapshot's data has come from.
 
 package restic
 
@@ -34,7 +34,7 @@ type fleetCopy struct {
 	database Expectation
 	host     Past
 	released bool          // it runs 0.7.0, which records no history
-	clock    time.Duration // by which its clock is wrong
+	clock    time.Duration // the error of its clock
 	fork     Fork
 	past     map[string]bool
 }

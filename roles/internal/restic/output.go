@@ -1,4 +1,4 @@
-// Reading what restic writes. Version 0.14 exits with 1 for most failures, so only its messages tell the causes apart.
+// This file reads what restic writes. Version 0.14 exits with 1 for most failures, so only its messages tell the causes apart.
 
 package restic
 
@@ -47,7 +47,7 @@ type messages struct {
 	problem    string // the first file that could not be read or written, apart from the next two kinds
 	deleted    int    // files that were deleted between the listing of their folder and their reading
 	labels     int    // extended attributes that only the machine's root may set
-	unreadable string // the first snapshot that restic has passed over
+	unreadable string // the first snapshot that restic has skipped
 	undeleted  string // the first file that the repository did not delete
 	rejections int    // attempts to open the repository that failed for wrong keys or a missing bucket
 	locked     bool
@@ -92,7 +92,7 @@ func isRejection(cause string) bool {
 	return (noRepository.MatchString(cause) || refused.MatchString(cause)) && !unreachable.MatchString(cause)
 }
 
-// rejected reports whether further attempts to open the repository are pointless. restic 0.18 would go on for many minutes.
+// rejected reports whether further attempts to open the repository are pointless. restic 0.18 would continue for many minutes.
 func (m messages) rejected() bool { return m.rejections >= 3 }
 
 // failure is an error with a readable cause. It unwraps to restic's exit status.

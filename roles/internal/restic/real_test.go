@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The client with the real restic of Debian and of conda-forge.
+// This file tests the client with the real restic of Debian and of conda-forge.
 
 package restic
 

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep is how many snapshots stay: the last ones, and the last one of each of so many periods in UTC. The zero value keeps all.
+// Keep is how many snapshots stay: the last ones, and the last one of each of the given number of periods in UTC. The zero value keeps all.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 
 // Retention says which snapshots a backup may delete.

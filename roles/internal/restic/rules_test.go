@@ -19,7 +19,7 @@ var (
 	ours = Origin{Fleet: "ours", Generation: 2}
 )
 
-// at returns a snapshot of 100 bytes, with a number in its fleet's sequence, taken so many hours after noon.
+// at returns a snapshot of 100 bytes, with a number in its fleet's sequence, taken the given number of hours after noon.
 func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
 	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100}
 	if fleet != "" {

@@ -33,7 +33,7 @@ const pointFormat = "%d.%d@%x"
 
 // Snapshot is one backup in a repository.
 type Snapshot struct {
-	ID      string // at least its first eight digits
+	ID      string // the snapshot's id, or at least its first eight digits
 	Time    time.Time
 	Origin  Origin
 	Version string
@@ -125,7 +125,7 @@ func readListing(r io.Reader) (l Listing, err error) {
 			ID      string
 			Time    time.Time
 			Tags    []string
-			Summary struct { // from version 0.17 on
+			Summary struct { // restic reports a summary from version 0.17 on.
 				Bytes int64 `json:"total_bytes_processed"`
 			}
 		}

@@ -1,4 +1,4 @@
-// Both forms of the header, and values that are neither.
+// This file tests both forms of the Retry-After header, and invalid values.
 
 package retryafter
 

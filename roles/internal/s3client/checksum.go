@@ -1,4 +1,4 @@
-// The checksum that a bucket with Object Lock needs on every put.
+// This file contains the checksum that a bucket with Object Lock needs on every put.
 
 package s3client
 

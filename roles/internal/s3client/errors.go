@@ -1,4 +1,4 @@
-// Describing a server's refusal for the operator.
+// This file describes a server's refusal for the operator.
 
 package s3client
 

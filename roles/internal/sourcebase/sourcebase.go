@@ -182,7 +182,7 @@ func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 		failed = write(w)
 		w.CloseWithError(failed)
 	})
-	defer r.Close() // also after a panic of read
+	defer r.Close() // Close it even if read panics.
 	err := read(bufio.NewReaderSize(r, chunk))
 	r.Close()
 	writer.Wait()

@@ -1,4 +1,4 @@
-// Becoming a supervisor before the rest of the program is initialized.
+// This file turns the process into a supervisor before the rest of the program is initialized.
 
 package supervisor
 

@@ -1,4 +1,4 @@
-// Supervising a container through the client of its runtime.
+// This file supervises a container through the client of its runtime.
 //
 // The container's processes may belong to an engine and not to this tree, and the runtime keeps records
 // of it. So the supervisor stops it through its standard input, and removes it before it exits itself.
@@ -28,7 +28,7 @@ type Container struct {
 const (
 	// runtimeFailed is the lowest exit status with which a client reports a failure of its own.
 	runtimeFailed = 125
-	// cleanupGrace is how long the runtime's helpers may go on after the client has exited.
+	// cleanupGrace is how long the runtime's helpers may continue after the client has exited.
 	cleanupGrace = 2 * time.Second
 )
 

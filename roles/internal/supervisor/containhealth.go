@@ -41,7 +41,7 @@ type healthChecker struct {
 	publish func(HealthReport)
 	due     <-chan time.Time // fires when advance must be called; nil if there is nothing to do
 
-	pid      int // of the current run, or 0
+	pid      int // the pid of the current run, or 0
 	output   chan string
 	timedOut bool
 	failures int

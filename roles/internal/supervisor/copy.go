@@ -1,4 +1,4 @@
-// Copying a folder of an image to the host, in place of a container's command.
+// This file copies a folder of an image to the host, in place of a container's command.
 
 package supervisor
 

@@ -1,4 +1,4 @@
-// Copying a folder of an image.
+// This file tests copying a folder of an image.
 
 package supervisor
 

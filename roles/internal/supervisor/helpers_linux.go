@@ -1,4 +1,4 @@
-// The processes that Podman starts for one container and then shares with others.
+// This file handles the processes that Podman starts for one container and then shares with others.
 //
 // The supervisor of that first container adopts them. Killing them with its tree would take name resolution, or the
 // whole network, from the other containers. Podman ends them itself when the last container has left.

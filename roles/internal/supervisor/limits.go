@@ -1,4 +1,4 @@
-// The supervisor's watch over the limits of one attempt.
+// This file lets the supervisor enforce the limits of one attempt.
 
 package supervisor
 
@@ -37,7 +37,7 @@ type watch struct {
 	limits Limits
 	exempt int // processes that are not counted
 	count  *time.Timer
-	every  time.Duration // until the next count
+	every  time.Duration // the interval until the next count
 	last   int           // processes at the last count
 	disk   chan string   // receives at most one exceeded limit
 	quit   chan struct{} // ends the goroutine

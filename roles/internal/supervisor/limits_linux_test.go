@@ -1,4 +1,4 @@
-// The disk watch as a job's file watcher sees it.
+// This file tests what a job's own file watcher sees of the supervisor's checks of disk usage.
 
 package supervisor
 

@@ -1,4 +1,4 @@
-// Keeping setuid programs and file capabilities from giving a container's processes more rights.
+// This file keeps setuid programs and file capabilities from giving a container's processes more rights.
 
 package supervisor
 

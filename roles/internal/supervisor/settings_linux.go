@@ -1,4 +1,4 @@
-// The settings of a supervisor that another process of its user can change, as with renice, taskset or prlimit.
+// This file reads the settings of a supervisor that another process of its user can change, as with renice, taskset or prlimit.
 
 package supervisor
 

@@ -175,12 +175,12 @@ type supervisor struct {
 	children chan os.Signal // SIGCHLD
 	guard    *os.File
 	watch    *watch
-	grace    *time.Timer // until SIGKILL
+	grace    *time.Timer // fires when it is time to send SIGKILL
 	client   *client     // nil without a container
 
 	next     int           // the index of the next step
 	named    chan struct{} // closed once the line that announces the current step is written; nil if none is pending
-	pid      int           // of the current step's first process; 0 once it has ended
+	pid      int           // the pid of the current step's first process; 0 once it has exited
 	stopping bool          // the tree has had SIGTERM, and its grace period runs
 	dying    bool          // nothing more is started; the tree is being killed
 	end      End

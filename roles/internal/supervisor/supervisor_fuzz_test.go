@@ -1,4 +1,4 @@
-// Fuzzing of the lines between an agent and a supervisor.
+// This file fuzzes the lines between an agent and a supervisor.
 
 package supervisor
 

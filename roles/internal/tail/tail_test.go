@@ -1,4 +1,4 @@
-// The bounded tail of the output of a task.
+// This file tests the bounded tail of the output of a task.
 
 package tail
 

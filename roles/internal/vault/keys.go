@@ -1,4 +1,4 @@
-// The daemon's keys: their text form, their ids, and encryption under them.
+// This file contains the daemon's keys: their text form, their ids, and encryption under them.
 
 package vault
 

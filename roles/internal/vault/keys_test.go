@@ -1,4 +1,4 @@
-// Reading key files, and what a ciphertext is bound to.
+// This file tests reading key files, and what a ciphertext is bound to.
 
 package vault
 

@@ -1,4 +1,4 @@
-// Which keys are in use, encrypting everything again, and giving up a lost key. All of it covers every kind of scope.
+// This file lists the keys in use, encrypts all secrets again, and discards a lost key. Each operation covers every kind of scope.
 
 package vault
 

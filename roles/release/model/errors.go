@@ -1,4 +1,4 @@
-// The errors of the release API.
+// This file contains the errors of the release API.
 
 package model
 

@@ -1,4 +1,4 @@
-// The documents of notifications.
+// This file contains the documents of notifications.
 
 package model
 

@@ -1,4 +1,4 @@
-// The interfaces that a publisher implements, and their argument types.
+// This file contains the interfaces that a publisher implements, and their argument types.
 
 package model
 

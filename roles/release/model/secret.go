@@ -1,4 +1,4 @@
-// The check of a webhook's secret.
+// This file implements the check of a webhook's secret.
 
 package model
 

@@ -1,4 +1,4 @@
-// The documents with which forgeyard ship recognises commits, images and layers.
+// This file contains the documents with which forgeyard ship recognises commits, images and layers.
 
 package model
 

@@ -111,7 +111,7 @@ type Job struct {
 	AttemptLimit int        `json:"attempt_limit"`
 	Retries      int        `json:"retries,omitempty"`
 	Failures     int        `json:"failures,omitempty"`            // attempts that failed so far
-	NotBefore    *time.Time `json:"not_before,omitempty"`          // in backoff: when it is queued again
+	NotBefore    *time.Time `json:"not_before,omitempty"`          // when a job in backoff is queued again
 	CancelledAt  *time.Time `json:"cancel_requested_at,omitempty"` // when its cancellation was requested
 	FinishedAt   *time.Time `json:"finished_at,omitempty"`
 	Leases       []Lease    `json:"leases,omitempty"` // one per attempt, oldest first

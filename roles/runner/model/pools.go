@@ -26,8 +26,8 @@ func ValidPool(s string) bool { return poolName.MatchString(s) }
 // Confinement restricts a run's jobs to certain agents, caches and groups. The zero value allows every agent that is in
 // no pool.
 type Confinement struct {
-	Pool      string `json:"pool,omitempty"`       // only agents of this pool
-	NoSecrets bool   `json:"no_secrets,omitempty"` // only agents that hold no secrets
+	Pool      string `json:"pool,omitempty"`       // restricts the job to the agents of this pool
+	NoSecrets bool   `json:"no_secrets,omitempty"` // restricts the job to agents that hold no secrets
 
 	CacheScope    string `json:"cache_scope,omitempty"`    // as in Extras
 	CacheFallback string `json:"cache_fallback,omitempty"` // as in Extras

@@ -54,7 +54,7 @@ type received struct {
 	blobs       map[string][]byte
 	faults      map[string]fetchFault // by digest; each happens once
 	offsets     []int64               // the offset of each fetch
-	breakAfter  int                   // a fetch ends after so many bytes; 0: never
+	breakAfter  int                   // a fetch ends after this many bytes; 0: never
 }
 
 func newDaemon(t testing.TB, conn net.PacketConn, validity pki.Validity) *daemon {

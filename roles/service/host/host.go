@@ -58,7 +58,7 @@ type KeeperConfig struct {
 	LogSize string
 	// HTTPPort and HTTPSPort serve the domains; default: 80 and 443.
 	HTTPPort, HTTPSPort uint16
-	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services go on.
+	// Replace asks the keeper to execute the file that it was started as, with the same arguments. Its services continue.
 	Replace <-chan os.Signal
 }
 
@@ -184,7 +184,7 @@ func listen(dir, linkUser string) (listener *net.UnixListener, err error) {
 
 // LinkConfig configures Link. All fields are required.
 type LinkConfig struct {
-	Endpoint *transport.Endpoint // with the host's certificate
+	Endpoint *transport.Endpoint // It uses the host's certificate.
 	Daemons  []string            // the addresses at which the daemons accept agents
 	Dir      string              // the keeper's folder
 	Build    string

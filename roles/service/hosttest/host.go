@@ -114,8 +114,8 @@ func (h *Host) FillDisk(full bool) {
 	h.diskFull = full
 }
 
-// HangKeeper stops the keeper from reading and writing its socket, as SIGSTOP does, or lets it go on. What the link
-// sends meanwhile waits in the socket. The keeper's timers and its services go on.
+// HangKeeper stops the keeper from reading and writing its socket, as SIGSTOP does, or lets it continue. What the link
+// sends meanwhile waits in the socket. The keeper's timers and its services continue.
 func (h *Host) HangKeeper(hung bool) { h.booted().socket.hang(hung) }
 
 // RunsBefore reports whether a `before` of the environment is running.

@@ -75,7 +75,7 @@ func (s Settings) checkAccess() error {
 }
 
 // checkRanges also refuses one address with a prefix so short that it must be a mistake for /32 or /128. ParseRanges accepts
-// that, because hosts must go on enforcing the rules that are stored.
+// that, because hosts must keep enforcing the rules that are stored.
 func checkRanges(entries []string) error {
 	ranges, err := ParseRanges(entries)
 	if err != nil {

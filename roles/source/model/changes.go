@@ -1,4 +1,4 @@
-// The commits between two builds.
+// This file defines the document that lists the commits between two builds.
 
 package model
 

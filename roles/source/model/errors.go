@@ -1,4 +1,4 @@
-// The errors of the routes of repositories and builds.
+// This file contains the errors of the routes of repositories and builds.
 
 package model
 

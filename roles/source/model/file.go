@@ -1,4 +1,4 @@
-// The build file, and which of its jobs and releases a commit gets.
+// This file defines the build file, and selects its jobs and releases for a commit.
 
 package model
 

@@ -1,4 +1,4 @@
-// Which jobs of a build file a change gets.
+// This file tests which jobs of a build file run for a change.
 
 package model
 

@@ -1,4 +1,4 @@
-// The patterns of a build file. A pattern in the style of another CI system either means the same here, or is refused.
+// This file contains the patterns of a build file. A pattern in the style of another CI system either means the same here, or is refused.
 
 package model
 

@@ -1,4 +1,4 @@
-// What a build resolves to, and the variables of its jobs.
+// This file defines the plan that a build resolves to, and the variables of its jobs.
 
 package model
 

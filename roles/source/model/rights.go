@@ -1,4 +1,4 @@
-// What the builds of a repository may do. An operator sets it; the build file cannot.
+// This file defines what the builds of a repository may do. Only an operator sets these rights, and the build file cannot.
 
 package model
 

@@ -1,4 +1,4 @@
-// The fields that a build file adds to a run file: on, release, git, and a job's only.
+// This file contains the fields that a build file adds to a run file: on, release, git, and a job's only.
 
 package runfile
 

@@ -1,4 +1,4 @@
-// Build files as people write them.
+// This file tests the spellings that users write in build files.
 
 package runfile
 

@@ -1,4 +1,4 @@
-// The short and loose spellings of a run file, rewritten into the one that the decoder takes.
+// This file rewrites the shorthand and lenient spellings of a run file into the form that the decoder accepts.
 
 package runfile
 

@@ -1,4 +1,4 @@
-// Matrix: one job of the file becomes one job for each combination of values. Daemons see only the result.
+// This file expands a matrix, so that one job of the file becomes one job for each combination of values. Daemons see only the result.
 
 package runfile
 

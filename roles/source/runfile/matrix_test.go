@@ -1,4 +1,4 @@
-// What a matrix expands to, and YAML as people write it.
+// This file tests the expansion of a matrix, and common spellings of YAML.
 
 package runfile
 

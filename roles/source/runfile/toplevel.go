@@ -1,4 +1,4 @@
-// The top level of a file: variables for all jobs, and the advice about a field that it does not have.
+// This file contains the top level of a file: variables for all jobs, and the advice about a field that it does not have.
 
 package runfile
 

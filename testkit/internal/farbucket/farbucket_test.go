@@ -1,4 +1,4 @@
-// Tests of the proxy's behaviors and counts.
+// This file tests the proxy's behaviors and counts.
 
 package farbucket
 

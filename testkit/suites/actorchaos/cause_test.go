@@ -20,7 +20,7 @@ import (
 // ending is one way in which an epoch ends.
 type ending struct {
 	name    string
-	cause   string // as traced
+	cause   string // the cause that the trace records
 	owes    trace.Kind
 	idle    bool // the epoch ends before its loops start
 	trigger func(*node, fsm.Role)

@@ -93,7 +93,7 @@ func (w *worker) writing(ctx context.Context, g cluster.RoleGuard) error {
 	}
 }
 
-// ignoring goes on trying to write for a while after its context has ended.
+// ignoring keeps trying to write for a while after its context has ended.
 func (w *worker) ignoring(ctx context.Context, g cluster.RoleGuard) error {
 	<-ctx.Done()
 	w.mu.Lock()

@@ -53,8 +53,8 @@ type world struct {
 	t     *testing.T
 	ctx   context.Context
 	dir   string
-	api   *client.Client // of the first daemon's API
-	admin *client.Client // of its administration socket: another caller, and one that may step up
+	api   *client.Client // a client of the first daemon's API
+	admin *client.Client // a client of its administration socket, which is another caller and may step up
 	run   string         // has succeeded, with the output "app"
 }
 

@@ -33,7 +33,7 @@ const (
 	settle = 1500 * time.Millisecond
 	// undisturbed is how long nothing is asked after a fault: each query starts a PostgreSQL process.
 	undisturbed = 250 * time.Millisecond
-	// outage is how long a cut goes on after the failover. Repeated shorter cuts would make the fleet lengthen its timers.
+	// outage is how long a cut continues after the failover. Repeated shorter cuts would make the fleet lengthen its timers.
 	outage     = 5 * time.Second
 	trialBound = time.Minute
 	// A trial needs work in the queue at the fault, or there is nothing to lease afterwards.
@@ -119,7 +119,7 @@ func BenchmarkFailoverCut(b *testing.B) {
 // kind configures the trials of a benchmark.
 type kind struct {
 	trials   int
-	rest     time.Duration // from one fault to the next
+	rest     time.Duration // the pause between two faults
 	queued   int           // jobs that wait or run at the fault
 	arriving int           // jobs that are submitted right after it
 	crowded  bool          // every agent is linked to the scheduler's owner

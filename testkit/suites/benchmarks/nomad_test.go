@@ -16,7 +16,7 @@ import (
 // Nomad's samples are smaller than the fleet's, because each takes longer.
 const (
 	nomadSubmissions = 15
-	nomadShortJobs   = 32 // in one round
+	nomadShortJobs   = 32 // the number of jobs in one round
 	nomadTrials      = 3
 )
 

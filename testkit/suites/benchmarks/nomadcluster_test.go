@@ -99,7 +99,7 @@ type nomad struct {
 // startNomad returns once both clients are ready.
 func startNomad(b *testing.B) *nomad {
 	n := &nomad{dir: b.TempDir(), inside: make(chan func())}
-	removeNewCgroups(b) // before the cleanup that kills the agents, so that it runs after that
+	removeNewCgroups(b) // Register it before the cleanup that kills the agents, so that it runs after that cleanup.
 	entered := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine

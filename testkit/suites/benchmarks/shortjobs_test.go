@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	shortJobs     = 600 // in one round
+	shortJobs     = 600 // the number of jobs in one round
 	shortRounds   = 3
 	firstCommands = 100
 	// quietFor lets the work that follows a job end before the next submission.

@@ -38,7 +38,7 @@ func (m *team) timedRepo(name string) *timedRepo {
 	return &timedRepo{Repo: m.create(name), m: m, name: owner + "/" + name, starts: m.t.TempDir()}
 }
 
-// atGitea is the server's own copy. Filling that directly spares the hooks that Gitea runs for each ref.
+// atGitea is the server's own copy. Filling that directly avoids the hooks that Gitea runs for each ref.
 func (r *timedRepo) atGitea() string {
 	return filepath.Join(filepath.Dir(r.m.gitea.TokenFile), "data", "gitea-repositories", r.name+".git")
 }

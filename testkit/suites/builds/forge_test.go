@@ -38,7 +38,7 @@ func TestWebhooksAreOnlyHints(t *testing.T) {
 		first := w.repo.Commit(trunk, "", pushes.Files{buildFile: oneJob})
 		second := w.repo.Commit(trunk, first, nil)
 		require.Equal(t, model.CauseNotSeen, w.why("main").Cause)
-		b := w.reaches(second, model.Succeeded) // by polling
+		b := w.reaches(second, model.Succeeded) // Polling finds the push.
 		require.Empty(t, w.builds(first), "two pushes between two polls make one build")
 		require.Equal(t, "https://ci.test/console/builds/"+b.ID, w.shows(second, "forgeyard/push", model.StatusSuccess).TargetURL)
 

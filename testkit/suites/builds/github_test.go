@@ -49,9 +49,9 @@ type gitHub struct {
 	down         bool
 	limitedUntil time.Time
 	whileLimited int            // requests received while rate-limited
-	delay        time.Duration  // of the next status, which takes effect even if its sender has given up
+	delay        time.Duration  // the delay of the next status, which takes effect even if its sender has timed out
 	hidden       int            // a pull request that the list skips
-	id           int            // of every repository
+	id           int            // the id that every repository has
 	noPulls      bool           // pull requests are switched off
 	posts        map[string]int // statuses, by commit
 }

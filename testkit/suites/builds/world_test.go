@@ -43,7 +43,7 @@ const (
 	trunk      = "refs/heads/main"
 	buildFile  = ".forgeyard.yaml"
 	hookSecret = "a-hook-secret"
-	maxEntries = 50 // of a commit's tree
+	maxEntries = 50 // the limit on the entries of a commit's tree
 )
 
 // releasing builds and releases every ref that has the right. A job takes as long as the file "seconds" says.
@@ -77,7 +77,7 @@ type world struct {
 	repo  *pushes.Repo
 	sql   *pgx.Conn
 	via   *bubble.Node // the daemon that is asked
-	head  string       // of main
+	head  string       // the head commit of main
 	data  string       // the data directory of the last daemon
 	trap  atomic.Pointer[trap]
 

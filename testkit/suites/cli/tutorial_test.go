@@ -38,7 +38,7 @@ func lessons(t *testing.T) (all []lesson) {
 	return all
 }
 
-// onlyReads matches a block that changes nothing. The page tells the reader to repeat such a block while work is under way.
+// onlyReads matches a block that changes nothing. The page tells the reader to repeat such a block while work is in progress.
 var onlyReads = regexp.MustCompile(`^((curl -s|echo|leader=\$\(forgeyard cluster status|forgeyard (build (why|show|list)|run logs|env (status|receipt)|cluster roles))\b.*\n)+$`)
 
 // varying matches what differs between two readers: ids, hashes, times, durations, sizes, and a daemon with its epoch.

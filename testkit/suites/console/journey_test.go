@@ -80,7 +80,7 @@ type team struct {
 	gitea            *giteatest.Server
 	api, home        string
 	checkout, broken string
-	port             string // of the service
+	port             string // the service's port
 }
 
 func newTeam(t *testing.T) *team {

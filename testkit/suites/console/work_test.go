@@ -92,7 +92,7 @@ func (m *team) releaseByHand(b *browser) {
 	b.act("rollback-channel", "Roll the channel shop/stable back to main.1-")
 	b.await("main", "rollback in shop/stable")
 
-	// A candidate that must be steady for long shows a rollout under way.
+	// A candidate that must be steady for long shows a rollout in progress.
 	exe, err := os.Executable()
 	require.NoError(b.t, err)
 	m.cli(m.api, "release", "create", "shop", "2.0.0", "--file", m.file("service.yaml", fmt.Appendf(nil, "run: [%q, service]\nhealth: {steady: 5m}\n", exe)))

@@ -20,7 +20,7 @@ import (
 // pgbouncer starts one in front of the server that will have its socket in a directory, and returns its DSN.
 func pgbouncer(t *testing.T, server, mode string) (dsn string, cmd *exec.Cmd) {
 	dir := newDir(t)
-	require.NoError(t, os.Chmod(dir, 0o777)) // for its socket
+	require.NoError(t, os.Chmod(dir, 0o777)) // Let PgBouncer create its socket there.
 	ini := fmt.Sprintf("[databases]\nforgeyard = host=%s\n[pgbouncer]\nunix_socket_dir=%s\nauth_type=trust\nauth_file=%[2]s/users\npool_mode=%s\nserver_login_retry=1\n", server, dir, mode)
 	if mode == "transaction" {
 		ini += "default_pool_size=3\n" // fewer than the clients, so that they do change backends

@@ -71,7 +71,7 @@ func TestChaosElections(t *testing.T) {
 			t.Parallel()
 			f := func() *fleet.Fleet {
 				starts.Lock()
-				defer starts.Unlock() // also when it fails
+				defer starts.Unlock() // Unlock it even if the start fails.
 				return start(t)
 			}()
 			run(t, f, l, counts)

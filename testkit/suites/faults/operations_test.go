@@ -105,7 +105,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 			require.NoError(t, err)
 			t.Cleanup(func() { require.NoError(t, p.Kill()) })
 		case args[1] == "promote":
-			o.insist(args...) // until it has caught up
+			o.insist(args...) // Repeat the command until the node has caught up.
 		default:
 			o.run(args...)
 		}
@@ -163,7 +163,7 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 
 	o.run("pki", "rotate", "start")
 	o.expect(cli.ExitRefused, "does not trust the new authority", "pki", "rotate", "switch")
-	o.run(renew...) // which also distributes ca.crt
+	o.run(renew...) // This command also distributes ca.crt.
 	o.insist("pki", "rotate", "switch")
 	o.expect(cli.ExitRefused, "has a certificate of the old authority", "pki", "rotate", "finish", "--yes")
 	o.run(renew[:len(renew)-1]...)

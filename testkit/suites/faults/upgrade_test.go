@@ -201,7 +201,7 @@ func TestFirstReleaseComesUpWholeAfterAFullStop(t *testing.T) {
 		o.awaitReady(n)
 	}
 	o.requireHealthyVoters(len(nodes))
-	o.store("upgraded") // on the agent of the first release
+	o.store("upgraded") // This runs on the agent of the first release.
 	o.insist("cluster", "activate", "--yes")
 	o.activate(nodes[0])
 	require.NoError(t, o.WaitHealthy(t.Context()))

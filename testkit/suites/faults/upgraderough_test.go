@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests that a fleet that mixes this build with the last release goes on under pauses and slow disks.
+// This file tests that a fleet that mixes this build with the last release continues under pauses and slow disks.
 
 package faults
 

@@ -68,7 +68,7 @@ func TestOnlyDaemonIsLostAndRestored(t *testing.T) {
 	s.refuses(restore, good)
 	s.refuses("forgeyard fleet restore shop.recovery --snapshot "+good+adminURL, "--confirm shop")
 	s.run("test ! -e fleet -a ! -e fleet.restoring -a ! -e /mnt/shared/forgeyard -a ! -e 10.0.0.11/etc")
-	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // so no refusal has created it
+	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // This succeeds only if no refused command has created the role.
 
 	s.run(`tr '\n' ' ' <shop.recovery | fold -w 50 | sed 's/$/\r/' >pasted; mv pasted shop.recovery`)
 	t.Log(restoreUnderKills(s, restore+" --snapshot "+good))

@@ -74,7 +74,8 @@ func restoreReleased(t *testing.T, previous string) backupSite {
 	s.run("rm -r 10.0.0.11")
 
 	require.Contains(t, s.run(drill+adminURL), "the dump was loaded")
-	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // so the drill has left no role, and no database of that role
+	// This succeeds only if the drill has left no role, and no database of that role.
+	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner")
 	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + previous)
 	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
 	s.run(asAdmin + "forgeyard fleet backup; forgeyard fleet upgrade bin/forgeyard; forgeyard cluster activate --yes")

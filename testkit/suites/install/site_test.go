@@ -52,7 +52,7 @@ type site struct {
 	dir    string
 	subnet string // stands for 10.0.0.
 	pg     *postgres.Server
-	env    []string // of the operator's shell; tests change it
+	env    []string // the environment of the operator's shell; tests change it
 
 	mu      sync.Mutex
 	running map[string]*process // by host directory and unit

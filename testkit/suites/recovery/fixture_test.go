@@ -42,7 +42,7 @@ type site struct {
 	t      *testing.T
 	exe    string
 	bucket *s3test.Server
-	vars   map[string]string // of the manual
+	vars   map[string]string // the variables that the manual uses
 	hold   atomic.Bool       // the bucket refuses to move a pointer
 	held   atomic.Int64
 }

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// A fleet whose artifact store is MinIO behind a proxy with a vendor's delay and limits. Requests are counted, not timed.
+// This file tests a fleet whose artifact store is MinIO behind a proxy with a vendor's delay and limits. Requests are counted, not timed.
 
 package services
 

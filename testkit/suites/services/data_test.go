@@ -130,7 +130,7 @@ func (w *world) writeRow(h *hosttest.Host, row string) {
 // client writes a row to every host that serves, several times a second.
 type client struct {
 	mu    sync.Mutex
-	rows  []string // that were acknowledged
+	rows  []string // the rows that were acknowledged
 	twice []string // the moments at which two hosts served
 	stop  func()
 }

@@ -305,7 +305,7 @@ func TestCoordinatorLostAtEachStepOfAnOrder(t *testing.T) {
 		repair := fault(owner)
 		_, _, err = m.RoleOwner(ctx, role, epoch)
 		require.NoError(t, errors.Join(err, repair()))
-		close(release) // the old coordinator goes on beside its successor
+		close(release) // the old coordinator continues beside its successor
 		require.NoError(t, m.WaitHealthy(ctx))
 		m.awaitReady(domains[2:]...)
 		m.with(func() { require.Equal(t, len(domains[2:]), m.issued, "one certificate for each name") })

@@ -91,7 +91,7 @@ func (w *world) awaitHealthy() {
 	w.awaitPresent(3)
 }
 
-// loseCoordinator takes the role away from its owner. A paused one goes on only after its successor has finished.
+// loseCoordinator takes the role away from its owner. A paused one continues only after its successor has finished.
 func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 	owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 	others := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return n == owner })

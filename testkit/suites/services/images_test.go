@@ -117,7 +117,7 @@ func ownerOf(t testing.TB, path string) uint32 {
 
 // checkContainersKeepTheirUser needs a keeper with --users and --images 'shop/*'. dir is the folder of shop/production.
 func (m *team) checkContainersKeepTheirUser(rt *runtimes.Runtime, dir string) {
-	const subordinate = 0x70010000 // of the host's second environment
+	const subordinate = 0x70010000 // the first subordinate id of the host's second environment
 	user := map[runtimes.Kind]int{runtimes.Podman: subordinate, runtimes.Docker: 60707}[rt.Kind]
 	const worker = "run: [sleep, '600']\nhealth: {steady: 100ms}\ndrain: 1s\n"
 	t, root := m.t, rt.Build(m.t, "localhost/root", "USER 0")

@@ -27,7 +27,7 @@ func BenchmarkShip(b *testing.B) { benchmarkNewLayer(b, 231, "local", "layout", 
 
 func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "layout") }
 
-// benchmarkNewLayer ships one small new layer on a base of so many megabytes. Only Podman writes layouts.
+// benchmarkNewLayer ships one small new layer on a base of the given size in megabytes. Only Podman writes layouts.
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const rounds = 9

@@ -1,4 +1,5 @@
-// forgeyard ship creates an environment for --domain, and changes one only for --settings. env backup --secrets keeps a password in use.
+// This file tests that forgeyard ship creates an environment for --domain, and changes one only for --settings. env backup --secrets
+// keeps a password in use.
 
 package services
 

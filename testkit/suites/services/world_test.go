@@ -52,7 +52,7 @@ type world struct {
 	t        *testing.T
 	sql      *pgx.Conn
 	via      *bubble.Node // the daemon that is asked
-	admin    *http.Client // of the administration socket of the daemon that was started last
+	admin    *http.Client // a client of the administration socket of the daemon that was started last
 	trap     atomic.Pointer[trap]
 	versions int
 }

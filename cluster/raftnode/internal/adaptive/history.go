@@ -83,7 +83,7 @@ func (h *History) observeLapse(o Observation) {
 	}
 }
 
-// FailedElections returns the number of recent terms without a leader. It includes an election that is under way,
+// FailedElections returns the number of recent terms without a leader. It includes an election that is in progress,
 // because Raft reads the timeout of the next campaign before that campaign raises the term.
 func (h *History) FailedElections() int {
 	if h.electing {

@@ -25,7 +25,7 @@ func neededFiles(cfg Options) []neededFile {
 	return files
 }
 
-// LostFile returns the path of a file that was deleted or replaced since Open, or "". Writes to an open file go on succeeding
+// LostFile returns the path of a file that was deleted or replaced since Open, or "". Writes to an open file keep succeeding
 // after that, so nothing else would notice the loss before the next start.
 func (s *Store) LostFile() string {
 	for _, file := range s.needed {

@@ -1,4 +1,4 @@
-// The catalogue and the source must agree, in both directions.
+// This file tests that the catalogue explains every error code of the source, and no other.
 
 package codes
 

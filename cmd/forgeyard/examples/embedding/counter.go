@@ -1,4 +1,4 @@
-// The module: a table, a role that writes it under its fence, a route that reads it on any daemon, and a finding.
+// This file implements the example module: a table, a role that writes it under its fence, a route that reads it on any daemon, and a finding.
 
 package main
 

@@ -1,4 +1,4 @@
-// The filters of the audit log find the same records, whichever index they use.
+// This file tests that the filters of the audit log find the same records, whichever index they use.
 
 package audit
 

@@ -1,4 +1,4 @@
-// How an action runs, and the actions on the fleet. Each shows the API's own pre-check and asks before it acts.
+// This file runs the console's actions, and defines those on the fleet. Each shows the API's own pre-check and asks before it acts.
 
 package console
 

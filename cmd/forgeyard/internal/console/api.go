@@ -1,4 +1,4 @@
-// The console's calls of its own daemon's API, made as the visitor.
+// This file contains the console's calls of its own daemon's API, made as the visitor.
 
 package console
 

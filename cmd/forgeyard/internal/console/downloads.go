@@ -1,4 +1,4 @@
-// Downloads: a raw log, an output, and one file of an output. A job chose these bytes, so a browser may only save them.
+// This file serves downloads of a raw log, an output, and one file of an output. A job controls their content, so a browser may only save them.
 
 package console
 

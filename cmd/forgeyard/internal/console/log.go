@@ -1,4 +1,4 @@
-// The log viewer: which lines of an attempt's log a page shows.
+// This file implements the log viewer, and decides which lines of an attempt's log a page shows.
 
 package console
 

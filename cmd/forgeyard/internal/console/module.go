@@ -1,4 +1,4 @@
-// The daemon module of the console.
+// This file implements the daemon module of the console.
 
 package console
 

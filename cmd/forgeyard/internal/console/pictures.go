@@ -1,4 +1,4 @@
-// The geometry of the pictures. Templates turn it into SVG, so that names are escaped like any other text.
+// This file computes the geometry of the console's diagrams. Templates turn it into SVG, so that names are escaped like any other text.
 
 package console
 

@@ -1,4 +1,4 @@
-// The page that shows and searches the logs of an environment's hosts.
+// This file implements the page that shows and searches the logs of an environment's hosts.
 
 package console
 

@@ -1,4 +1,4 @@
-// The time field of a service's log.
+// This file tests parsing the time field on the page of a service's log.
 
 package console
 

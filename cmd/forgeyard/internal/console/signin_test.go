@@ -39,7 +39,7 @@ const (
 
 // forgery changes what the mock provider answers.
 type forgery struct {
-	claims   jwt.MapClaims // of the ID token; nil deletes one
+	claims   jwt.MapClaims // the claims of the ID token; a nil value deletes a claim
 	userinfo jwt.MapClaims
 	state    string
 	key      ed25519.PrivateKey

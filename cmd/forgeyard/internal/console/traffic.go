@@ -1,4 +1,4 @@
-// The chart of an environment's last hour: a bar for each minute, and a mark for each rollout.
+// This file draws the chart of an environment's last hour: a bar for each minute, and a mark for each rollout.
 
 package console
 

@@ -1,4 +1,4 @@
-// A visit: one request for a page.
+// This file defines a visit, which is one request for a page.
 
 package console
 

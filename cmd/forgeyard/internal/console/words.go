@@ -1,4 +1,4 @@
-// The functions of the templates: words, times and the colour that goes with a state.
+// This file contains the template functions, which format words and times and choose the colour of a state.
 
 package console
 

@@ -1,4 +1,4 @@
-// Changes of credentials in Raft.
+// This file commits changes of credentials to Raft.
 
 package credentials
 

@@ -1,4 +1,4 @@
-// The routes of service tokens: create, list and revoke.
+// This file contains the routes of service tokens: create, list and revoke.
 
 package credentials
 

@@ -1,4 +1,4 @@
-// A service token over its life: the feature gate, doctor's warning, and its expiry.
+// This file tests the life cycle of a service token: the feature gate, doctor's warning, and its expiry.
 
 package credentials
 

@@ -1,4 +1,4 @@
-// The check of certificates: those of the daemons, their APIs, the connected agents and hosts, and both authorities.
+// This file implements the check of certificates: those of the daemons, their APIs, the connected agents and hosts, and both authorities.
 
 package doctor
 

@@ -1,4 +1,4 @@
-// The table of checks, and those that look at the cluster as a whole.
+// This file contains the table of checks, and those that look at the cluster as a whole.
 
 package doctor
 

@@ -1,4 +1,4 @@
-// Every check is silent on healthy facts and fires on its own fault.
+// This file tests that every check is silent on healthy facts and fires on its own fault.
 
 package doctor
 

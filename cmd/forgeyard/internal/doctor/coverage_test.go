@@ -1,4 +1,4 @@
-// Every code of a finding has a notification and an alert, or a reason for having none.
+// This file tests that every code of a finding has a notification and an alert, or a reason for having none.
 
 package doctor
 

@@ -1,4 +1,4 @@
-// Reading the facts of PostgreSQL.
+// This file reads the facts of PostgreSQL.
 
 package doctor
 

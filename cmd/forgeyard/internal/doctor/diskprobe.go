@@ -1,4 +1,4 @@
-// Testing whether a disk stores a block.
+// This file probes whether a disk can store a block.
 
 package doctor
 

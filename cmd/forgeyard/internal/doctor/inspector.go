@@ -1,4 +1,4 @@
-// Inspecting this node's disk and the artifact store. A file system that hangs ignores deadlines.
+// This file inspects this node's disk and the artifact store. A file system that hangs ignores deadlines.
 
 package doctor
 

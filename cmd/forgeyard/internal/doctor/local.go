@@ -1,4 +1,4 @@
-// The checks of `doctor --local` that concern the daemon of this machine: does it run, and does it reach the others?
+// This file implements the checks of `doctor --local` that concern the daemon of this machine: does it run, and does it reach the others?
 
 package doctor
 

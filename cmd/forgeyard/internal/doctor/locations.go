@@ -1,4 +1,4 @@
-// On which machines PostgreSQL and the artifact store are, as far as their addresses show.
+// This file infers from their addresses on which machines PostgreSQL and the artifact store run.
 
 package doctor
 
@@ -145,7 +145,7 @@ func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.E
 	losesHost := len(remaining) < len(l.PostgresHosts)
 	lostStandbys := len(l.Standbys.Streaming) - len(slices.DeleteFunc(slices.Clone(l.Standbys.Streaming), isLost))
 	standbys := l.Standbys.Count - lostStandbys
-	// A pair of servers is expected to go on without a standby after a failover. A larger group may insist on one.
+	// A pair of servers is expected to continue without a standby after a failover. A larger group may insist on one.
 	promotionBlocks := len(l.Standbys.Missing)+lostStandbys > 0 && standbys-1 < l.Standbys.Required
 	var missing string
 	for _, host := range l.Standbys.Missing {

@@ -1,4 +1,4 @@
-// The daemon module of doctor.
+// This file implements the daemon module of doctor.
 
 package doctor
 

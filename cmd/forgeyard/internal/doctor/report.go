@@ -1,4 +1,4 @@
-// The report: every check with its result.
+// This file builds doctor's report, which lists every check with its result.
 
 package doctor
 

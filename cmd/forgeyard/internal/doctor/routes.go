@@ -1,4 +1,4 @@
-// The HTTP routes of doctor, why, whatif and history. They answer 200 also without a quorum or PostgreSQL.
+// This file contains the HTTP routes of doctor, why, whatif and history. They answer 200 also without a quorum or PostgreSQL.
 
 package doctor
 

@@ -1,4 +1,4 @@
-// The notes about what would stop a fleet of three daemons with the loss of one machine. The service module adds those about environments.
+// This file reports what would stop a fleet of three daemons if one machine were lost. The service module adds the notes about environments.
 
 package doctor
 

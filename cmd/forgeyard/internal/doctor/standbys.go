@@ -1,4 +1,4 @@
-// The check of the standbys that the connection string names. Forgeyard watches them, but does not manage them.
+// This file implements the check of the standbys that the connection string names. Forgeyard watches them, but does not manage them.
 
 package doctor
 

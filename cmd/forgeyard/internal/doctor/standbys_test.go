@@ -1,4 +1,4 @@
-// The finding about standbys, and what they mean for the loss of a machine.
+// This file tests the finding about standbys, and what they mean for the loss of a machine.
 
 package doctor
 

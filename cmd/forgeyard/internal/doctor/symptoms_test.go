@@ -1,4 +1,4 @@
-// A fleet with a quorum and all its roles is not called healthy while something else is wrong.
+// This file tests that a fleet with a quorum and all its roles is not called healthy while something else is wrong.
 
 package doctor_test
 
@@ -44,7 +44,7 @@ type watched struct {
 	t         *testing.T
 	super     *pgx.Conn
 	downloads string
-	unready   atomic.Bool // of node-c
+	unready   atomic.Bool // whether node-c is unready
 
 	mu  sync.Mutex
 	log strings.Builder

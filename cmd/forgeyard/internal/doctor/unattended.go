@@ -1,4 +1,4 @@
-// The checks of what a fleet needs in order to run unattended: room in the artifact store, a retention, and a receiver.
+// This file implements the checks of what a fleet needs in order to run unattended: room in the artifact store, a retention, and a receiver.
 
 package doctor
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/term"
 )
 
-// Handle logs each SIGHUP, and lets the process go on. If the process logs to a terminal, the signal means that the terminal
+// Handle logs each SIGHUP, and lets the process continue. If the process logs to a terminal, the signal means that the terminal
 // was closed, and Handle calls stop instead. Under nohup the signal stays ignored. release ends the handling.
 func Handle(log *slog.Logger, stop func()) (release func()) {
 	if signal.Ignored(syscall.SIGHUP) {

@@ -1,4 +1,4 @@
-// The collector of the artifact store.
+// This file implements the collector of the artifact store.
 
 package modules
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The rules and the documented scrape configuration under promtool.
+// This file tests the rules and the documented scrape configuration under promtool.
 
 package monitoring
 

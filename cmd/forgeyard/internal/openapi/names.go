@@ -1,4 +1,4 @@
-// The names of schemas. Generated clients name their types after them, so they stay when a Go type moves.
+// This file names the schemas. Generated clients name their types after them, so the names stay when a Go type moves.
 
 package openapi
 

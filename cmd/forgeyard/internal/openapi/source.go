@@ -1,4 +1,4 @@
-// What reflection cannot see of the documents' types: their comments and their constants.
+// This file reads from the source what reflection cannot see of the documents' types: their comments and their constants.
 
 package openapi
 

@@ -1,4 +1,4 @@
-// How a node learns that it was removed from the cluster.
+// This file lets a node detect that it was removed from the cluster.
 
 package operations
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Removal stops a removed daemon, which could otherwise go on serving agents and a view that never changes. It exists
+// Removal stops a removed daemon, which could otherwise keep serving agents and a view that never changes. It exists
 // before the module, because the first handshake may report the removal.
 type Removal struct {
 	End     func(error) // End stops the daemon.

@@ -1,4 +1,4 @@
-// The advice for servers of several sizes.
+// This file tests the advice about connections for PostgreSQL servers of several sizes.
 
 package pgbudget
 

@@ -1,4 +1,4 @@
-// The private address of each host, on which `listen: private:PORT` opens a port.
+// This file determines the private address of each host, on which `listen: private:PORT` opens a port.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The private addresses of fleet.yaml.
+// This file tests the private addresses of fleet.yaml.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The folder as an encrypted archive, which the daemons put into each backup.
+// This file packs the fleet's folder as an encrypted archive, which the daemons put into each backup.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The folder's certificates: how long they last, when they are due for renewal, and renewing them.
+// This file manages the folder's certificates: how long they last, when they are due for renewal, and renewing them.
 
 package setup
 

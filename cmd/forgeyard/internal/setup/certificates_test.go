@@ -1,4 +1,4 @@
-// The lifetimes of a folder's certificates, their renewal, and the settings of a new fleet.
+// This file tests the lifetimes of a folder's certificates, their renewal, and the settings of a new fleet.
 
 package setup
 

@@ -1,4 +1,4 @@
-// Whether PostgreSQL has enough connections for the daemons of a folder.
+// This file checks whether PostgreSQL has enough connections for the daemons of a folder.
 
 package setup
 

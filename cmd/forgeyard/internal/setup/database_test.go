@@ -1,4 +1,4 @@
-// The users of a pooler that serves several projects, and the daemon's unit.
+// This file tests the users of a pooler that serves several projects, and the daemon's unit.
 
 package setup
 

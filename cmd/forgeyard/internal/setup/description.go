@@ -61,7 +61,7 @@ type Fleet struct {
 	TrustedAgents []string // machines that run a second agent for stored secrets
 	DeployHosts   []string // machines that run services
 	KeeperFlags   []string
-	// BalancerWait is how long a stopping deploy host goes on serving. If it is zero, the host waits for 30 s at most.
+	// BalancerWait is how long a stopping deploy host keeps serving. If it is zero, the host waits for 30 s at most.
 	BalancerWait time.Duration
 
 	privateAddresses map[string]string   // by host

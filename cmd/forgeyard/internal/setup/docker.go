@@ -1,4 +1,4 @@
-// Which agents may use Docker's engine. That access is root on the machine, so only docker_access in fleet.yaml grants it.
+// This file decides which agents may use Docker's engine. That access is root on the machine, so only docker_access in fleet.yaml grants it.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The folder's files and the record of a restore, which other releases read and write too. UPDATE_GOLDEN=1 rewrites the golden files.
+// This file tests the folder's files and the record of a restore, which other releases read and write too. UPDATE_GOLDEN=1 rewrites the golden files.
 
 package setup
 

@@ -1,4 +1,4 @@
-// The files of a host: where each goes, and the digests that tell a generated file from an edited one.
+// This file lists the files of a host: where each goes, and the digests that tell a generated file from an edited one.
 
 package setup
 

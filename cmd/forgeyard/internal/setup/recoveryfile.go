@@ -1,4 +1,4 @@
-// The recovery file, which opens the fleet's backups. Its format is stored in people's password managers.
+// This file reads and writes the recovery file, which opens the fleet's backups. Its format is stored in people's password managers.
 
 package setup
 

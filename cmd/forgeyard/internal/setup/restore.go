@@ -1,4 +1,4 @@
-// The folder of a fleet that is being restored: its new machines and identities, and the record of the restore's progress.
+// This file prepares the folder of a fleet that is being restored: its new machines and identities, and the record of the restore's progress.
 
 package setup
 
@@ -62,7 +62,7 @@ func (p Progress) Phase() Phase {
 	return Confirmed
 }
 
-// ReadProgress returns the zero Progress if no restore is under way in the folder.
+// ReadProgress returns the zero Progress if no restore is in progress in the folder.
 func ReadProgress(dir string) (p Progress, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, progressName))
 	if errors.Is(err, fs.ErrNotExist) {

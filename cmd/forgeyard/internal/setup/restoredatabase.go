@@ -1,4 +1,4 @@
-// The database into which a fleet is restored.
+// This file prepares the database into which a fleet is restored.
 
 package setup
 

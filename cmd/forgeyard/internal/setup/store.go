@@ -1,4 +1,4 @@
-// The artifact store that a folder names, and the keys with which its daemons reach a bucket.
+// This file handles the artifact store that a folder names, and the keys with which its daemons reach a bucket.
 
 package setup
 

@@ -1,5 +1,5 @@
-// The versions of a folder. Machines record the version that was last applied, so that a command can tell whether its copy of
-// the folder has all changes of the other copies.
+// This file tracks the versions of a folder. Machines record the version that was last applied, so that a command can tell whether
+// its copy of the folder has all changes of the other copies.
 
 package setup
 

@@ -1,6 +1,6 @@
-// Signing a browser in: by a link of forgeyard console, or at the provider (authorization code flow with PKCE).
+// This file signs a browser in: by a link of forgeyard console, or at the provider (authorization code flow with PKCE).
 //
-// A sign-in under way is a signed cookie, so the browser may come back to any daemon.
+// A sign-in in progress is a signed cookie, so the browser may come back to any daemon.
 
 package signin
 

@@ -1,5 +1,5 @@
-// The command line's login. A browser signs in at the provider and hands the command line a code, which only the
-// process that began the login can trade for a token (PKCE once more, with the daemon as the server).
+// This file implements the command line's login. A browser signs in at the provider and passes a code to the command line. Only the
+// process that began the login can exchange that code for a token (PKCE again, with the daemon as the server).
 
 package signin
 

@@ -1,4 +1,4 @@
-// The OpenID Connect provider: its discovery, and the exchange of a code for a person with groups.
+// This file contains the OpenID Connect provider: its discovery, and the exchange of a code for a person with groups.
 
 package signin
 

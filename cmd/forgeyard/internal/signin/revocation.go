@@ -1,4 +1,4 @@
-// How a session ends early: it is revoked, or the credential that asked for it is.
+// This file terminates a session early when the session, or the credential that created it, is revoked.
 
 package signin
 

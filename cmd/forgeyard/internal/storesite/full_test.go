@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Two sites and a store on a full disk.
+// This file tests two sites that share an artifact store on a full disk.
 
 package storesite
 

@@ -1,4 +1,4 @@
-// The background probe of a bucket. Requests to a bucket are slow and billed, so doctor reports this probe's last result.
+// This file implements the background probe of a bucket. Requests to a bucket are slow and billed, so doctor reports this probe's last result.
 
 package storesite
 

@@ -1,4 +1,4 @@
-// Two sites and one store, on real databases and in both kinds of store.
+// This file tests two sites that share one artifact store, with real databases and both kinds of store.
 
 package storesite
 

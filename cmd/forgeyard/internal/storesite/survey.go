@@ -1,4 +1,4 @@
-// What a recovery learns outside its database: whether the store is in use, and which generations were used before.
+// This file finds out for a recovery, outside its database, whether the artifact store is in use and which generations were used before.
 
 package storesite
 

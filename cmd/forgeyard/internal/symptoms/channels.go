@@ -1,4 +1,4 @@
-// Channels that disagree with the pointers at their publishers.
+// This file finds channels that disagree with the pointers at their publishers.
 
 package symptoms
 

@@ -1,4 +1,4 @@
-// Jobs that cannot start: no agent is alive, none fits, or the agents refuse the scheduler.
+// This file finds jobs that cannot start because no agent is alive, none fits, or the agents refuse the scheduler.
 
 package symptoms
 

@@ -1,4 +1,4 @@
-// Writing an object: in one request, or in parts that are sent concurrently.
+// This file writes an object: in one request, or in parts that are sent concurrently.
 
 package s3http
 

@@ -1,4 +1,4 @@
-// Holding an upload until its key is known.
+// This file buffers an upload until its key is known.
 
 package s3http
 

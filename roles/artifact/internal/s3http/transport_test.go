@@ -1,4 +1,4 @@
-// A slow upload completes while bytes move, and a stalled one times out. Time is virtual.
+// This file tests that a slow upload completes while bytes move, and a stalled one times out. Time is virtual.
 
 package s3http
 

@@ -1,4 +1,4 @@
-// Trying each kind of request that the store makes.
+// This file tries each kind of request that the store makes.
 
 package s3http
 

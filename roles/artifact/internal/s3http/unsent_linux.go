@@ -1,4 +1,4 @@
-// Keeping the kernel from taking a slow upload faster than it sends it.
+// This file limits the kernel's unsent bytes, so that it does not accept a slow upload faster than it sends it.
 
 package s3http
 

@@ -1,4 +1,4 @@
-// Packing a directory: the same tree always gives the same bytes.
+// This file packs a directory: the same tree always gives the same bytes.
 
 package tarball
 

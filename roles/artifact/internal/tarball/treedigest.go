@@ -1,4 +1,4 @@
-// The identity of a tree, whenever and wherever it was checked out.
+// This file computes a digest of a tree that does not depend on when or where the tree was checked out.
 
 package tarball
 

@@ -1,4 +1,4 @@
-// Unpacking untrusted archives.
+// This file unpacks untrusted archives.
 
 package tarball
 

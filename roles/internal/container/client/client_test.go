@@ -1,4 +1,4 @@
-// Removing a container, with a script that gives the answers of the real clients in turn.
+// This file tests removing a container, with a script that gives the answers of the real clients in turn.
 
 package client
 

@@ -1,4 +1,4 @@
-// Tests of the admission hook.
+// This file tests the admission hook.
 
 package api
 

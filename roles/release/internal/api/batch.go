@@ -1,4 +1,4 @@
-// Storing the files of an archive concurrently, although they can only be read in sequence.
+// This file stores the files of an archive concurrently, although they can only be read in sequence.
 
 package api
 

@@ -1,4 +1,4 @@
-// Channels: their settings, the list, and the history of one.
+// This file serves the settings, the list and the history of channels.
 
 package api
 

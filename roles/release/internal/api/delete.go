@@ -1,4 +1,4 @@
-// Deleting releases, one or many. forge.delete_release decides what a channel needs.
+// This file deletes releases, one or many. forge.delete_release decides what a channel needs.
 
 package api
 

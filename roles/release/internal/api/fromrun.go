@@ -1,4 +1,4 @@
-// Copying the artifacts of a run into the kept area, file by file, so that the release outlives the run.
+// This file copies the artifacts of a run into the kept area, file by file, so that the release outlives the run.
 
 package api
 

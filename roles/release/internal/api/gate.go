@@ -1,4 +1,4 @@
-// The gate of a channel: checking it, and replacing the promotion that waits at it.
+// This file contains the gate of a channel: checking it, and replacing the promotion that waits at it.
 
 package api
 

@@ -1,4 +1,4 @@
-// Storing an image as an OCI layout, if a job has pushed it or if a service's image has come as an archive.
+// This file stores an image as an OCI layout, if a job has pushed it or if a service's image has come as an archive.
 
 package api
 

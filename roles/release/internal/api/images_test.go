@@ -1,4 +1,4 @@
-// Which archives a new release stores as images.
+// This file tests which archives a new release stores as images.
 
 package api
 

@@ -1,4 +1,4 @@
-// Requests for a promotion: promote, retry and rollback all store one intent.
+// This file handles requests to promote, retry and roll back, each of which stores one intent.
 
 package api
 

@@ -1,4 +1,4 @@
-// A stored promotion: showing, approving, cancelling and abandoning it.
+// This file shows, approves, cancels and abandons a stored promotion.
 
 package api
 

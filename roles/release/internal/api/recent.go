@@ -1,4 +1,4 @@
-// Reusing the files of a project's newest releases, so that the cost of a new release depends only on what has changed.
+// This file reuses the files of a project's newest releases, so that the cost of a new release depends only on what has changed.
 
 package api
 

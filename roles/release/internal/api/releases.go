@@ -1,4 +1,4 @@
-// Releases: creating a release, listing and showing.
+// This file creates, lists and shows releases.
 
 package api
 

@@ -1,4 +1,4 @@
-// Limited permissions: which project or channel a request is about.
+// This file finds the project or channel that a request concerns, in order to check scoped permissions.
 
 package api
 

@@ -1,4 +1,4 @@
-// The routes that forgeyard ship uses in a CI job: downloading the binary, and planning the upload.
+// This file contains the routes that forgeyard ship uses in a CI job: downloading the binary, and planning the upload.
 
 package api
 

@@ -95,7 +95,7 @@ func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) 
 	defer copying.Close()
 	hashing.Go(func() {
 		diffID = imagefile.GzipDiffID(copied)
-		_, _ = io.Copy(io.Discard, copied) // The upload goes on in any case.
+		_, _ = io.Copy(io.Discard, copied) // The upload continues in any case.
 	})
 	blob, err = a.Files.Put(ctx, io.TeeReader(layer, copying), want)
 	_ = copying.Close() // It never fails.

@@ -1,4 +1,4 @@
-// Gates: a promotion stays Pending until its version has passed an environment, and fails if it cannot.
+// This file enforces gates. A promotion stays Pending until its version has passed an environment, and fails if it cannot.
 
 package coordinator
 

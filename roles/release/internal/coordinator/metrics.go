@@ -1,4 +1,4 @@
-// The coordinator's metrics.
+// This file contains the coordinator's metrics.
 
 package coordinator
 

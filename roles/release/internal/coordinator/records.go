@@ -1,4 +1,4 @@
-// The coordinator's fenced transactions: claim, progress of a publication, and the decision.
+// This file contains the coordinator's fenced transactions: claim, progress of a publication, and the decision.
 
 package coordinator
 

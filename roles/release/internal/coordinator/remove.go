@@ -1,5 +1,5 @@
-// Removing the files of deleted releases from publishers. A deleted version is never published again,
-// so a removal by a replaced coordinator is harmless and needs no fence at the publisher.
+// This file removes the files of deleted releases from publishers. A deleted version is never published again, so a removal by a
+// replaced coordinator is harmless and needs no fence at the publisher.
 
 package coordinator
 

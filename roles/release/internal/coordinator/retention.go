@@ -1,4 +1,4 @@
-// The setting retention.releases: deleting old releases as release prune does.
+// This file implements the setting retention.releases, which deletes old releases as `release prune` does.
 
 package coordinator
 
@@ -20,7 +20,7 @@ const (
 	retentionBatch = 100
 )
 
-// expiredSQL spares each project's newest release. It finds the releases by their age, so it reads none while none is due, and
+// expiredSQL keeps each project's newest release. It finds the releases by their age, so it reads none while none is due, and
 // deletes them in the order in which a prune locks them.
 const expiredSQL = `
 SELECT project || ' ' || version FROM (

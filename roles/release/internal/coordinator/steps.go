@@ -1,4 +1,4 @@
-// The three steps at a publisher, and the fence in its pointer.
+// This file contains the three steps at a publisher, and the fence in its pointer.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// The timeout of an upload, which counts from the last byte that the publisher read.
+// This file contains the timeout of an upload, which counts from the last byte that the publisher read.
 
 package coordinator
 

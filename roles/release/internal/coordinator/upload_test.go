@@ -1,4 +1,4 @@
-// An upload times out only when its publisher stops reading.
+// This file tests that an upload times out only when its publisher stops reading.
 
 package coordinator
 

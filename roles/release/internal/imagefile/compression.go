@@ -1,4 +1,4 @@
-// The compression of archives and layers.
+// This file handles the compression of archives and layers.
 
 package imagefile
 

@@ -1,4 +1,4 @@
-// The platforms of an OCI layout: reading them, identifying them, and writing a layout of them.
+// This file contains the platforms of an OCI layout: reading them, identifying them, and writing a layout of them.
 
 package imagefile
 

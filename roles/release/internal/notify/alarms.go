@@ -1,5 +1,4 @@
-// Deciding when to report a finding about the fleet: after it has lasted a minute, when it gets worse, as a reminder,
-// and when it is resolved.
+// This file decides when to report a finding about the fleet: after it has lasted a minute, when it gets worse, as a reminder, and when it is resolved.
 
 package notify
 

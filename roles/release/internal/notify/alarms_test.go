@@ -1,4 +1,4 @@
-// When findings about the fleet are sent, and to whom.
+// This file tests when findings about the fleet are sent, and to whom.
 
 package notify
 

@@ -1,5 +1,4 @@
-// Detecting the events for which no transaction stores a notification, because they result from elapsed time or from a
-// host's report.
+// This file detects the events for which no transaction stores a notification, because they result from elapsed time or from a host's report.
 
 package notify
 

@@ -1,5 +1,4 @@
-// Escaping untrusted text for chats, so that mentions, links and markup have no effect but commands can still be
-// pasted.
+// This file escapes untrusted text for chats, so that mentions, links and markup have no effect but commands can still be pasted.
 
 package notify
 

@@ -1,4 +1,4 @@
-// The loop that runs doctor's checks, and stores their findings about the fleet as notifications.
+// This file implements the loop that runs doctor's checks, and stores their findings about the fleet as notifications.
 
 package notify
 

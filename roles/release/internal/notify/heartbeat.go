@@ -1,5 +1,4 @@
-// The heartbeat. A dead fleet sends nothing, so a working fleet calls a monitor, which raises the alarm when the calls
-// stop.
+// This file sends the heartbeat. A dead fleet sends nothing, so a working fleet calls a monitor, which raises the alarm when the calls stop.
 
 package notify
 

@@ -1,4 +1,4 @@
-// When a heartbeat counts, and when it is withheld.
+// This file tests when a heartbeat counts as delivered, and when it is withheld.
 
 package notify
 

@@ -1,4 +1,4 @@
-// The text of a notification in a chat.
+// This file formats the text of a notification in a chat.
 
 package notify
 

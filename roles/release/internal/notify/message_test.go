@@ -1,4 +1,4 @@
-// Tests of the escaping of untrusted text in chat messages.
+// This file tests the escaping of untrusted text in chat messages.
 
 package notify
 

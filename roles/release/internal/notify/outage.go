@@ -1,5 +1,5 @@
-// Reporting an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one fact
-// itself. That needs no fence, because it changes nothing in the fleet.
+// This file reports an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one
+// fact itself. That needs no fence, because it changes nothing in the fleet.
 
 package notify
 

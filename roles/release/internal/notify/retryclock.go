@@ -1,5 +1,4 @@
-// Correcting retries that were scheduled while the database's clock was ahead. Each would block all later messages to
-// its receiver.
+// This file corrects retries that were scheduled while the database's clock was ahead. Each would block all later messages to its receiver.
 
 package notify
 

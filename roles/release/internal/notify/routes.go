@@ -1,4 +1,4 @@
-// The routes of notifications.
+// This file contains the routes of notifications.
 
 package notify
 

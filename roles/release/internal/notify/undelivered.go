@@ -1,4 +1,4 @@
-// Detecting receivers whose deliveries keep failing.
+// This file detects receivers whose deliveries keep failing.
 
 package notify
 

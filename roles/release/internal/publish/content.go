@@ -1,4 +1,4 @@
-// What the publishers share: the pointer's JSON form, and the comparison of an existing file.
+// This file contains the code that the publishers share: the pointer's JSON form, and the comparison of an existing file.
 
 package publish
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// The contract of publishers on a real S3 server.
+// This file tests the contract of publishers on a real S3 server.
 
 package publish
 

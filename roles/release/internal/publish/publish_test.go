@@ -1,4 +1,4 @@
-// Tests of the publishers: the contract of both pointer stores, the directory's paused writer, the probe and signatures.
+// This file tests the publishers: the contract of both pointer stores, the directory's paused writer, the probe and signatures.
 
 package publish
 

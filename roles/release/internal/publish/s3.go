@@ -1,4 +1,4 @@
-// The S3 publisher: files are written with If-None-Match, the pointer PROJECT/NAME.json with If-Match.
+// This file implements the S3 publisher: files are written with If-None-Match, the pointer PROJECT/NAME.json with If-Match.
 
 package publish
 

@@ -1,4 +1,4 @@
-// The webhook publisher: a POST that is signed as Standard Webhooks describes.
+// This file implements the webhook publisher: a POST that is signed as Standard Webhooks describes.
 
 package publish
 

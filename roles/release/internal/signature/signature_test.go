@@ -1,4 +1,4 @@
-// Secrets as people write them, and their signatures.
+// This file tests the accepted forms of a webhook's secret, and their signatures.
 
 package signature
 

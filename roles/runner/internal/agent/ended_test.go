@@ -78,7 +78,7 @@ func TestResultIsUnaffectedByEventsDuringCleanup(t *testing.T) {
 				p := newParts(transfers, cfg, "session", j, nil)
 				a := p.leases
 				p.runner.Workspaces = workspace.NewManager(cfg.Dir, 1, func(dir string) error {
-					if _, err := os.Stat(dir); err != nil { // before the attempt
+					if _, err := os.Stat(dir); err != nil { // The attempt has not begun yet.
 						return nil
 					}
 					if c.removing != nil {

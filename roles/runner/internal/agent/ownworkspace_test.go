@@ -1,4 +1,4 @@
-// No attempt gets a directory that an earlier one had.
+// This file tests that no attempt gets a directory that an earlier one had.
 
 package agent
 

@@ -70,7 +70,7 @@ type Store struct {
 	space    int64
 	diskFree int64
 
-	opening sync.Map // by key: a channel that is closed when the job that opens its file is done
+	opening sync.Map // maps a key to a channel that is closed when the job that opens its file is done
 
 	mu      sync.Mutex
 	entries []*entry
@@ -242,6 +242,6 @@ func (s *Store) discard(e *entry, trash string) error {
 }
 
 func (s *Store) forget(e *entry) {
-	_ = os.Remove(s.path(e) + memorySuffix) // not every entry has one
+	_ = os.Remove(s.path(e) + memorySuffix) // Not every entry has such a file.
 	s.entries = slices.DeleteFunc(s.entries, func(other *entry) bool { return other == e })
 }

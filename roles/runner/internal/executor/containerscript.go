@@ -31,7 +31,7 @@ const bootstrap = "exec 2>&1; set -- '\n'; IFS= read -r fy_script && eval \"$fy_
 const stopLine = "stop\n"
 
 // prologue starts the reader of standard input. EOF means that the client has exited, and kills the job. `kill -1`
-// spares its caller and PID 1, which is notified with SIGUSR1 instead.
+// skips its caller and PID 1, which is notified with SIGUSR1 instead.
 const prologue = `umask 022; ulimit -c 0; fy_stop=; trap fy_stop=1 USR1; exec 3<&0 </dev/null; ` +
 	`(trap '' HUP TERM; if read -r line <&3; then s=TERM; else s=KILL; fi; kill -USR1 1; kill -$s -1; kill -CONT -1) >/dev/null 2>&1 & ` +
 	`exec 3<&-; ` +

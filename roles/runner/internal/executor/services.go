@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	listenTimeout = 5 * time.Minute // from a container's start; pulling its image counts only against the job's timeout
+	listenTimeout = 5 * time.Minute // counted from a container's start; pulling its image counts only against the job's timeout
 	// loopbackTimeout is how long a service may listen only on its own loopback before that counts as its real server.
 	// Database images listen there while they initialize, and then start again.
 	loopbackTimeout = 2 * time.Minute

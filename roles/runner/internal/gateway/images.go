@@ -1,7 +1,7 @@
 // This file decides which image blobs a lease may use, and protects them from garbage collection.
 //
 // A lease may use a blob once it has a reservation for it. It gets one by sending the blob's bytes, or by a claim. So a
-// digest alone gives no access, and garbage collection spares every blob that a job was told it need not send.
+// digest alone gives no access, and garbage collection keeps every blob that a job was told it need not send.
 
 package gateway
 

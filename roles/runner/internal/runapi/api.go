@@ -52,7 +52,7 @@ type APIConfig struct {
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
 	RequireFeature3 func(what string) error // refuses what a daemon of an older build would ignore; nil allows all
-	RequireFeature5 func(what string) error // the same, for a later version
+	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
 
 	Admit  Admit // nil admits every run unchanged
 	Limits QueueLimits

@@ -31,7 +31,7 @@ type logTarget struct {
 	lease   string // "" while the attempt has not begun
 	attempt int
 	job     model.JobState
-	ended   *time.Duration // since the attempt's end
+	ended   *time.Duration // the time since the attempt finished
 }
 
 // logTargetSQL finds an attempt of a job. Attempt 0 selects the newest.

@@ -47,7 +47,7 @@ type Message struct {
 	Release  *Release  `cbor:"5,keyasint,omitempty"`
 	Transfer *Transfer `cbor:"6,keyasint,omitempty"`
 	Doubt    *Doubt    `cbor:"7,keyasint,omitempty"`
-	Probe    bool      `cbor:"8,keyasint,omitempty"` // only makes QUIC acknowledge a packet
+	Probe    bool      `cbor:"8,keyasint,omitempty"` // Its only purpose is to make QUIC acknowledge a packet.
 	// From the daemon.
 	Welcome   *Welcome     `cbor:"10,keyasint,omitempty"`
 	Offer     *Offer       `cbor:"11,keyasint,omitempty"`

@@ -56,7 +56,7 @@ type Secret struct {
 // The lease is active and this agent's.
 //
 //	daemon → Ready{Size}   then Data …, then End once the whole blob was verified
-//	       → Refused       at any time, also amid the data
+//	       → Refused       at any time, even in the middle of the data
 type Fetch struct {
 	Lease  string `cbor:"1,keyasint"`
 	Digest string `cbor:"2,keyasint"` // "sha256:<hex>"

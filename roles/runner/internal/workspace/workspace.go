@@ -20,7 +20,7 @@ type Workspace struct {
 	Slot int    // tells apart the attempts of one cache family that run at once
 
 	lease, family string
-	links         []string // to remove at the end
+	links         []string // the links to remove at the end
 	runtimeDir    string   // XDG_RUNTIME_DIR, if the agent has made one
 }
 

@@ -16,7 +16,7 @@ const numbersPerGeneration = 1000
 // Choice is the column home of forge.environments. It outlasts the deletion of the environment, as the volumes do.
 type Choice struct {
 	Host       string `json:"host,omitempty"`       // "": there is no home
-	Number     uint64 `json:"number,omitempty"`     // only rises
+	Number     uint64 `json:"number,omitempty"`     // The number never decreases.
 	Generation uint64 `json:"generation,omitempty"` // the generation in which the coordinator chose the host
 	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
 	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled

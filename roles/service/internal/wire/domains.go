@@ -36,7 +36,7 @@ type Domain struct {
 	// Since is when the environment got the name. While a name moves between two environments of one host, the later one
 	// serves it.
 	Since      time.Time `json:"since"`
-	Thumbprint string    `json:"thumbprint,omitempty"` // of the ACME account, if challenges are to be answered
+	Thumbprint string    `json:"thumbprint,omitempty"` // the thumbprint of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
 	// StoredAs is the name or wildcard under which the database has PEM, and StoredAt is since when. By them a host
 	// recognises a restored database. A daemon before 0.5.0 sends neither.

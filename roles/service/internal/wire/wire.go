@@ -48,7 +48,7 @@ type FetchAnswer struct {
 // ToHost is a frame of a link.
 type ToHost struct {
 	Order *Order `json:"order,omitempty"`
-	// Complete follows the orders that the daemon has at the start of the link. An environment without an order goes on as it is.
+	// Complete follows the orders that the daemon has at the start of the link. An environment without an order keeps running unchanged.
 	Complete bool      `json:"complete,omitempty"`
 	Question *Question `json:"logs,omitempty"`
 	// Forget names an environment that has no order for this host any more. A host that has left it deletes its state.
@@ -131,10 +131,10 @@ type Order struct {
 //
 // A host adopts a decision whose Number is above that of its own. Given a lower Number, or the same under another ID,
 // the database has lost what the host runs: the host HOLDS. It keeps its own decision, also as the prior instance of a
-// rollout, and goes on taking part in rollouts.
+// rollout, and keeps taking part in rollouts.
 //
 // To adopt a decision whose instance is neither its candidate nor running, a host converges: it stages, starts, probes
-// and switches, without `before`, and retries with backoff while the old instance goes on serving. If a working instance
+// and switches, without `before`, and retries with backoff while the old instance keeps serving. If a working instance
 // must be stopped for the attempt, the host tries once, and then reports GaveUp until the next decision.
 type Decision struct {
 	ID       string    `json:"id,omitempty"` // the id of the rollout that made the decision; "" with Number 0 means that nothing was ever live
@@ -142,7 +142,7 @@ type Decision struct {
 	Instance *Instance `json:"instance,omitempty"` // nil: the service is stopped
 	// Watch is how long a host that finalizes keeps the old HTTP process, and judges the new instance of any kind.
 	// If that dies or exceeds MaxErrors meanwhile, the host switches back and reports Rejected. It does not adopt the
-	// decision again. Without a prior instance it goes on serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a
+	// decision again. Without a prior instance it keeps serving, and reports WatchFailure. The watch ends with its time or with a newer decision; a
 	// rollout that has not been decided does not end it.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // share of 5xx, from 0 to 1, among at least MinRequests
@@ -197,7 +197,7 @@ type Report struct {
 
 	// Warnings are about Serving, although it is healthy. Use Warn and WarningOf, which also serve 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`
-	// WatchFailure says why Decision has failed its watch although the host goes on serving it, having nothing to switch back to.
+	// WatchFailure says why Decision has failed its watch although the host keeps serving it, having nothing to switch back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// GaveUp says that the host no longer tries to adopt the order's decision. Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`

@@ -1,4 +1,4 @@
-// Reading builds.
+// This file serves requests that read builds.
 
 package api
 

@@ -1,4 +1,4 @@
-// What doctor and the alerts learn about repositories. Any daemon reads it from PostgreSQL.
+// This file reports problems of repositories to doctor and the alerts. Any daemon reads them from PostgreSQL.
 
 package api
 

@@ -1,4 +1,4 @@
-// Repositories: adding, changing, removing and reading them.
+// This file adds, changes, removes and reads repositories.
 
 package api
 

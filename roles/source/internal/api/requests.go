@@ -1,4 +1,4 @@
-// What people ask of builds: start, rerun, approve and cancel.
+// This file handles requests to start, rerun, approve and cancel builds.
 
 package api
 

@@ -1,4 +1,4 @@
-// What has become of a build's releases: their promotions and rollouts, and where the forge shows its commit.
+// This file reports the promotions and rollouts of a build's releases, and where the forge shows the build's commit.
 
 package api
 

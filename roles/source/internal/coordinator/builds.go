@@ -1,4 +1,4 @@
-// The build loop: it finds the builds that can advance, and moves each one step in a worker of its own.
+// This file implements the build loop: it finds the builds that can advance, and moves each one step in a worker of its own.
 
 package coordinator
 

@@ -86,7 +86,7 @@ type Coordinator struct {
 	turn                   chan struct{} // held during a fenced transaction
 	hasRepositories        atomic.Bool
 	awaitsOthers           atomic.Bool // a build waits for its run or for a channel
-	identified             sync.Map    // by repository: whether its forge confirmed its id when last asked
+	identified             sync.Map    // maps a repository to whether its forge confirmed its id when last asked
 	metrics                metrics
 }
 

@@ -1,4 +1,4 @@
-// The coordinator's decisions that need neither a database nor a forge.
+// This file tests the coordinator's decisions that need neither a database nor a forge.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// Housekeeping: runs that a former owner has submitted too late, and retention.
+// This file does the housekeeping: it handles runs that a former owner has submitted too late, and applies the retention.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// The coordinator's counters.
+// This file contains the coordinator's counters.
 
 package coordinator
 

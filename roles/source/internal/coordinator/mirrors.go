@@ -1,4 +1,4 @@
-// Tidying the mirrors. Every daemon does it: a former owner keeps its mirrors, and any daemon fetches for the console.
+// This file tidies the mirrors. Every daemon does it: a former owner keeps its mirrors, and any daemon fetches for the console.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// One poll of a repository: each ref that differs from the stored one advances, and makes one build.
+// This file polls a repository once. Each ref that differs from the stored one advances, and creates one build.
 
 package coordinator
 

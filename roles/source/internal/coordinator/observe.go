@@ -1,4 +1,4 @@
-// The observe loop, which decides when to poll each repository and records failed polls.
+// This file implements the observe loop, which decides when to poll each repository and records failed polls.
 
 package coordinator
 

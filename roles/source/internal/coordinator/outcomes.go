@@ -1,4 +1,4 @@
-// The commit status of each environment that a build's release goes to.
+// This file reports the commit status of each environment that a build's release goes to.
 
 package coordinator
 

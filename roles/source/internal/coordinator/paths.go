@@ -1,4 +1,4 @@
-// Which paths count as changed. A filter must never hide a difference from what the ref has last built or released.
+// This file decides which paths count as changed. A filter must never hide a difference from what the ref has last built or released.
 
 package coordinator
 

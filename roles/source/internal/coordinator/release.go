@@ -1,4 +1,4 @@
-// Releasing: a successful build creates its releases and requests their promotions, in the order of its ref's moves.
+// This file lets a successful build create its releases and request their promotions, in the order in which its ref has moved.
 
 package coordinator
 

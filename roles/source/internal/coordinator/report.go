@@ -1,5 +1,5 @@
-// Reporting: the newest value of each status is sent until the forge has it. Forges have no conditional write, so a
-// request of unknown outcome can arrive late and replace a newer value. Such statuses are read back and repaired.
+// This file sends the newest value of each commit status until the forge has it. Forges have no conditional write, so a request of
+// unknown outcome can arrive late and replace a newer value. Such statuses are read back and repaired.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// Schedules: they come from the default branch's file, and each due time makes one build.
+// This file runs schedules. They come from the default branch's file, and each due time creates one build.
 
 package coordinator
 

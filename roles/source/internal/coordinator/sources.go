@@ -1,4 +1,4 @@
-// Storing a build's source: whole if it is small, and else as the changes to a base of its repository.
+// This file stores a build's source: whole if it is small, and else as the changes to a base of its repository.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// Starting a build: resolve its file into a plan, pack its tree, and submit its run.
+// This file starts a build: it resolves the build file into a plan, packs the tree, and submits the run.
 
 package coordinator
 

@@ -1,4 +1,4 @@
-// What a failed call to a forge means.
+// This file classifies the errors of calls to a forge.
 
 package forge
 

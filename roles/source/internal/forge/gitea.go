@@ -1,4 +1,4 @@
-// The API of Gitea and Forgejo.
+// This file implements the API of Gitea and Forgejo.
 
 package forge
 

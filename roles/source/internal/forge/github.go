@@ -1,4 +1,4 @@
-// The API of GitHub and GitHub Enterprise, with a token or as an App.
+// This file implements the API of GitHub and GitHub Enterprise, with a token or as an App.
 
 package forge
 

@@ -1,4 +1,4 @@
-// The rate limits that a forge announces, and the pace that keeps below GitHub's secondary ones.
+// This file contains the rate limits that a forge announces, and the pace that keeps below GitHub's secondary ones.
 
 package forge
 

@@ -1,4 +1,4 @@
-// What lies between two commits.
+// This file compares two commits.
 
 package git
 

@@ -1,5 +1,5 @@
-// Keeping a mirror in step with a listing of refs. An ordinary fetch walks every ref of both sides several times, so
-// where there are many, only those that have moved are fetched.
+// This file keeps a mirror in step with a listing of refs. An ordinary fetch walks every ref of both sides several times, so where
+// there are many, only those that have moved are fetched.
 
 package git
 

@@ -1,4 +1,4 @@
-// A mirror of many refs follows its remote without fetching them all.
+// This file tests that a mirror of many refs follows its remote without fetching them all.
 
 package git
 

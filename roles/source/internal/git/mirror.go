@@ -31,7 +31,7 @@ type Mirror struct {
 
 	generation atomic.Int64 // counts its deletions
 	condemned  atomic.Int64 // the generations below this one are damaged
-	used       atomic.Bool  // since it was last tidied
+	used       atomic.Bool  // whether the mirror was used since it was last tidied
 	followed   atomic.Pointer[followed]
 }
 

@@ -1,4 +1,4 @@
-// Reading the files of a commit.
+// This file reads the files of a commit.
 
 package git
 

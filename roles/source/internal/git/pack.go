@@ -1,5 +1,5 @@
-// Packing a commit as a source. The files come from Git's objects, not from `git archive` or a checkout, so no
-// attribute can drop or change one, and no path of the repository touches the daemon's disk.
+// This file packs a commit as a source. The files come from Git's objects, not from `git archive` or a checkout, so no attribute can
+// drop or change one, and no path of the repository touches the daemon's disk.
 
 package git
 

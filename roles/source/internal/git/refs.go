@@ -1,4 +1,4 @@
-// Listing a remote's refs. Hundreds of idle repositories are polled, so the usual cases start no process.
+// This file lists a remote's refs. Hundreds of idle repositories are polled, so the usual cases start no process.
 
 package git
 

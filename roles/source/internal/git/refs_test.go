@@ -1,4 +1,4 @@
-// The list of refs as a server sends it.
+// This file tests the list of refs as a server sends it.
 
 package git
 

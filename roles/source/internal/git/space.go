@@ -1,5 +1,4 @@
-// Limiting the disk space of mirrors, which share a disk with the Raft log. A reserve is kept free, and unneeded
-// mirrors are deleted.
+// This file limits the disk space of mirrors, which share a disk with the Raft log. A reserve is kept free, and unneeded mirrors are deleted.
 
 package git
 

@@ -1,4 +1,4 @@
-// A forge that hangs or refuses, and a disk that fills.
+// This file tests a forge that hangs or refuses requests, and a disk that fills up.
 
 package git
 
@@ -82,7 +82,7 @@ func TestMirrorsLeaveFreeDiskSpace(t *testing.T) {
 	require.FileExists(t, ofIdle)
 
 	require.NoError(t, os.Chtimes(filepath.Join(idle.dir, "HEAD"), time.Time{}, time.Now().Add(-2*idleAfter)))
-	free := []int64{11, 9} // before the fetch, and while it runs
+	free := []int64{11, 9} // the free space before the fetch, and while it runs
 	g.disk = func(string) (now, size int64, err error) {
 		now, free = free[0], free[len(free)-1:]
 		return now, 100, nil

@@ -1,4 +1,4 @@
-// The files of a commit and its submodules as one list, and how that differs from the list of a base.
+// This file lists the files of a commit and its submodules, and compares that list with the list of a base.
 
 package git
 

@@ -1,5 +1,5 @@
-// Noticing at once a push to a repository in a local folder, which sends no webhook. As with a webhook, polling finds
-// what this misses, such as a push from another machine to a shared folder.
+// This file immediately detects a push to a repository in a local folder, which sends no webhook. As with a webhook, polling finds what
+// this misses, such as a push from another machine to a shared folder.
 
 package git
 

@@ -1,4 +1,4 @@
-// Watching the folders of refs with inotify.
+// This file watches the folders of refs with inotify.
 
 package git
 

@@ -1,4 +1,4 @@
-// forgeyard actors: the running actors and loops of one daemon.
+// This file implements forgeyard actors, which shows the running actors and loops of one daemon.
 
 package clustercmd
 

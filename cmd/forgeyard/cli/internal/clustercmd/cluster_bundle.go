@@ -1,4 +1,4 @@
-// The support bundle of forgeyard cluster doctor --bundle.
+// This file implements the support bundle of forgeyard cluster doctor --bundle.
 
 package clustercmd
 

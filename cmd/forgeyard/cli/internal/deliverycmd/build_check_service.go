@@ -1,4 +1,4 @@
-// The part of `build check` that reads a service.yaml beside the build file.
+// This file contains the part of `build check` that reads a service.yaml beside the build file.
 
 package deliverycmd
 

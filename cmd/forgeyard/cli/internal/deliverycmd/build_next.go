@@ -1,4 +1,4 @@
-// Waiting for the build of a push that the fleet has not seen yet.
+// This file waits for the build of a push that the fleet has not seen yet.
 
 package deliverycmd
 

@@ -1,4 +1,4 @@
-// The rolling strategy in forgeyard deploy: image bundles, pause and resume, progress and receipts.
+// This file implements the rolling strategy in forgeyard deploy: image bundles, pause and resume, progress and receipts.
 
 package deliverycmd
 

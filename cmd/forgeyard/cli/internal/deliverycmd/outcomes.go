@@ -1,4 +1,4 @@
-// How a version has fared in its environments, as builds and promotions show it.
+// This file shows the outcome of a version in each environment, for the output of builds and promotions.
 
 package deliverycmd
 

@@ -1,4 +1,4 @@
-// The flags that set a repository's rights, and how rights are shown.
+// This file contains the flags that set a repository's rights, and how rights are shown.
 
 package deliverycmd
 

@@ -16,7 +16,7 @@ import (
 type ImpliedImage struct {
 	Source  string    // the value of --image that names it
 	Pulled  bool      // whether the hosts pull it from a registry
-	id      string    // as in model.DeployedImage
+	id      string    // the image's id, in the form of model.DeployedImage
 	written time.Time // when its archive or layout was written, or else the file that has its name; zero if that is not known
 }
 

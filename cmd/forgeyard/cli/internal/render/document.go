@@ -1,4 +1,4 @@
-// JSON and YAML output.
+// This file writes JSON and YAML output.
 
 package render
 

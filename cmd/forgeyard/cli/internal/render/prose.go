@@ -1,4 +1,4 @@
-// Word wrapping to the terminal's width.
+// This file wraps prose to the terminal's width.
 
 package render
 

@@ -1,4 +1,4 @@
-// Durations, counts, sizes and plurals as people read them.
+// This file formats durations, counts, sizes and plurals for people.
 
 package render
 

@@ -1,4 +1,4 @@
-// Following a run to its end: its progress, why it waits, and what its end means for the exit code.
+// This file follows a run until it finishes. It shows the progress and why the run waits, and maps the result to an exit code.
 
 package runcmd
 

@@ -1,4 +1,4 @@
-// The run file that run init writes.
+// This file tests the run file that run init writes.
 
 package runcmd
 

@@ -1,4 +1,4 @@
-// Sources: a directory packed the same way each time, and uploaded to any daemon.
+// This file packs a directory reproducibly as a run's source, and uploads it to any daemon.
 
 package runcmd
 

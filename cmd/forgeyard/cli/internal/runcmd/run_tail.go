@@ -1,4 +1,4 @@
-// The logs of a run as they come: one tail per job, from attempt to attempt, until all jobs have ended.
+// This file streams the logs of a run's jobs, across their attempts, until all jobs have finished.
 
 package runcmd
 

@@ -105,7 +105,7 @@ func (r *readAhead) take() ([]byte, error) {
 		r.changed.Wait()
 	}
 	data := r.data
-	r.data = make([]byte, 0, len(data)) // not the earlier buffer, which a request that has failed may still be reading
+	r.data = make([]byte, 0, len(data)) // Allocate a new buffer, because a failed request may still be reading the earlier one.
 	r.changed.Broadcast()
 	return data, r.err
 }

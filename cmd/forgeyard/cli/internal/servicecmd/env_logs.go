@@ -262,7 +262,7 @@ func (p *logPrinter) follow(
 	return err
 }
 
-// followHost shows a host's trouble once, and goes on where it was when the host is back. It ends when show fails.
+// followHost shows a host's trouble once, and resumes where it stopped when the host is back. It ends when show fails.
 func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLog) error) {
 	for trouble := r.Trouble(); ctx.Err() == nil; {
 		h, err := r.Next(ctx)

@@ -83,7 +83,7 @@ func (a *app) progress(format string, args ...any) {
 	}
 }
 
-// noteWatch says, after --wait, that a watch goes on.
+// noteWatch says, after --wait, that a watch continues.
 func (a *app) noteWatch(ctx context.Context, name string) {
 	if a.Structured() {
 		return
@@ -115,7 +115,7 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 	if failure == nil && confirm != nil {
 		failure = confirm()
 	}
-	unprinted := a.Print(rolloutResult(r)) // also after an interruption or a failure
+	unprinted := a.Print(rolloutResult(r)) // Print the result even after an interruption or a failure.
 	if err := c.Context().Err(); err != nil {
 		return err
 	}

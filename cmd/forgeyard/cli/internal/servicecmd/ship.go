@@ -24,7 +24,7 @@ import (
 )
 
 // shipper takes one version to one environment. It stores nothing itself: each step first reads what the fleet has, so a
-// repeated command goes on where the last one was killed.
+// repeated command resumes where the last one was killed.
 type shipper struct {
 	*app
 	environment      string

@@ -1,4 +1,4 @@
-// Finding sudo in a step. This catches habits, not attackers: a script can always hide a command.
+// This file finds sudo in a step. This catches habits, not attackers: a script can always hide a command.
 
 package main
 

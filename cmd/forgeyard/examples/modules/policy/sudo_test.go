@@ -1,4 +1,4 @@
-// The forms in which a step may use sudo, or only mention it.
+// This file tests the forms in which a step may use sudo, or only mention it.
 
 package main
 

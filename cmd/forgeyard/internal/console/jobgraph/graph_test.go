@@ -1,4 +1,4 @@
-// The graph of jobs shows every dependency and no other.
+// This file tests that the graph of jobs shows every dependency and no other.
 
 package jobgraph
 

@@ -49,7 +49,7 @@ func NewIndex(steps []string) *Index {
 	return &Index{coming: steps, outline: Outline{marks: []mark{{line: 1}}}}
 }
 
-// Update reads what is new, unless size bytes are indexed already. After an error the next call goes on from there.
+// Update reads what is new, unless size bytes are indexed already. After an error the next call continues from there.
 func (x *Index) Update(read Source, size int64) (o Outline, err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -1,4 +1,4 @@
-// Lines, colours, steps, the failure and searches, however the log is cut into chunks.
+// This file tests lines, colours, steps, finding the failure, and searches, however the log is cut into chunks.
 
 package joblog
 

@@ -1,4 +1,4 @@
-// Reading a range of lines.
+// This file reads a range of lines.
 
 package joblog
 

@@ -1,4 +1,4 @@
-// Searching a whole log for text, whatever its case and colours.
+// This file searches a whole log for text, whatever its case and colours.
 
 package joblog
 

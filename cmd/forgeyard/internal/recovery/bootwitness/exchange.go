@@ -18,7 +18,7 @@ const methodProgress = "progress"
 
 const (
 	askTimeout      = 300 * time.Millisecond
-	startTimeout    = time.Second // for telling the voters of a start
+	startTimeout    = time.Second // the timeout for notifying the voters of a start
 	databaseTimeout = 2 * time.Second
 	tellEvery       = 250 * time.Millisecond // the minimum interval between reports
 	retryEvery      = 2 * time.Second

@@ -1,4 +1,4 @@
-// The witness on a node's disk.
+// This file stores the commit witness on a node's disk.
 
 package commitwitness
 

@@ -1,4 +1,4 @@
-// The daemon module of the commit witness, which also serves the recovery of the database.
+// This file implements the daemon module of the commit witness, which also serves the recovery of the database.
 
 package commitwitness
 

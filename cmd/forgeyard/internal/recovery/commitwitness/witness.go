@@ -79,7 +79,7 @@ func (w *Witness) followGeneration(ctx context.Context) error {
 	host := w.host.Load()
 	changed, stop := host.Coordination.Changes()
 	defer stop()
-	w.askPeers(ctx) // the fleet went on while this node was down
+	w.askPeers(ctx) // the fleet continued while this node was down
 	for {
 		w.Merge(store.Witnessed{Generation: host.Coordination.View().Generation})
 		select {

@@ -1,4 +1,4 @@
-// The refusals of the recovery commands.
+// This file contains the refusals of the recovery commands.
 
 package raftrecovery
 

@@ -1,4 +1,4 @@
-// The inventory before a recovery: who still runs, and what PostgreSQL, the artifact store and the publishers have seen.
+// This file takes the inventory before a recovery: which members still run, and what PostgreSQL, the artifact store and the publishers have seen.
 
 package raftrecovery
 

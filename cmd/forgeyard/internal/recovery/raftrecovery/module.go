@@ -1,4 +1,4 @@
-// The daemon module that compares the members' states and exports snapshots.
+// This file implements the daemon module that compares the members' states and exports snapshots.
 
 package raftrecovery
 

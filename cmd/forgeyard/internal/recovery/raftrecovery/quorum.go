@@ -1,4 +1,4 @@
-// Recovering the quorum: one stopped node becomes the only voter of a new Raft history.
+// This file recovers the quorum, by making one stopped node the only voter of a new Raft history.
 
 package raftrecovery
 

@@ -1,4 +1,4 @@
-// Comparing replicas: members that have applied the same entry must hold the same state.
+// This file compares replicas. Members that have applied the same entry must hold the same state.
 
 package raftrecovery
 

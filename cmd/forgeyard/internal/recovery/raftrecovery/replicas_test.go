@@ -1,4 +1,4 @@
-// Replicas that differ at one index are a finding.
+// This file tests that replicas that differ at one index are a finding.
 
 package raftrecovery
 

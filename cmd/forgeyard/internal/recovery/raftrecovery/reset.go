@@ -1,4 +1,4 @@
-// Resetting a node, so that it can join again under a new identity.
+// This file resets a node, so that it can join again under a new identity.
 
 package raftrecovery
 

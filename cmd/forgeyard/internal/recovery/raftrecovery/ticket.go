@@ -1,4 +1,4 @@
-// The import that the first daemon of a restored fleet makes before it starts.
+// This file imports the backed-up state into the first daemon of a restored fleet, before that daemon starts.
 
 package raftrecovery
 

@@ -1,4 +1,4 @@
-// Logging in while standbys are still replaying a new role or database.
+// This file logs in while standbys are still replaying a new role or database.
 
 package pglogin
 

@@ -203,7 +203,7 @@ func readCertificate(name string, in model.CertificateRequest, now time.Time) (s
 	return refuse("the key belongs to no certificate of the chain")
 }
 
-// certificatesBegun counts the certificates that a text was meant to have. pem.Decode passes over a damaged one without an error.
+// certificatesBegun counts the certificates that a text was meant to have. pem.Decode skips a damaged one without an error.
 func certificatesBegun(text string) int {
 	text = string(userinput.Text([]byte(text)))
 	return max(strings.Count(text, "BEGIN CERTIFICATE-"), strings.Count(text, "END CERTIFICATE-"))

@@ -46,7 +46,7 @@ type exchanger struct {
 func (g *Gateway) Run(ctx context.Context) error {
 	entry := actors.EntryOf(ctx)
 	g.entry.Store(&entry)
-	defer entry.Idle() // after a panic
+	defer entry.Idle() // Mark the entry as idle even after a panic.
 	x := &exchanger{Gateway: g, suspects: suspects{}}
 	timer := time.NewTimer(poll)
 	defer timer.Stop()
@@ -213,7 +213,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		return false, nil
 	}
 	stored := false
-	defer func() { // also after a panic, because a host does not repeat a report
+	defer func() { // This runs even after a panic, because a host does not repeat a report.
 		if !stored {
 			x.giveBack(b)
 		}
@@ -321,7 +321,7 @@ func (x *exchanger) readRollouts(ctx context.Context, orders []record.Order, unr
 
 // deliver queues the orders that their hosts have not been sent. The caller holds the mutex.
 //
-// It sends nothing about an unreadable environment, which then goes on as it is. An order without its rollout would stop the service.
+// It sends nothing about an unreadable environment, which then keeps running unchanged. An order without its rollout would stop the service.
 func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unreadable map[string]error) {
 	ordered := map[[2]string]bool{}
 	for _, o := range orders {
@@ -356,7 +356,7 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 // that was absent during the rollout, or that got its labels later.
 func (l *link) understands(o *wire.Order) bool {
 	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
-		return true // the order makes such a keeper stop the service, which it would otherwise go on serving unprotected
+		return true // the order makes such a keeper stop the service, which it would otherwise keep serving unprotected
 	}
 	var needs []wire.Capability
 	if o.Live.Instance != nil {

@@ -1,4 +1,4 @@
-// This file adds the hosts' request counts to this daemon's metrics, and to the last hour's figures in PostgreSQL.
+// This file adds the hosts' request counts to this daemon's metrics, and to the last hour's statistics in PostgreSQL.
 
 package gateway
 
@@ -55,11 +55,11 @@ func addCount(to map[string]wire.Traffic, environment string, more wire.Traffic)
 }
 
 const (
-	saveCountsEvery  = 5 * time.Second // as often as a host sends them
+	saveCountsEvery  = 5 * time.Second // A host sends its counts at the same interval.
 	lockNotAvailable = "55P03"
 )
 
-// saveCounts adds the new counts to the last hour's figures. Without a request it does nothing. Counts whose
+// saveCounts adds the new counts to the last hour's statistics. Without a request it does nothing. Counts whose
 // transaction may have committed are dropped, so that none is counted twice.
 func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {

@@ -123,7 +123,7 @@ func (a *attempt) choose(answered bool) loop.Work {
 // pausedUntil reports whether a pause still lasts. No pause is longer than a week, so a later end comes from a wrong clock.
 func pausedUntil(end, now time.Time) bool { return now.Before(end) && end.Sub(now) < 8*24*time.Hour }
 
-// refusal is an error with which the authority has rejected an order for good.
+// refusal is an error with which the authority has rejected an order permanently.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }

@@ -39,7 +39,7 @@ type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	Rewound   []record.Schedule // those of Schedules whose due times from NextAt on only seemed missed, because the clock was ahead
+	Rewound   []record.Schedule // the entries of Schedules whose due times from NextAt on only seemed missed, because the clock was ahead
 	Removed   []string          // the names of removed tasks
 	Backup    *record.LastBackup
 	Snapshots []model.Snapshot // replace the stored list, unless they are nil

@@ -49,7 +49,7 @@ func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	return r.Progress.Hosts[i]
 }
 
-// leaveOut moves the hosts that are silent or stopping to the absent ones, if the policy allows so many, and reports whether it
+// leaveOut moves the hosts that are silent or stopping to the absent ones, if the policy allows that many, and reports whether it
 // has done so. It keeps a silent canary, and the host that is running `before`, because nobody knows how far that command has come.
 func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
@@ -94,7 +94,7 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 }
 
 // leaveOutOfWatch returns the live rollout without the absent hosts that its watch still waits for, or nil if nothing changes.
-// All other hosts must have passed, and the policy must allow so many to be absent.
+// All other hosts must have passed, and the policy must allow that many to be absent.
 func (p *Planner) leaveOutOfWatch() *record.Rollout {
 	live := p.Live
 	if !p.Serves() || live.Wins() || live.FinishedAt == nil || len(live.Progress.Absent) >= live.Policy.Absent {

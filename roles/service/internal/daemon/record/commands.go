@@ -136,7 +136,7 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	}
 	t := e.Tasks()[task]
 	hosts := s.Adopted(e)
-	// A home whose revision a restored database has lost goes on serving, so its data must be backed up too.
+	// A home whose revision a restored database has lost keeps serving, so its data must be backed up too.
 	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && TakesWork(home) && e.Holder() == home.Name {
 		hosts = []model.Host{home}
 	}

@@ -66,7 +66,7 @@ const (
 	keep action = iota
 	remove
 	fetchNew
-	fetchAgain // after the backoff
+	fetchAgain // Fetch again after the backoff.
 )
 
 // decide compares the served domains with an order, which is nil until the first one has come.

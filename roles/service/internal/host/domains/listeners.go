@@ -79,7 +79,7 @@ func (l *Listeners) delays(port routes.PortName) (awaited bool) {
 	return awaited
 }
 
-// Close closes the ports permanently. Open requests go on.
+// Close closes the ports permanently. Open requests continue.
 func (l *Listeners) Close() {
 	l.mu.Lock()
 	l.closed = true

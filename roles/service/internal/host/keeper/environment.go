@@ -148,7 +148,7 @@ func (e *environment) shutDown(awaitClients func(*environment), stopRecorder fun
 	e.loop.Wait()
 	close(e.stopped)
 	e.data.Close(e.decision.Base)
-	stopRecorder() // only now, so that the drained requests are logged
+	stopRecorder() // Stop the recorder only now, so that the drained requests are logged.
 	e.output.Close()
 	e.requests.Close()
 }
@@ -229,7 +229,7 @@ func (e *environment) join(cluster string) {
 }
 
 func (e *environment) reconcile() {
-	e.rules.Sync(e.Rules, e.NewestRules, e.order != nil && !e.order.Leave) // before any request can be routed to a process
+	e.rules.Sync(e.Rules, e.NewestRules, e.order != nil && !e.order.Leave) // Apply the rules before any request can be routed to a process.
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()

@@ -86,13 +86,13 @@ func (p plan) wanted() map[string]*wire.Instance {
 		keep(p.base)
 		keep(p.prior)
 		if p.serving != nil {
-			wanted[p.serving.ID] = p.serving // until the target is healthy
+			wanted[p.serving.ID] = p.serving // Keep the serving instance until the target is healthy.
 		}
 	}
 	return wanted
 }
 
-// workersTarget returns the instance whose workers are to run, or nil. The old workers go on until a candidate's web
+// workersTarget returns the instance whose workers are to run, or nil. The old workers continue until a candidate's web
 // process is healthy, so a web process that cannot start does not interrupt them.
 func (p plan) workersTarget() *wire.Instance {
 	switch {

@@ -128,7 +128,7 @@ func (r *rollout) committed(i *wire.Instance) bool {
 // noteSwitch records that the prior instance has stopped serving, so that a revert has work to do.
 func (r *rollout) noteSwitch() { r.progress.Switched = true }
 
-// idle reports whether neither a rollout nor its `before` is under way.
+// idle reports whether neither a rollout nor its `before` is in progress.
 func (r *rollout) idle() bool { return r.active() == nil && r.before == nil }
 
 func (r *rollout) canRevert() bool { return r.active() != nil && r.progress.Step != model.Committed }

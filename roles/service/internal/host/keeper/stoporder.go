@@ -13,8 +13,8 @@ import (
 // stopTime returns how long the environment may take to stop. A process gets `drain` for its open requests, and again
 // after SIGTERM.
 func (e *environment) stopTime() time.Duration {
-	const cleanUp = 10 * time.Second // for killing what is left, and for removing containers
-	drain := model.DefaultDrain      // for a process that is stopping already
+	const cleanUp = 10 * time.Second // the time for killing what is left, and for removing containers
+	drain := model.DefaultDrain      // This applies to a process that is stopping already.
 	for u := range e.processes.Units() {
 		drain = max(drain, time.Duration(u.Revision.Service.Drain))
 	}

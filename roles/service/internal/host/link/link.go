@@ -20,7 +20,7 @@ import (
 
 // Config is what a link needs. Only Resolve may be left out.
 type Config struct {
-	Endpoint   *transport.Endpoint // with the host's certificate
+	Endpoint   *transport.Endpoint // It uses the host's certificate.
 	Daemons    []string            // the addresses at which the daemons accept agents
 	Resolve    redial.Resolver
 	DialKeeper func(context.Context) (net.Conn, error)

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// transfer relays one transfer. If it breaks off, the caller of `env exec` goes on without it.
+// transfer relays one transfer. If it breaks off, the caller of `env exec` continues without it.
 func (s *session) transfer(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
 	defer cancel()

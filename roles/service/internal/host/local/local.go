@@ -1,6 +1,6 @@
 // Package local is the protocol between a host's link and its keeper: lines of JSON on connections that the link opens.
 //
-// An upgrade replaces the link while the keeper goes on, so both ignore fields and frames that they do not know. The
+// An upgrade replaces the link while the keeper continues, so both ignore fields and frames that they do not know. The
 // link passes orders and reports on as raw JSON, so it drops no field either.
 package local
 

@@ -1,4 +1,4 @@
-// This file executes a new binary in the keeper's place, while its services and their public ports go on.
+// This file executes a new binary in the keeper's place, while its services and their public ports continue.
 
 package machine
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 )
 
-// estateFormat names the format of the state that one binary passes to the next. Later releases must go on reading this
+// estateFormat names the format of the state that one binary passes to the next. Later releases must keep reading this
 // format, and may add fields.
 const estateFormat = "estate-1"
 

@@ -82,7 +82,7 @@ func (m *Machine) LoadImage(ctx context.Context, i process.Image) (digest string
 	if err != nil {
 		return "", fmt.Errorf("image: %w", err)
 	}
-	text, _ := json.Marshal(facts) // only strings
+	text, _ := json.Marshal(facts) // Encoding strings cannot fail.
 	return i.Digest, errors.Join(os.MkdirAll(i.Records, 0o700), atomicfile.Write(recordOf(i), text, 0o600))
 }
 

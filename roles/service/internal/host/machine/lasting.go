@@ -23,7 +23,7 @@ type running struct {
 	mu        sync.Mutex
 	runs      int
 	lasting   map[string]*supervised // the running supervisors, by Command.Key
-	inherited map[string]*supervised // those that no Run has adopted yet
+	inherited map[string]*supervised // the inherited processes that no Run has adopted yet
 }
 
 // identity is what the next binary must know of a supervisor, besides its pipes.

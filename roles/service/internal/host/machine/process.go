@@ -197,7 +197,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		return fmt.Errorf("its supervisor ended early: %w", err)
 	}
 	_ = p.Kill() // its tree is gone; do not wait for its own exit
-	_ = wait()   // for the rest of the output
+	_ = wait()   // Wait for the rest of the output.
 	if end.Forced && c.Killed != nil {
 		c.Killed()
 	}

@@ -18,7 +18,7 @@ func TestWriterSplitsOutputIntoLines(t *testing.T) {
 	long, block := strings.Repeat("x", maxLine-2), strings.Repeat("x", bufferSize)
 	for name, c := range map[string]struct {
 		writes []string
-		pause  time.Duration // after each write
+		pause  time.Duration // the pause after each write
 		want   []string
 	}{
 		"a long line is split between characters":   {[]string{long + "€€\n"}, 0, []string{long, "€€"}},

@@ -1,5 +1,5 @@
 // This file reads a log in pages. Each call does a bounded amount of work, and returns a cursor from which the next one
-// goes on.
+// continues.
 //
 // A search first goes backwards, to find the oldest line that it is to return, and then forwards.
 
@@ -37,7 +37,7 @@ type Page struct {
 
 // cursor is the state of a search.
 type cursor struct {
-	at     int64 // the position from which it goes on
+	at     int64 // the position from which it continues
 	wanted int64 // the number of lines still to find while searching backwards, and 0 afterwards
 	oldest int64 // the position of the oldest match so far
 	end    int64 // 0: it follows the log
@@ -181,7 +181,7 @@ func (s *search) backwards() error {
 		if err != nil {
 			return err
 		}
-		if cut := bytes.IndexByte(block, '\n') + 1; from > part.start && cut < len(block) { // that line lacks its start
+		if cut := bytes.IndexByte(block, '\n') + 1; from > part.start && cut < len(block) { // Skip the first line, because its start is missing.
 			block = block[cut:]
 		}
 		for rest := string(block); rest != "" && s.wanted > 0; {

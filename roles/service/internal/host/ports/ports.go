@@ -22,7 +22,7 @@ type Network interface {
 
 // Port is an open public port.
 type Port interface {
-	// Close frees the address. Open connections go on.
+	// Close frees the address. Open connections continue.
 	Close()
 	// Drain ends the connections once they are idle, and all of them when ctx ends.
 	Drain(ctx context.Context)
@@ -103,7 +103,7 @@ func (s *Set) Retain(needed map[string]bool, move *Move) {
 	}
 }
 
-// Open opens a port unless it is open. When the port is closed, its connections may go on for drain.
+// Open opens a port unless it is open. When the port is closed, its connections may continue for drain.
 func (s *Set) Open(listen string, drain time.Duration) error {
 	if host, port, _ := net.SplitHostPort(listen); host == model.PrivateAddress && len(s.host.Private()) > 1 {
 		for _, former := range s.host.Private()[1:] {

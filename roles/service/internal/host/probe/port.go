@@ -235,7 +235,7 @@ func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string
 		return 0, "", noAnswer{err}
 	}
 	defer res.Body.Close()
-	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // spares the service a broken pipe
+	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // prevents a broken pipe in the service
 	if res.StatusCode/100 == 3 {
 		to = res.Header.Get("Location")
 	}

@@ -174,7 +174,7 @@ type recentMasker struct {
 	masker *masking.Masker
 }
 
-// remember keeps the last few sets of values, because an instance goes on serving while candidates come and go.
+// remember keeps the last few sets of values, because an instance keeps serving while candidates come and go.
 func (r *Runner) remember(values map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -55,7 +55,7 @@ type Status struct {
 	Blocked   string
 	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
 	Faults    int            // failed starts, exits and losses of health, those of the instance's workers included
-	Exits     int            // those of Faults that were not a loss of health
+	Exits     int            // how many of Faults were not a loss of health
 	Problem   string         // the last fault
 	PortError string         // why the public port cannot be opened
 	Warnings  []wire.Warning // about the probe, the image or the host

@@ -158,7 +158,7 @@ func TestRulesCoverEveryWayIntoASite(t *testing.T) {
 func TestPasswordReachesNeitherTheProcessNorTheLog(t *testing.T) {
 	rules := wire.Rules{Access: passwordOrOffice(t)}
 	_, r := guarded(t, rules)
-	for range 2 { // before and after the right password has been seen
+	for range 2 { // Try before and after the right password has been seen.
 		for _, wrong := range []string{basic("team", password+"\x00"), basic("team", ""), "Basic !", "Bearer " + password, basic("other", password)} {
 			w := visitFrom(r, stranger, "/orders", "Authorization", wrong)
 			require.Equal(t, http.StatusUnauthorized, w.Code, wrong)

@@ -86,7 +86,7 @@ func TestH2CPassesAStreamInBothDirectionsAndItsTrailers(t *testing.T) {
 		w.Header().Set(http.TrailerPrefix+"Grpc-Status", "5")
 	}))
 	transport := NewTransport(model.ProtocolH2C)
-	service.Config.Protocols = transport.Protocols // and no HTTP/1.1
+	service.Config.Protocols = transport.Protocols // The service does not speak HTTP/1.1.
 	service.Start()
 	defer service.Close()
 	defer transport.CloseIdleConnections()

@@ -173,7 +173,7 @@ func (v *visitor) do(seed uint64, x drawnExchange) (got string, err error) {
 	}
 	_ = v.conn.SetDeadline(time.Now().Add(time.Minute))
 	var between func()
-	if x.early { // the upload goes on only once the answer has begun
+	if x.early { // the upload continues only once the answer has begun
 		between = func() { _, _ = v.in.Peek(1) }
 	}
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: shop.example\r\nX-Seed: %d\r\n%s", x.method, x.target, seed, x.headers)
@@ -245,7 +245,7 @@ func TestExchangesAreTheSameThroughTheProxy(t *testing.T) {
 func TestRefusalOfAnUploadArrives(t *testing.T) {
 	proxy := front(t, rawService(t, func(conn net.Conn, _ *http.Request) bool {
 		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nConnection: close\r\nContent-Length: 7\r\n\r\ntoo big")
-		return false // with the upload unread, so the connection is reset
+		return false // The upload stays unread, so the connection is reset.
 	}))
 	for range 30 {
 		conn, err := net.Dial("tcp", proxy)

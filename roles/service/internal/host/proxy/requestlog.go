@@ -20,7 +20,7 @@ const requestIDHeader = "X-Request-Id"
 func logRequests(host *edge.Host, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if x := exchange.Of(w); x.Route.Version != "" && x.Route.Settings.LogsRequests() {
-			defer record(x, req, host.Trust(), identify(req)) // also when the answer is aborted, which net/http does with a panic
+			defer record(x, req, host.Trust(), identify(req)) // Record it even if the response is aborted, which net/http does with a panic.
 		}
 		next.ServeHTTP(w, req)
 	})

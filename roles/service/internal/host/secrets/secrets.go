@@ -127,7 +127,7 @@ func (s *Store) Fetch(ctx context.Context, stored model.StoredSecrets) error {
 }
 
 func (s *Store) write(instance string, values map[string]string) error {
-	text, _ := json.Marshal(values) // only strings
+	text, _ := json.Marshal(values) // Encoding strings cannot fail.
 	return errors.Join(
 		s.Folder.Create(), os.MkdirAll(s.Folder.Secrets(), 0o700), atomicfile.SyncDir(string(s.Folder)),
 		atomicfile.Write(s.Folder.Secrets(instance), text, 0o600),

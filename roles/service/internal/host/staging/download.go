@@ -103,7 +103,7 @@ func (s Job) copyFromPrior(out *os.File, f model.File) {
 	}
 }
 
-// complete appends what out lacks, and adds it to sum. It retries until ctx ends, unless the disk fails or the daemon refuses for good.
+// complete appends what out lacks, and adds it to sum. It retries until ctx ends, unless the disk fails or the daemon refuses permanently.
 func (s Job) complete(ctx context.Context, out *os.File, sum io.Writer, f model.File) error {
 	for failures, had := 0, int64(-1); ; {
 		size, err := out.Seek(0, io.SeekEnd)

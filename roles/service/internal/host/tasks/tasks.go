@@ -80,7 +80,7 @@ type Set struct {
 // command is a command that the order lists, or that is still running.
 type command struct {
 	nonce    string
-	revision *model.Revision // while a claim is under way or the command runs
+	revision *model.Revision // while a claim is in progress or the command runs
 	claimed  *wire.ClaimedCommand
 	failures int
 	retryAt  time.Time

@@ -15,7 +15,7 @@ type processKey struct {
 type share struct {
 	resident int64
 	others   int64 // the part of resident that is charged to other processes, or to /dev/shm
-	age      int   // in measurements
+	age      int   // counted in measurements
 }
 
 // outdated reports whether the process must be read again. A process that has shrunk may have dropped the shared pages.

@@ -111,7 +111,7 @@ func (s *Server) countConnection(_ net.Conn, state http.ConnState) {
 	}
 }
 
-// Close stops accepting. Open connections go on, and each ends after its next answer.
+// Close stops accepting. Open connections continue, and each ends after its next answer.
 func (s *Server) Close() {
 	s.leaving.Store(true)
 	_ = s.listener.Close()

@@ -18,7 +18,7 @@ type backend struct {
 	transport http.RoundTripper
 	proxy     httputil.ReverseProxy // each attempt completes a copy
 
-	answered, failed atomic.Int64 // since the last TakeOutcomes
+	answered, failed atomic.Int64 // counted since the last TakeOutcomes
 	suspects         atomic.Int64 // the change in the number of open requests with the verdict waitSuspect, since then
 
 	started     time.Time

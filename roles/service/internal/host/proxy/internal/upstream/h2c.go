@@ -44,7 +44,7 @@ func (t h2cTransport) CloseIdleConnections() { t.streams.CloseIdleConnections() 
 // closes the body and waits for that Read, which a client that has nothing to send would never end.
 type interruptible struct {
 	*io.PipeReader
-	start func() // not before the first Read, so that another process can get the body if this one is unreachable
+	start func() // called no earlier than the first Read, so that another process can get the body if this one is unreachable
 }
 
 func newInterruptible(body io.Reader) interruptible {

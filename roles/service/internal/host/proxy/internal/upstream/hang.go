@@ -22,7 +22,7 @@ const (
 
 // wait describes a request without an answer.
 type wait struct {
-	lasted         time.Duration // since the process has had the whole request
+	lasted         time.Duration // the time since the process received the whole request
 	abandoned      bool          // the client has given up
 	pace           pace          // the usual speed of the request's endpoint
 	page           bool          // a browser is opening a page, which is never a long poll

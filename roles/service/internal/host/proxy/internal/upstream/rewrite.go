@@ -15,7 +15,7 @@ func rewrite(r *httputil.ProxyRequest, address string) {
 	r.Out.Trailer = r.In.Trailer           // their values arrive after httputil has copied the request
 	// Go encodes a path anew if it has a character such as |, and that turns %2F into a slash.
 	switch path, _, _ := strings.Cut(r.In.RequestURI, "?"); {
-	case strings.HasPrefix(path, "//"): // as an opaque path, Go would send this as a host's name
+	case strings.HasPrefix(path, "//"): // Go would send such an opaque path as a host name.
 		r.Out.URL.RawPath = escapeUnsafe(path)
 	case strings.HasPrefix(path, "/"):
 		r.Out.URL.Opaque = path

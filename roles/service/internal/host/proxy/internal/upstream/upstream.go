@@ -160,7 +160,7 @@ func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) 
 	case neverSent(err):
 		u.hold(x, req, now, err)
 	case !x.Retry.Repeated && isSafe(req) && !timedOut(err):
-		x.Retry.Repeated = true // only once, because this request may be what kills the process
+		x.Retry.Repeated = true // Repeat it only once, because this request may be what kills the process.
 		u.hold(x, req, now, err)
 	default:
 		u.fail(x, req, err)
