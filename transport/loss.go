@@ -2,7 +2,7 @@
 //
 // QUIC's own count of lost packets is far too low for that, because it leaves out acknowledgements and the packets that
 // it resends after a timeout. The two ends therefore exchange their counts of sent and received packets, in the padding
-// of the path probes. An earlier release ignores that padding.
+// of the path probes. A release before 0.9.0 ignores that padding.
 
 package transport
 
@@ -47,7 +47,7 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 }
 
 // connectionEnd says whether the packet counts in a probe are those of the dialling or the accepting end. The
-// distinction is needed because an earlier release echoes the dialler's counts, and sends none of its own.
+// distinction is needed because a release before 0.9.0 echoes the dialler's counts, and sends none of its own.
 type connectionEnd byte
 
 const (

@@ -48,7 +48,7 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 		return NodeState{}, &Error{Code: CodeIdentity, Err: err, Hint: "restore the file from a backup, or enrol the node again with an empty data_dir"}
 	case mustMatch && have != want:
 		return NodeState{}, otherNode(dir, have, want)
-	case !sealed: // An earlier build wrote no checksum. Add one, or a corrupted digit would read as another valid id.
+	case !sealed: // Builds before 0.1.0 wrote no checksum. Add one, or a corrupted digit would read as another valid id.
 		return have, writeNodeState(dir, path, have)
 	}
 	return have, nil

@@ -217,7 +217,7 @@ type WhatIf struct {
 	// QuorumHolds is what Raft would do. Allowed is stricter: it also counts drained voters as gone.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
-	// Effects is absent if the daemon is of an earlier release, which looks only at the quorum.
+	// Effects is absent if the daemon is of a release before 0.8.0, which looks only at the quorum.
 	Effects *Effects `json:"effects,omitempty"`
 }
 

@@ -38,7 +38,7 @@ type Effects struct {
 	Store        Effect              `json:"store"`
 	Environments []EnvironmentEffect `json:"environments,omitempty"` // the affected environments
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
-	// Replication is absent if PostgreSQL does not answer, or if the daemon is of an earlier release.
+	// Replication is absent if PostgreSQL does not answer, or if the daemon is of a release before 0.9.0.
 	Replication *Replication `json:"replication,omitempty"`
 }
 

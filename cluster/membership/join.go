@@ -49,7 +49,7 @@ type joinReply struct {
 
 type hereReply struct {
 	Incarnation fsm.IncarnationID `cbor:"1,keyasint"`
-	DiskFault   string            `cbor:"2,keyasint,omitempty"` // an older build neither sends nor reads it
+	DiskFault   string            `cbor:"2,keyasint,omitempty"` // a release before 0.8.0 neither sends nor reads it
 }
 
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {

@@ -59,7 +59,7 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// A candidate with an older build times out before a slow disk has stored the vote, so it cannot win, yet each
+		// A candidate of a release before 0.9.0 times out before a slow disk has stored the vote, so it cannot win, yet each
 		// vote for it postpones this node's own campaign. Refuse for three heartbeat timeouts, within which that
 		// campaign begins.
 		return age < 3*current.timers.Heartbeat

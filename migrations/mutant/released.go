@@ -1,4 +1,4 @@
-// The hooks through which earlier releases planted a fault. They do nothing, and remain because they were exported.
+// This file keeps the hooks through which releases before 0.5.0 planted a fault. They do nothing, and remain because they were exported.
 
 package mutant
 

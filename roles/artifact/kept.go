@@ -17,7 +17,7 @@ const (
 	kept      area = "kept"
 )
 
-// Kept stores blobs under the prefix kept/ of a Store, which the collector of an older daemon never lists.
+// Kept stores blobs under the prefix kept/ of a Store, which the collector of a daemon before 0.2.0 never lists.
 // A blob there is collected unless the SQL function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
 //
 // The methods behave as those of Store, except that Stat returns ErrMissing for a blob that is known to be damaged.

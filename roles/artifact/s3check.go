@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// probeName is the object that Health writes. Earlier releases write it to read the server's time.
+	// probeName is the object that Health writes. Releases before 0.9.0 write it to read the server's time.
 	probeName = "clock"
 	// probeEvery is how long after a successful write Health skips its own write, because writes are the expensive
 	// requests.

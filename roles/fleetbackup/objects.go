@@ -42,7 +42,7 @@ var (
 	serverEntry    = regexp.MustCompile(`^\d+; \d+ \d+ (EXTENSION|EVENT TRIGGER|PUBLICATION|SUBSCRIPTION) `)
 )
 
-// ownEntries selects the fleet's part of a dump's table of contents. Dumps of earlier releases have the objects of all roles.
+// ownEntries selects the fleet's part of a dump's table of contents. Dumps of releases before 0.8.0 have the objects of all roles.
 func ownEntries(contents string) (objects, grants []byte, err error) {
 	owner := forgeEntry.FindStringSubmatch(contents)
 	if owner == nil {

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what an earlier release
+// Image is what `image inspect` says, in Podman and in Docker. Keepers store it as JSON, and what a release before 0.5.0
 // has stored has only Entrypoint, Cmd and Env in its Config, and no Architecture, Size or RootFS. Load may leave out
 // the size and the digests.
 type Image struct {

@@ -220,7 +220,7 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 	return pending
 }
 
-// crashesUnwatched reports whether the version crashes on an older keeper, which watches nothing unless it can switch back.
+// crashesUnwatched reports whether the version crashes on a keeper before 0.5.0, which watches nothing unless it can switch back.
 func (f Facts) crashesUnwatched(h Host) bool {
 	r := f.Rollout
 	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)

@@ -332,7 +332,7 @@ type HostLog struct {
 	Host  string `json:"host"`
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
-	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; hosts on older releases do not set it
+	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; hosts before 0.4.0 do not set it
 	// The remaining fields are set only in the response to a paged request.
 	// Paged is false if the host or a daemon is too old for paging. Text then holds the last lines, unfiltered.
 	Paged bool `json:"paged,omitempty"`

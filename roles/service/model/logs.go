@@ -71,7 +71,7 @@ type LogLine struct {
 	Host    string `json:"host"`
 	Time    string `json:"time"` // in the layout LogTime
 	Version string `json:"version,omitempty"`
-	Process string `json:"process,omitempty"` // empty for a service's only process, for the `before` command, and from hosts on older releases
+	Process string `json:"process,omitempty"` // empty for a service's only process, for the `before` command, and from hosts before 0.5.0
 	// Text is the line that the process wrote. Lines that Forgeyard itself adds begin with "== ".
 	Text    string   `json:"text,omitempty"`
 	Request *Request `json:"request,omitempty"` // set instead of Process and Text for the request log

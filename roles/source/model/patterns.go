@@ -94,7 +94,7 @@ func patternAdvice(field, pattern string) string {
 }
 
 // doubts returns the advice on the patterns of refs, and whether the filter can still select some ref. Such a filter
-// has worked in earlier releases, so it only gets warnings.
+// has worked in releases before 0.4.0, so it only gets warnings.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {

@@ -101,7 +101,7 @@ func showServiceLine(l model.LogLine) serviceLine {
 	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
 }
 
-// redirectOutput keeps the links of earlier releases working, in which an environment's page had one host's output.
+// redirectOutput keeps the links of releases before 0.5.0 working, in which an environment's page had one host's output.
 func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if host := r.URL.Query().Get("output"); host != "" {

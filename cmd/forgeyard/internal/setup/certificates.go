@@ -135,7 +135,7 @@ func (certs Certificates) Renew(certificates ...Certificate) error {
 }
 
 // Record makes sure that the authority's directory has a copy of a certificate, by which it can be revoked later.
-// Earlier releases kept no copy of the certificates that they renewed.
+// Releases before 0.7.0 kept no copy of the certificates that they renewed.
 func (certs Certificates) Record(file string) error {
 	cert, err := pki.ReadCertificate(file)
 	if err != nil {

@@ -41,7 +41,7 @@ func standaloneKeys(dir string) string { return filepath.Join(dir, "data", "iden
 
 func newKeysFile() []byte { return []byte(keysHeading + secret.NewKey() + "\n") }
 
-// Exist reports whether the folder has keys. A folder from an earlier release has none.
+// Exist reports whether the folder has keys. A folder from a release before 0.4.0 has none.
 func (k SecretKeys) Exist() bool { return exists(k.File()) }
 
 // Enable writes a first key, or takes over a standalone daemon's. If there is no trusted agent, the first agent's

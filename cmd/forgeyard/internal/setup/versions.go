@@ -62,7 +62,7 @@ func (vs Versions) Include(v Version) bool {
 	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
 }
 
-// ReadVersions reads a folder's versions. A folder from an earlier release has none.
+// ReadVersions reads a folder's versions. A folder from a release before 0.8.0 has none.
 func ReadVersions(dir string) (versions Versions, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, versionsName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -217,7 +217,7 @@ func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.ReadOnly = req.ReadOnly
-	// The list itself is cut as well, because a daemon of the previous release does not know ReadOnly.
+	// The list itself is cut as well, because a daemon before 0.4.0 does not know ReadOnly.
 	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || req.ReadOnly && !reads(p) })
 	link := model.ConsoleLink{
 		APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c),

@@ -43,7 +43,7 @@ const RecoveryTimeout = time.Minute + bucketPatience
 // polls, because a clone of some machines takes the others for its own, and because the leader may be the one that
 // cannot reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
-	// Below feature version 9, a copy of this site may run the previous release, which waits only for Patience.
+	// Below feature version 9, a copy of this site may run a release before 0.9.0, which waits only for Patience.
 	return feature < fsm.Feature9 || since >= bucketPoll
 }
 

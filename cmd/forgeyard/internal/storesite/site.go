@@ -102,7 +102,7 @@ func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.St
 	return s, err
 }
 
-// Earlier releases did not set had_store, so claimSQL also looks for rows that refer to blobs.
+// Releases before 0.3.0 did not set had_store, so claimSQL also looks for rows that refer to blobs.
 const claimSQL = `
 UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
  WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)

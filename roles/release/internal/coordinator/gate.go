@@ -38,7 +38,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		case v.State == outcome.Waiting: // This includes approved promotions, because older daemons approve without waiting for absent hosts.
+		case v.State == outcome.Waiting: // This includes approved promotions, because daemons before 0.5.0 approve without waiting for absent hosts.
 			held[p.ID] = true
 		}
 	}

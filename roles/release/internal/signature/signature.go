@@ -27,7 +27,7 @@ type Keys struct {
 var prefixed = regexp.MustCompile(`(?:^|\s)(whsec_|whsk_)`)
 
 // Parse reads keys that start with whsec_ (HMAC) or whsk_ (Ed25519), separated by white space.
-// Any other secret is one HMAC key as it stands, which earlier releases allowed.
+// Any other secret is one HMAC key as it stands, which releases before 0.3.0 allowed.
 func Parse(secret string) (k Keys, err error) {
 	starts := prefixed.FindAllStringSubmatchIndex(secret, -1)
 	switch {

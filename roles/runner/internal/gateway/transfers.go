@@ -63,7 +63,7 @@ type TransfersConfig struct {
 	Logs   LogStore
 	Logged func() // called after bytes of a log were stored; must not block; may be nil
 	Logger *slog.Logger
-	// SmallLogs reports whether a small log may be kept in its lease's row alone, which older daemons cannot read; nil means never.
+	// SmallLogs reports whether a small log may be kept in its lease's row alone, which daemons before 0.3.0 cannot read; nil means never.
 	SmallLogs func() bool
 	Secrets   LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
 }

@@ -148,7 +148,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, err
 	}
 	err = j.compact()
-	if err == nil && !hasChecksum { // Add a checksum to an earlier build's watermarks, so that damage is detected.
+	if err == nil && !hasChecksum { // Builds before 0.1.0 wrote no checksum. Add one to the watermarks, so that damage is detected.
 		err = j.writeHigh()
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 var ErrDirDamaged = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-AGENT-001", Message: "the agent's directory is damaged",
 	Hint: "keep a copy and restore the file, or start with an empty --dir: the agent's leases then expire and their jobs are retried; check the disk"}
 
-// errNoChecksum means that a line without a checksum follows a line with one. Only earlier builds wrote lines without
+// errNoChecksum means that a line without a checksum follows a line with one. Only builds before 0.1.0 wrote lines without
 // checksums.
 var errNoChecksum = errors.New("the line has no checksum")
 
@@ -42,7 +42,7 @@ func addChecksum(object []byte) []byte {
 	return fmt.Appendf(slices.Clone(object[:len(object)-1]), lineSum, seal.Sum(object))
 }
 
-// decodeLine decodes a line without its newline. hasChecksum is false for a line of an earlier build, which
+// decodeLine decodes a line without its newline. hasChecksum is false for a line of a build before 0.1.0, which
 // has no checksum.
 func decodeLine(line []byte) (e Entry, hasChecksum bool, err error) {
 	if at := len(line) - lineSumLen; at > 0 && bytes.HasPrefix(line[at:], []byte(lineSumKey)) {

@@ -94,7 +94,7 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow refuses fields that an older daemon would schedule wrongly, and a run that cancels other runs if its caller
+// allowFlow refuses fields that a daemon before 0.3.0 would schedule wrongly, and a run that cancels other runs if its caller
 // lacks that permission.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {

@@ -51,7 +51,7 @@ type APIConfig struct {
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
-	RequireFeature3 func(what string) error // refuses what a daemon of an older build would ignore; nil allows all
+	RequireFeature3 func(what string) error // refuses what a daemon before 0.3.0 would ignore; nil allows all
 	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
 
 	Admit  Admit // nil admits every run unchanged

@@ -119,7 +119,7 @@ func (d diskWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// resumingWriter passes each byte of a blob on once, although a daemon of an earlier release begins every try at the first byte.
+// resumingWriter passes each byte of a blob on once, although a daemon before 0.8.0 begins every try at the first byte.
 type resumingWriter struct {
 	w       io.Writer
 	written int64

@@ -171,7 +171,7 @@ type Offer struct {
 	Inputs     []Input           `cbor:"12,keyasint,omitempty"` // artifacts of the job's needs, unpacked after the source in this order
 	Outputs    []model.Output    `cbor:"13,keyasint,omitempty"` // stored after the last step, before Complete
 	LogLimit   int64             `cbor:"14,keyasint,omitempty"` // bytes of log kept; 0: DefaultLogLimit
-	// changes each time the agent becomes trusted; empty if untrusted or from an older daemon
+	// changes each time the agent becomes trusted; empty if untrusted or from a daemon before 0.5.0
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
 

@@ -60,7 +60,7 @@ type Secret struct {
 type Fetch struct {
 	Lease  string `cbor:"1,keyasint"`
 	Digest string `cbor:"2,keyasint"` // "sha256:<hex>"
-	// Offset is how many bytes the agent has already. Ready.Offset says how many the daemon skips; earlier releases skip none.
+	// Offset is how many bytes the agent has already. Ready.Offset says how many the daemon skips; releases before 0.8.0 skip none.
 	Offset int64 `cbor:"3,keyasint,omitempty"`
 }
 

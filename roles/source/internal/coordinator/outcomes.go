@@ -68,7 +68,7 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// The coordinator of an earlier release would finalise a pending status together with its build.
+		// The coordinator of a release before 0.4.0 would finalise a pending status together with its build.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

@@ -21,7 +21,7 @@ const (
 )
 
 // setScheduleSQL keeps the next due time of an unchanged schedule, so that a push just after that time loses no firing.
-// The time is replaced only by an earlier one. Older releases could miss such a time, because they required both day
+// The time is replaced only by an earlier one. Releases before 0.4.0 could miss such a time, because they required both day
 // fields of a cron line to match.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)

@@ -143,7 +143,7 @@ func (u *Uploader) Upload(ctx context.Context, files []File) error {
 	return u.Meter.Awaiting(awaitedUpload, uploads.Wait)
 }
 
-// send uploads one file. It waits for a busy daemon, because one of an earlier release has fewer slots than this client uses.
+// send uploads one file. It waits for a busy daemon, because one before 0.9.0 has fewer slots than this client uses.
 func (u *Uploader) send(ctx context.Context, f File) error {
 	var counted atomic.Int64
 	pause := backoff.Pause{First: 50 * time.Millisecond, Limit: time.Second}

@@ -67,7 +67,7 @@ func (a *app) runListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// An older daemon ignores the name.
+			// A daemon before 0.3.0 ignores the name.
 			named := regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(cmp.Or(name, "*"), "?")), `\*`, ".*") + "$")
 			l.Runs = slices.DeleteFunc(l.Runs, func(r runner.Run) bool { return !named.MatchString(r.Name) })
 			var names []string

@@ -220,7 +220,7 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 		return shell.Usagef("for the limits of a run, see: forgeyard run submit --help", "%s", err.Error())
 	}
 	for i, j := range spec.Jobs {
-		spec.Jobs[i] = j.Expanded() // older daemons know only that form
+		spec.Jobs[i] = j.Expanded() // daemons before 0.2.0 know only that form
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		a.Note("%d more hosts are left out, because the daemon is too old to list them; name a host to read its log", omitted)
 	}
 	filtered := search.Query != model.LogQuery{}
-	switch wholeHosts := a.Structured() && !filtered; { // the documents that programs of earlier releases read
+	switch wholeHosts := a.Structured() && !filtered; { // the documents that programs written for releases before 0.5.0 read
 	case wholeHosts && follow:
 		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
 	case wholeHosts:

@@ -46,7 +46,7 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 
 // checkPermissions names all the permissions that the caller lacks.
 func (s *shipper) checkPermissions(plan release.ShipmentPlan) error {
-	if plan.Permissions == nil { // an older daemon does not list them
+	if plan.Permissions == nil { // a daemon before 0.7.0 does not list them
 		return nil
 	}
 	var missing []string

@@ -48,7 +48,7 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	var known store.NodeProgress
 	err := w.cfg.Endpoint.Call(ctx, peer, transport.FamilyControl, methodProgress, request{Start: w.start, Now: now}, &known)
 	switch {
-	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // An older build does not record its peers' progress.
+	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // A release before 0.2.0 does not record its peers' progress.
 		return nil
 	case err == nil:
 		w.judge("node "+peer.String(), known)

@@ -128,7 +128,7 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 }
 
 // leaderCall passes a recovery to the leader, which answers with its Plan as JSON. Without choices the request is
-// the empty one that the previous release knows.
+// the empty one that releases before 0.4.0 know.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // These describe the routes' parameters in the API reference.

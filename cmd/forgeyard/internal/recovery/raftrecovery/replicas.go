@@ -42,7 +42,7 @@ func (r Replicas) Serve() {
 	})
 }
 
-// Findings names the members that hold another state at this node's index. One that is silent, of an older build or at
+// Findings names the members that hold another state at this node's index. One that is silent, of a release before 0.2.0 or at
 // another index is left out; the log is idle most of the time, so indexes are usually equal.
 func (r Replicas) Findings(ctx context.Context) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)

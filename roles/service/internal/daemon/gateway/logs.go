@@ -24,7 +24,7 @@ type hostRequest struct {
 	wire.EncodedRequest
 }
 
-// hostReply is the answer between daemons. A daemon of an earlier build reads it as a model.HostLog.
+// hostReply is the answer between daemons. A daemon before 0.4.0 reads it as a model.HostLog.
 type hostReply struct {
 	model.HostLog
 	Stream *wire.StreamAnswer `cbor:",omitempty"`

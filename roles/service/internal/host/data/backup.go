@@ -101,7 +101,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
-	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // an earlier release has recorded it
+	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump { // a release before 0.7.0 has recorded it
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)

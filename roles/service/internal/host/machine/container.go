@@ -62,7 +62,7 @@ func (c *containers) folder(name ...string) string {
 }
 
 // openFolder lets the runtime reach a container's folder from a user namespace. It first restricts access to the
-// folders of an earlier release's containers, which relied on their parent's permissions, and which have been read
+// container folders of releases before 0.5.0, which relied on their parent's permissions, and which have been read
 // already.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
@@ -89,7 +89,7 @@ func (c *containers) removeLeftovers() error {
 		return err
 	}
 	names, err := r.Names(context.Background(), ownerLabel, c.dir)
-	err = errors.Join(err, c.recordRuntime(r)) // An earlier release has kept no record, and its containers may run on for months.
+	err = errors.Join(err, c.recordRuntime(r)) // A release before 0.10.0 has kept no record, and its containers may run on for months.
 	for _, name := range names {
 		if !c.supervised(name) {
 			err = errors.Join(err, r.Remove(name))
@@ -183,7 +183,7 @@ func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
 
 // describe returns the runtime's description of an image. It loads the image again if that is needed.
 func (m *Machine) describe(ctx context.Context, i process.Image) (container.Image, error) {
-	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" { // an earlier release has recorded less
+	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" { // a release before 0.5.0 has recorded less
 		return image, nil
 	}
 	if _, err := m.LoadImage(ctx, i); err != nil {
