@@ -199,7 +199,7 @@ func TestLeaderWritesUnderItsFence(t *testing.T) {
 }
 
 // Rows that a coordinated role makes carry the epoch and generation they were made under.
-func TestFencingColumns(t *testing.T) {
+func TestFencedRowsCarryEpochAndGeneration(t *testing.T) {
 	c := session(t, pgtest.New(t).Super)
 	for _, table := range []string{"forge.leases", "forge.dispatch"} {
 		for column, function := range map[string]string{"epoch": "coordination.fenced_epoch()", "generation": "coordination.fenced_generation()"} {

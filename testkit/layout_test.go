@@ -121,7 +121,7 @@ func TestWrongImportsAreRefused(t *testing.T) {
 	}
 }
 
-func TestEnginesConfined(t *testing.T) {
+func TestOnlyAllowedPackagesImportEngineLibraries(t *testing.T) {
 	allowed := map[string][]string{
 		"github.com/hashicorp/raft":                {"transport/rafttransport", "cluster/raftnode", "cluster/recovery", "testkit"},
 		"github.com/asynkron/protoactor-go":        {"actors"},

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestScopeCovers(t *testing.T) {
+func TestScopedPermissionCoversOnlyMatchingNames(t *testing.T) {
 	for held, names := range map[Permission]map[string]bool{
 		"env.deploy":               {"shop/staging": true, "": true},
 		"env.deploy:shop/staging":  {"shop/staging": true, "shop/staging-2": false, "shop/": false, "": false},
@@ -32,7 +32,7 @@ func TestScopeCovers(t *testing.T) {
 	}
 }
 
-func TestScopeRefusals(t *testing.T) {
+func TestMalformedScopesAreRefused(t *testing.T) {
 	for p, why := range map[Permission]string{
 		"env.deplyo:shop": "unknown permission", "cluster.read:shop": "cannot be limited", "counter.read:shop": "cannot be limited",
 		"secret.manage:acme/shop": "whose secrets",

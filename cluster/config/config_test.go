@@ -38,7 +38,7 @@ func write(t *testing.T, text string) string {
 	return path
 }
 
-func TestSampleRONVerbatim(t *testing.T) {
+func TestSampleConfigurationLoadsUnchanged(t *testing.T) {
 	path := write(t, sample)
 	l, err := Load(Options{File: path})
 	require.NoError(t, err)
@@ -84,7 +84,7 @@ func TestShowLoadsAgainAndHidesPasswords(t *testing.T) {
 	require.Equal(t, `"REDACTED"`, InlineDSN("postgres://a:b@[::1").String(), "nothing of an unreadable address is shown")
 }
 
-func TestLayers(t *testing.T) {
+func TestFlagsOverrideVariablesAndFile(t *testing.T) {
 	path := write(t, `(cluster: (listen: "127.0.0.1:1", name: "file"), http: (listen: "127.0.0.1:2"), agents: (listen: "127.0.0.1:3"))`)
 	l, err := Load(Options{
 		Environ: []string{
@@ -108,7 +108,7 @@ func TestLayers(t *testing.T) {
 	require.Equal(t, "--http-listen", l.Origins["http.listen"].String())
 }
 
-func TestSearch(t *testing.T) {
+func TestConfigFileIsFoundOnTheSearchPath(t *testing.T) {
 	path := write(t, `(cluster: (name: "found"))`)
 	missing := filepath.Join(t.TempDir(), "none.ron")
 	l, err := Load(Options{Search: []string{missing, path}})
@@ -131,7 +131,7 @@ func requireCode(t *testing.T, err error, code string) {
 }
 
 // Every refusal names the line and the key.
-func TestConfigValidation(t *testing.T) {
+func TestValidationErrorsNameLineAndKey(t *testing.T) {
 	for _, c := range []struct{ name, src, code, want string }{
 		{"unknown key", "(\n cluster: (\n  node: \"a\"))", CodeSyntax, "FILE:3:3: unknown field `node` in cluster; did you mean `mode`?"},
 		{"mode", `(cluster: (mode: distributed))`, CodeSyntax, "FILE:1:18: cluster.mode: unknown value `distributed`; did you mean `Distributed`?"},
@@ -182,7 +182,7 @@ func TestAPIInPublicNeedsTLS(t *testing.T) {
 	requireCode(t, err, CodeUnknownEnv)
 }
 
-func TestAllFaultsAtOnce(t *testing.T) {
+func TestAllErrorsAreReportedTogether(t *testing.T) {
 	_, err := Load(Options{File: write(t, "(cluster: (listen: \"x\",\n node_id: \"!\"),\n http: (listen: \"1.2.3.4:5\"))")})
 	var all Errors
 	require.ErrorAs(t, err, &all)
@@ -218,7 +218,7 @@ func TestElectionTimeoutMargin(t *testing.T) {
 	require.ErrorContains(t, load(`multiplier: 0.2, max_rtt: "20ms"`), "must be at least 10 times max_rtt")
 }
 
-func TestTLSRefsOnly(t *testing.T) {
+func TestTLSKeyMustBeAReference(t *testing.T) {
 	for _, src := range []string{`File("/k")`, `"file:/k"`} {
 		l, err := Load(Options{File: write(t, `(cluster: (tls: (key: `+src+`)))`)})
 		require.NoError(t, err)
@@ -235,7 +235,7 @@ func TestTLSRefsOnly(t *testing.T) {
 	require.ErrorContains(t, err, `expected a reference: File("path") or Env("NAME")`)
 }
 
-func TestSecretRefReads(t *testing.T) {
+func TestSecretReferencesAreResolved(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	require.NoError(t, os.WriteFile(path, []byte("\ufeffhost=db\r\n"), 0o600))
 	got, err := DSN{Ref: SecretRef{FromFile, path}}.Read()
@@ -281,7 +281,7 @@ func TestRoleChoicesAreTheRoles(t *testing.T) {
 	}
 }
 
-func TestSize(t *testing.T) {
+func TestSizesWithUnitsAreParsed(t *testing.T) {
 	for text, want := range map[string]Size{`"64MiB"`: 64 << 20, `"1kB"`: 1000, `512`: 512, `"4096B"`: 4096} {
 		v, err := ron.Parse("f", []byte(text))
 		require.NoError(t, err)
@@ -297,7 +297,7 @@ func TestSize(t *testing.T) {
 	}
 }
 
-func TestCASAndRetention(t *testing.T) {
+func TestStoreURLAndRetentionAreValidated(t *testing.T) {
 	for _, bad := range []struct{ text, want string }{
 		{`(cas: (url: "/srv/cas"))`, "is not an artifact store URL"},
 		{`(cas: (url: "file://srv/cas"))`, "names no absolute directory"},

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDeployAliases(t *testing.T) {
+func TestAliasVariablesSetDeploySettings(t *testing.T) {
 	l, err := Load(Options{File: write(t, `(deploy: (timeout: "9s", allow: ["hook."], hook_keys: {"push": Env("PUSH")}))`), Environ: []string{
 		"OPENAGENTS_FORGE_EXPECTED_FLEET_SIZE=3", "OPENAGENTS_FORGE_DEPLOY_TIMEOUT_MS=1000", "OPENAGENTS_FORGE_DEPLOY_TOKEN_TTL_MS=8000",
 		"OPENAGENTS_FORGE_BOOT_RETRY_MIN_MS=10", "OPENAGENTS_FORGE_BOOT_RETRY_MAX_MS=20", "FORGEYARD_DEPLOY_BOOT_RETRY_MAX=30ms",
@@ -27,7 +27,7 @@ func TestDeployAliases(t *testing.T) {
 	require.Equal(t, want, shown.Deploy)
 }
 
-func TestBadDeploySettings(t *testing.T) {
+func TestBadDeploySettingsAreRefused(t *testing.T) {
 	for variable, cause := range map[string]string{
 		"OPENAGENTS_FORGE_DEPLOY_TOKEN_TTL_MS=39999":          "less than eight times deploy.timeout",
 		"OPENAGENTS_FORGE_DEPLOY_TIMEOUT_MS=5s":               "not a number of milliseconds",

@@ -52,7 +52,7 @@ func TestNodeIDPersisted(t *testing.T) {
 }
 
 // The label, the addresses and the host have no part in the identity.
-func TestNodeIDNotHostname(t *testing.T) {
+func TestNodeIDDoesNotDependOnTheHostname(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	first := mint()
 	_, err := Persist(dir, first, false)

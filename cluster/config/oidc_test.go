@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOIDCSettings(t *testing.T) {
+func TestOIDCSettingsAreLoadedAndValidated(t *testing.T) {
 	with := func(more ...string) (*Loaded, error) {
 		return Load(Options{Environ: append([]string{
 			"FORGEYARD_API_OIDC_ISSUER=https://git.example.org", "FORGEYARD_API_OIDC_CLIENT_ID=fleet",

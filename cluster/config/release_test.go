@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPublishers(t *testing.T) {
+func TestPublisherSettingsAreLoadedAndValidated(t *testing.T) {
 	load := func(text string) (*Loaded, error) {
 		path := filepath.Join(t.TempDir(), "forgeyard.ron")
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))

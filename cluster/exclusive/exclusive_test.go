@@ -80,7 +80,7 @@ func (n *node) assign(t *testing.T, r fsm.Role, owner fsm.NodeID, inc fsm.Incarn
 	return n.must(t, fsm.AssignRole{Leader: v.LeaderEpoch, Role: r, ExpectedEpoch: v.Role(r).Epoch, Owner: owner, Incarnation: inc}).Epoch
 }
 
-func TestStartComplete(t *testing.T) {
+func TestOperationCanBeBegunAndCompleted(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)
 	op, err := ops.Begin(t.Context(), Request{Scope: fsm.GlobalGcCoordination})
@@ -145,7 +145,7 @@ func TestAbandonedOperationMustBeInspectedByItsSuccessor(t *testing.T) {
 }
 
 // A replaced process can neither continue nor complete its operation.
-func TestIncarnationVoidsOperation(t *testing.T) {
+func TestNewIncarnationInvalidatesAnOperation(t *testing.T) {
 	n := newNode(t)
 	op, err := New(n, nil).Begin(t.Context(), Request{Scope: fsm.TrustRootRotation})
 	require.NoError(t, err)
@@ -158,7 +158,7 @@ func TestIncarnationVoidsOperation(t *testing.T) {
 
 func TestTrustRotationScope(t *testing.T) { oneAtATime(t, fsm.TrustRootRotation) }
 
-func TestGlobalGCScope(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
+func TestGlobalGCScopeHasOneHolder(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
 
 // oneAtATime begins the scope from two members in turn, always with one held.
 func oneAtATime(t *testing.T, scope fsm.Scope) {

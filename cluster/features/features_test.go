@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestDeclaredMatrix(t *testing.T) {
+func TestCompatibilityMatrixMatchesTheManual(t *testing.T) {
 	manual, err := os.ReadFile("../../docs/upgrades.md")
 	require.NoError(t, err)
 	for _, p := range Matrix() {

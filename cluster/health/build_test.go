@@ -115,7 +115,7 @@ func golden(t *testing.T, name string, doc any) {
 	require.Equal(t, string(want), string(got))
 }
 
-func TestBuildGolden(t *testing.T) {
+func TestStatusMatchesGoldenFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		in       func() Input
 		headline Headline
@@ -158,7 +158,7 @@ func TestBuildGolden(t *testing.T) {
 	golden(t, "roles", Build(fleet(3, 2)).RoleList())
 }
 
-func TestQuorumHealth(t *testing.T) {
+func TestQuorumHealthFollowsTheHealthyVoters(t *testing.T) {
 	t.Run("Healthy", func(t *testing.T) {
 		s := Build(fleet(5, 3))
 		require.Equal(t, QuorumStatus{Health: QuorumHealthy, VotersHealthy: 5, VotersTotal: 5, Needed: 3, CanLose: 2, HighlyAvailable: true}, s.Quorum)
@@ -231,7 +231,7 @@ func TestQuorumHealth(t *testing.T) {
 	})
 }
 
-func TestHighAvailability(t *testing.T) {
+func TestHighAvailabilityNeedsThreeVoters(t *testing.T) {
 	for n, want := range map[int]struct {
 		ha   bool
 		lose int
@@ -309,7 +309,7 @@ func TestUnreachableMembersKeepTheirRows(t *testing.T) {
 	}
 }
 
-func TestRoleFacts(t *testing.T) {
+func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 	row := func(change func(in *Input)) RoleRow {
 		in := fleet(3, 2)
 		change(&in)
@@ -379,7 +379,7 @@ func TestClusterHealthShape(t *testing.T) {
 }
 
 // Losing the quorum says nothing about PostgreSQL.
-func TestIndependentSubsystems(t *testing.T) {
+func TestQuorumLossDoesNotAffectPostgresStatus(t *testing.T) {
 	in := fleet(3, 1)
 	cutOff(&in, time.Minute)
 	s := Build(in)

@@ -190,7 +190,7 @@ func TestRunProbesMembersAndRecordsLeaderChanges(t *testing.T) {
 	})
 }
 
-func TestRoutes(t *testing.T) {
+func TestStatusRoutesServeGETRequests(t *testing.T) {
 	_, o := observed(1, func(*Config) {})
 	routes := Routes(o)
 	require.Len(t, routes, 3)

@@ -51,9 +51,9 @@ func TestBackendConformance(t *testing.T) {
 	})
 }
 
-// TestLocalEpochs shows that standalone epochs start at 1 and never fall or
+// TestStandaloneEpochsNeverRepeatAcrossRestarts shows that standalone epochs start at 1 and never fall or
 // repeat across restarts, and that a restarted process owns nothing.
-func TestLocalEpochs(t *testing.T) {
+func TestStandaloneEpochsNeverRepeatAcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	var last fsm.Epoch
 	var term uint64

@@ -58,7 +58,7 @@ func (voters) Handle(transport.Family, string, transport.Handler) {}
 
 func (voters) HandleUpTo(transport.Family, string, int, transport.Handler) {}
 
-func TestAdmission(t *testing.T) {
+func TestPeersAreAdmittedByMembershipState(t *testing.T) {
 	c := cluster.NewClusterID()
 	self, voter, learner, observer := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	removed, server, stranger := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()

@@ -27,7 +27,7 @@ func bubble(t *testing.T, run func(t *testing.T, f *fleet)) {
 	})
 }
 
-func TestGrowOneToThree(t *testing.T) {
+func TestClusterGrowsFromOneNodeToThree(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
 		leader := f.leader()
@@ -79,7 +79,7 @@ func TestJoinThroughAFollowerAndPromoteFromAnyNode(t *testing.T) {
 	})
 }
 
-func TestRefusedJoins(t *testing.T) {
+func TestInvalidJoinsAreRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		first := f.nodes[0]

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestCanPromote(t *testing.T) {
+func TestOnlyACaughtUpLearnerCanBePromoted(t *testing.T) {
 	now := time.Now()
 	inc := cluster.NewIncarnationID()
 	good := func() Progress {
@@ -47,7 +47,7 @@ func TestCanPromote(t *testing.T) {
 	}
 }
 
-func TestResolve(t *testing.T) {
+func TestMemberIsResolvedByNameIDOrPrefix(t *testing.T) {
 	a := fsm.Member{Node: fsm.NodeID{1}, Name: "build-a"}
 	b := fsm.Member{Node: fsm.NodeID{1, 1}, Name: "build"}
 	v := fsm.View{Members: []fsm.Member{a, b}}
@@ -64,7 +64,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestRoutes(t *testing.T) {
+func TestMembershipRoutesServeRequests(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
 		r := f.nodes[0].registrar

@@ -29,7 +29,7 @@ func sketch(letters string) (fsm.View, Reachable) {
 	return v, up
 }
 
-func TestSafetyChecks(t *testing.T) {
+func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 	first := fsm.NodeID{1}
 	checks := map[string]func(fsm.View, Reachable) Verdict{
 		"stop":    func(v fsm.View, up Reachable) Verdict { return CanStop(v, up, first) },

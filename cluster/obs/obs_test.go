@@ -144,7 +144,7 @@ func propose(t *testing.T, b cluster.Backend, c fsm.Command) fsm.Epoch {
 	return commit.Epoch
 }
 
-func TestMetrics(t *testing.T) {
+func TestCoordinationMetricNamesAndValues(t *testing.T) {
 	n := newNode(t)
 	self := n.Self()
 	told := &spans{}

@@ -116,7 +116,7 @@ type leadership struct {
 // A leader that was paused, or cut off, plans on its old view while its successor does. In whatever
 // order their commands arrive, no command of a former leadership is accepted, no command written for one state is
 // accepted in another, and every accepted assignment is to a process that was healthy when the plan was made.
-func TestRivalLeaders(t *testing.T) {
+func TestFormerLeadersCommandsAreRejected(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {
 		s := newSim(t, 3)
@@ -203,7 +203,7 @@ func requireInOrder(t *rapid.T, before, after fsm.View, c fsm.Command, res fsm.R
 
 // A node gets no role if its newest report is stale, comes from another process, or lacks PostgreSQL or the role. The
 // conditions are tested separately and together.
-func TestUnhealthyIsExcluded(t *testing.T) {
+func TestUnhealthyNodeGetsNoRole(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 2)
 		s.elect(1)

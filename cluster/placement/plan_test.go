@@ -186,7 +186,7 @@ func TestOnlyTheCurrentGrantCountsAsActive(t *testing.T) {
 }
 
 // A fleet whose leader owns every role is settled. Removing any one condition makes it unsettled.
-func TestSettled(t *testing.T) {
+func TestFleetIsSettledOnlyIfEveryConditionHolds(t *testing.T) {
 	for name, perturb := range map[string]func(s *sim){
 		"":                   func(*sim) {},
 		"another leader":     func(s *sim) { s.elect(2) },

@@ -26,7 +26,7 @@ func golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got)
 }
 
-func TestScenarios(t *testing.T) {
+func TestPlannerScenariosMatchGoldenFiles(t *testing.T) {
 	for name, play := range map[string]func(t *testing.T, s *sim){
 		"leader-takes-all": func(t *testing.T, s *sim) {
 			s.elect(1)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOpen(t *testing.T) {
+func TestOpenVerifiesTheChecksum(t *testing.T) {
 	whole := Add([]byte("line"))
 	line, sealed, err := Open(whole)
 	require.NoError(t, err)

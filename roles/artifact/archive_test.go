@@ -183,7 +183,7 @@ func hostile(t testing.TB) map[string]struct {
 	}
 }
 
-func TestHostileArchives(t *testing.T) {
+func TestHostileArchivesAreRejected(t *testing.T) {
 	for name, c := range hostile(t) {
 		t.Run(name, func(t *testing.T) {
 			inspected, inspectErr := InspectZstd(t.Context(), bytes.NewReader(compressed(t, c.archive)), tight)
@@ -224,7 +224,7 @@ func onlyEmpty(t require.TestingT, parent, dest string, exists bool) {
 }
 
 // A million entries are refused at the limit and not after the millionth.
-func TestMillionEntries(t *testing.T) {
+func TestHugeArchiveIsRefusedAtTheEntryLimit(t *testing.T) {
 	pr, pw := io.Pipe()
 	written := make(chan int, 1)
 	go func() {
@@ -245,7 +245,7 @@ func TestMillionEntries(t *testing.T) {
 	require.LessOrEqual(t, <-written, 10_001)
 }
 
-func TestCompressionBombs(t *testing.T) {
+func TestCompressionBombsAreRefused(t *testing.T) {
 	dest := filepath.Join(t.TempDir(), "dest")
 	var bomb bytes.Buffer
 	z, err := zstd.NewWriter(&bomb, zstd.WithEncoderConcurrency(1))

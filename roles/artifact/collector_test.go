@@ -56,7 +56,7 @@ func (p *plane) collector(s Store, held *scope) *Collector {
 
 func unlimited() *scope { return &scope{steps: -1} }
 
-func TestCollector(t *testing.T) {
+func TestCollectorDeletesOnlyUnreferencedBlobs(t *testing.T) {
 	p := newPlane(t)
 	for _, c := range []struct {
 		name string

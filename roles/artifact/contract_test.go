@@ -38,7 +38,7 @@ func TestGetReturnsWhatPutStored(t *testing.T) {
 	})
 }
 
-func TestMissingBlob(t *testing.T) {
+func TestMissingBlobIsAPermanentError(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		_, _, err := r.Get(t.Context(), DigestOf([]byte("never")))
 		require.ErrorIs(t, err, ErrMissing)
@@ -297,7 +297,7 @@ func TestClustersRaceForAnEmptyStore(t *testing.T) {
 	})
 }
 
-func TestURLs(t *testing.T) {
+func TestInvalidStoreURLsAreRefused(t *testing.T) {
 	own := cluster.NewClusterID()
 	for _, url := range []string{
 		"", "/var/blobs", "http://x/", "file://host/dir", "file:relative", "file:///dir?x=1", "s3://", "s3:///prefix",
@@ -311,7 +311,7 @@ func TestURLs(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestDigestText(t *testing.T) {
+func TestDigestRoundTripsAsText(t *testing.T) {
 	d := DigestOf([]byte("x"))
 	text, err := d.MarshalText()
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	r := newFileRig(t)
 	b := content(1, 1000)

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestLogs runs on one database; each case has leases and a store of its own. The last one closes it.
-func TestLogs(t *testing.T) {
+// TestStoredLogsNeitherLoseNorRepeatBytes runs on one database; each case has leases and a store of its own. The last one closes it.
+func TestStoredLogsNeitherLoseNorRepeatBytes(t *testing.T) {
 	p := newPlane(t)
 	for _, c := range []struct {
 		name string

@@ -99,7 +99,7 @@ func TestPackSkipsUnsupportedEntries(t *testing.T) {
 	}, readTree(t, dest))
 }
 
-func TestPackOfPaths(t *testing.T) {
+func TestPackIncludesOnlyTheNamedPaths(t *testing.T) {
 	root := t.TempDir()
 	tree(t, root, map[string]string{"out/bin/tool": "#!", "out/lib": "lib", "outer": "no", "report.txt": "yes", "link": "->out", "a/b/c/d": "deep"})
 	b, _ := packed(t, root, "report.txt", "./out/bin/", "out/bin/tool", "a/b/c")

@@ -72,7 +72,7 @@ func (s *s3Rig) requestsOf(f func()) (methods []string) {
 	return methods
 }
 
-func TestRequestsOfEachCall(t *testing.T) {
+func TestEachCallSendsTheExpectedS3Requests(t *testing.T) {
 	r := newS3Rig(t)
 	k, err := KeptIn(r.Store)
 	require.NoError(t, err)

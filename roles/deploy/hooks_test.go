@@ -29,7 +29,7 @@ func (a api) push(body string, header ...string) (status int, r deploy.HookResul
 	return status, r
 }
 
-func TestHooksOfEachForge(t *testing.T) {
+func TestWebhookOfEachForgeStartsARun(t *testing.T) {
 	s := newStandalone(t, "")
 	s.deploy(answering("hook.push", `{"run":`+aRun+`}`))
 	runs := map[string]string{}

@@ -217,7 +217,7 @@ func TestEventsPrunedDuringAReadAreReturnedOrReportedAsAGap(t *testing.T) {
 	}
 }
 
-func TestCursorText(t *testing.T) {
+func TestCursorRoundTripsAsText(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		c := events.Cursor{
 			System: rapid.Int64().Draw(r, "system"), Timeline: rapid.Int32().Draw(r, "timeline"),
@@ -249,7 +249,7 @@ func FuzzParseCursor(f *testing.F) {
 }
 
 // An unavailable database causes an error, and is not mistaken for the end of the outbox.
-func TestReadFailure(t *testing.T) {
+func TestDatabaseErrorIsNotTheEndOfTheOutbox(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

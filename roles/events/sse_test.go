@@ -47,7 +47,7 @@ func (p *plane) writeUntil(stop <-chan struct{}, daemons ...*daemon) <-chan int 
 
 // A client whose connection is cut a hundred times, each time resuming on the
 // other daemon, sees every event once.
-func TestReconnectBackfill(t *testing.T) {
+func TestReconnectingClientSeesEveryEventOnce(t *testing.T) {
 	p := newPlane(t)
 	daemons := []*daemon{p.daemon(), p.daemon()}
 	c := &client{plane: p, path: "/v1/events"}
@@ -213,7 +213,7 @@ func TestClientsComeWhileTheHubReads(t *testing.T) {
 }
 
 // Five hundred clients share one buffer, and a client that never reads costs only its own connection.
-func TestManyClientsOneStalled(t *testing.T) {
+func TestStalledClientDoesNotBlockOthers(t *testing.T) {
 	sample.Long(t)
 	p := newPlane(t)
 	d := p.daemon()

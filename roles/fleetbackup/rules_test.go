@@ -92,7 +92,7 @@ func TestSnapshotsAreDeletedOnlyWithoutDoubt(t *testing.T) {
 	}
 }
 
-func TestFindingOfTheBackup(t *testing.T) {
+func TestBackupProblemsBecomeFindings(t *testing.T) {
 	taken := func(ago time.Duration) results {
 		return results{Snapshots: []model.FleetSnapshot{{Time: noon.Add(-ago)}}}
 	}
@@ -113,7 +113,7 @@ func TestFindingOfTheBackup(t *testing.T) {
 	}
 }
 
-func TestChoiceOfASnapshot(t *testing.T) {
+func TestRestoreChoosesTheRightSnapshot(t *testing.T) {
 	restored := snapshotAt(2, 2)
 	restored.Origin = restored.Origin.Continue(restic.Past{Recorded: snapshotAt(1, 1).Origin})
 	foreign := snapshotAt(9, 9)
@@ -155,7 +155,7 @@ func TestRestoreThatLeavesFilesOutIsRefused(t *testing.T) {
 	require.ErrorContains(t, fetch(storeSize{1, 1 << 60}, false), "free")
 }
 
-func TestChoiceOfPostgreSQLPrograms(t *testing.T) {
+func TestOldestCompatiblePgDumpIsChosen(t *testing.T) {
 	installed := []clientTools{{"a", 18}, {"b", 15}, {"c", 16}}
 	for server, want := range map[int]string{14: "b", 15: "b", 16: "c", 17: "a"} {
 		tools, err := chooseTools(installed, server, server)

@@ -124,7 +124,7 @@ func TestFilesStayWhileAPointerNamesThem(t *testing.T) {
 	require.NotContains(t, s.shown("1"), "still at")
 }
 
-func TestPrune(t *testing.T) {
+func TestPruneKeepsReleasesThatChannelsNeed(t *testing.T) {
 	sample.Costly(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")

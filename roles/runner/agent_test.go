@@ -50,7 +50,7 @@ func TestJobFromOfferToResult(t *testing.T) {
 
 // When its daemon is killed, the agent connects to the next one. Its job keeps running, and the new daemon accepts the
 // completion.
-func TestAgentReconnect(t *testing.T) {
+func TestJobSurvivesAnAgentsReconnect(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

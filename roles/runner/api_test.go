@@ -56,7 +56,7 @@ func TestAgentsOverHTTP(t *testing.T) {
 }
 
 // A submission beyond the queue limit stores nothing, and its response says when to retry.
-func TestQueueLimit(t *testing.T) {
+func TestSubmissionBeyondTheQueueLimitIsRefused(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	spec := func(queue string, n int) *strings.Reader {

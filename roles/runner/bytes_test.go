@@ -171,8 +171,8 @@ func (d *storeDaemon) fetch(agent, lease, digest string) []byte {
 
 func offerOf(m runner.Message) *runner.Offer { return m.Offer }
 
-// TestSourceAndArtifacts follows a tree from its upload through two jobs to a client.
-func TestSourceAndArtifacts(t *testing.T) {
+// TestJobGetsItsSourceAndStoresArtifacts follows a tree from its upload through two jobs to a client.
+func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	source, output := tree(t, map[string]string{"main.go": "package main"}), tree(t, map[string]string{"prog": "binary"})

@@ -20,7 +20,7 @@ import (
 func releases(m runner.Message) *runner.Release { return m.Release }
 
 // A draining agent finishes its running jobs, and releases new offers without starting them.
-func TestDrain(t *testing.T) {
+func TestDrainingAgentStartsNoNewJob(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
 	l, _, _ := script(t, t.TempDir(), ex, runner.Welcome{})
@@ -63,7 +63,7 @@ func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent,
 
 // An agent that is shutting down notifies its daemon, and then finishes and reports its jobs. After Hurry it releases
 // them at once.
-func TestGrace(t *testing.T) {
+func TestStoppingAgentFinishesItsJobs(t *testing.T) {
 	t.Parallel()
 	t.Run("the job ends", func(t *testing.T) {
 		ex := newGate()

@@ -16,7 +16,7 @@ import (
 )
 
 // A task that exceeds a limit is killed with all its processes, and reports the reason. Another task keeps running.
-func TestLimits(t *testing.T) {
+func TestTaskThatExceedsALimitIsKilled(t *testing.T) {
 	neighbour := task(t, `echo $$ > pids; exec sleep 300`)
 	end, exits := started(t, processes(), neighbour)
 	pid := pids(t, neighbour.Dir, 1)[0]

@@ -235,12 +235,12 @@ func (s *session) check(t *rapid.T) {
 	require.LessOrEqual(t, s.bench.most, slots)
 }
 
-// TestAgentSession checks these properties, whatever is repeated, lost or restarted:
+// TestAgentInvariantsHoldUnderRandomFaults checks these properties, whatever is repeated, lost or restarted:
 //   - A lease starts at most once.
 //   - An offer below the highest epoch seen is refused.
 //   - A lease that the agent no longer owns does not run.
 //   - Every result and every acceptance is repeated until it is answered.
-func TestAgentSession(t *testing.T) {
+func TestAgentInvariantsHoldUnderRandomFaults(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {
 		sample.Reaching(noDeadline{t}, func(t *rapid.T) { sessionMachine(t, done) },

@@ -57,7 +57,7 @@ func gone(t *testing.T, pid int) {
 	require.Eventually(t, func() bool { return ended(pid) }, soon, time.Millisecond, "process %d outlives its task", pid)
 }
 
-func TestProcessExit(t *testing.T) {
+func TestProcessReportsItsExitCode(t *testing.T) {
 	var out bytes.Buffer
 	tk := task(t, `echo $OWN $FORGEYARD_LEASE $FORGEYARD_ATTEMPT; umask; [ "$TMPDIR" = "$(pwd)" ] || exit 9; exit 4`)
 	x := processes().Run(t.Context(), tk, &out)
@@ -98,7 +98,7 @@ func TestNoInheritedFiles(t *testing.T) {
 }
 
 // Steps run in order in one directory, and the first failure stops the task.
-func TestSteps(t *testing.T) {
+func TestStepsRunInOrderUntilOneFails(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	tk := task(t, "")
@@ -136,7 +136,7 @@ func exitSoon(t *testing.T, exits <-chan runner.Exit) runner.Exit {
 }
 
 // No process of a task is left when Run returns, however it tries to escape.
-func TestTreeIsKilled(t *testing.T) {
+func TestWholeProcessTreeIsKilled(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
 		"ignores SIGTERM": `trap '' TERM; (trap '' TERM; while :; do sleep 1; done) & echo $$ $! > pids; while :; do sleep 1; done`,

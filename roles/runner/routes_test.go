@@ -94,7 +94,7 @@ func TestRunRoutes(t *testing.T) {
 }
 
 // An invalid specification stores nothing, and the error names the problem.
-func TestRefusedSpecifications(t *testing.T) {
+func TestInvalidSpecificationStoresNothing(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	a := api{t: t, mux: http.NewServeMux()}

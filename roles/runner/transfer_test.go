@@ -161,7 +161,7 @@ func TestTimeoutAndCancellationKillAJob(t *testing.T) {
 }
 
 // Excessive output is truncated at the limit, and does not fail the job.
-func TestFloodOfOutput(t *testing.T) {
+func TestExcessiveOutputIsTruncated(t *testing.T) {
 	t.Parallel()
 	w := newMemoryStore()
 	c := carry(t, t.TempDir(), w, processes())

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestWrongDatabase(t *testing.T) {
+func TestWrongDatabaseIsRefused(t *testing.T) {
 	ours, theirs := cluster.NewClusterID(), cluster.NewClusterID()
 	for name, c := range map[string]struct {
 		prepare string // SQL that a superuser runs in the database first

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-func TestClassify(t *testing.T) {
+func TestDatabaseErrorsAreClassified(t *testing.T) {
 	sql := func(severity, code string) error {
 		return fmt.Errorf("wrapped: %w", &pgconn.PgError{SeverityUnlocalized: severity, Code: code})
 	}

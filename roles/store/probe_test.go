@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWritableSince(t *testing.T) {
+func TestProbeTracksHowLongPostgresIsWritable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failing, hanging atomic.Bool
 		resume := make(chan struct{})

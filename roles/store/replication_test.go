@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestStateOfASecondServer(t *testing.T) {
+func TestStandbyStateIsClassified(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	primary := replica{started: now.Add(-time.Hour), witnessed: now, senders: 1, standbyNames: "*"}
 	for name, c := range map[string]struct {
@@ -46,7 +46,7 @@ func states(r Replication) (all []ServerState) {
 	return all
 }
 
-func TestRequiredStandbys(t *testing.T) {
+func TestSynchronousStandbyCountIsParsed(t *testing.T) {
 	for names, want := range map[string]int{"": 0, "*": 1, "a, b": 1, `"10.0.0.12"`: 1, "2 (a, b, c)": 2, "ANY 1 (*)": 1, "first 3(a,b,c)": 3} {
 		require.Equal(t, want, requiredStandbys(names), names)
 	}

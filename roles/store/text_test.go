@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestText(t *testing.T) {
+func TestTextIsSanitizedAndTruncated(t *testing.T) {
 	for _, c := range []struct {
 		in    string
 		limit int

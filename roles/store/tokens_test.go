@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestTokens(t *testing.T) {
+func TestJoinTokensAreStoredAndRedeemed(t *testing.T) {
 	db := pgtest.New(t)
 	s := open(t, db)
 	tokens, ctx := s.Tokens(), t.Context()
@@ -64,7 +64,7 @@ func TestTokenIsSingleUse(t *testing.T) {
 	require.EqualValues(t, 1, won.Load())
 }
 
-func TestAudit(t *testing.T) {
+func TestAuditRecordsAreStored(t *testing.T) {
 	db := pgtest.New(t)
 	s := open(t, db)
 	r := cluster.AuditRecord{Actor: "admin", Action: "add", Target: "node-b", Outcome: "accepted", Detail: "learner", Node: cluster.NewNodeID(), Epoch: 7}

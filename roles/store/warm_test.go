@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWarmSession(t *testing.T) {
+func TestWarmingASessionPreparesItsStatements(t *testing.T) {
 	db := newDatabase(t)
 	var log bytes.Buffer
 	s := open(t, db, func(c *Config) {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTable(t *testing.T) {
+func TestTableShowsWhichGoalsWereMet(t *testing.T) {
 	results, err := read(strings.NewReader("BenchmarkA/x\n    a_test.go:1: 5 rounds\nBenchmarkA/x-2   \t 1\t 9382 jobs/s\t 0.5100 x-river\nBenchmarkB \t 1\t 12.34 ms\nPASS\n"))
 	require.NoError(t, err)
 	var out strings.Builder

@@ -18,9 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestNoQuorum partitions all daemons from each other. Nothing is granted, running jobs complete, and every daemon
+// TestWithoutAQuorumOnlyRunningJobsContinue partitions all daemons from each other. Nothing is granted, running jobs complete, and every daemon
 // reports the reason. Work resumes when the partition heals.
-func TestNoQuorum(t *testing.T) {
+func TestWithoutAQuorumOnlyRunningJobsContinue(t *testing.T) {
 	sample.Costly(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestNoQuorum(t *testing.T) {
 }
 
 // A restarted follower is a new incarnation. It inherits no role and causes no role to move.
-func TestFollowerRestarts(t *testing.T) {
+func TestRestartedFollowerMovesNoRole(t *testing.T) {
 	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

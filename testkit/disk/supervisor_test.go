@@ -78,7 +78,7 @@ func supervise(t *testing.T, faults ...Fault) (*Process, string, *bytes.Buffer) 
 	return p, dir, &out
 }
 
-func TestRecord(t *testing.T) {
+func TestDiskOperationsAreRecorded(t *testing.T) {
 	p, dir, out := supervise(t)
 	require.NoError(t, p.Wait(), "%s", out)
 	var got []string
@@ -125,9 +125,9 @@ func TestRecord(t *testing.T) {
 	require.Len(t, seen["tear"], 9, "no file, or any of the three sectors that the write touches")
 }
 
-// TestSignals keeps signalling every thread of the supervisor, as the Go scheduler does. No interrupted call may be
+// TestInterruptedCallsAreNotFailures keeps signalling every thread of the supervisor, as the Go scheduler does. No interrupted call may be
 // treated as a failure.
-func TestSignals(t *testing.T) {
+func TestInterruptedCallsAreNotFailures(t *testing.T) {
 	done := make(chan struct{})
 	var storm sync.WaitGroup
 	var sent int
@@ -163,7 +163,7 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-func TestFaults(t *testing.T) {
+func TestInjectedDiskFaultsReachTheProgram(t *testing.T) {
 	t.Run("refused", func(t *testing.T) {
 		p, _, out := supervise(t, Fault{Op: Sync, Path: "sub", Skip: 1, Times: 1, Errno: unix.EIO})
 		require.Error(t, p.Wait())
@@ -188,7 +188,7 @@ func TestFaults(t *testing.T) {
 }
 
 // Any program can be supervised, and its disk begins to fail when the test says so.
-func TestInject(t *testing.T) {
+func TestDiskFaultBeginsOnRequest(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "/bin/sh", "-c", `echo 1 > "$0/file"; read go; echo 2 >> "$0/file"`, dir)
 	stdin, err := cmd.StdinPipe()

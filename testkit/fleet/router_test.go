@@ -46,7 +46,7 @@ func echoes(t *testing.T, ns *namespace, addr netip.AddrPort) {
 	})
 }
 
-func TestRouterCuts(t *testing.T) {
+func TestRouterCutsNetworkLinks(t *testing.T) {
 	if !Privileged() {
 		t.Log("not privileged: there is no router here")
 		return

@@ -49,7 +49,7 @@ func refused(g Grant) Grant {
 	return g
 }
 
-func TestGrants(t *testing.T) {
+func TestRoleHistoriesAreCheckedForLinearizability(t *testing.T) {
 	for name, c := range map[string]struct {
 		history []Grant
 		good    bool
@@ -143,7 +143,7 @@ func lease(call, answer int64, k LeaseKind, attempt int, holder string, o Outcom
 	return Lease{Interval: Interval{call, answer}, Kind: k, Job: "j", Holder: holder, Attempt: attempt, Outcome: o}
 }
 
-func TestLeases(t *testing.T) {
+func TestLeaseHistoriesAreCheckedForLinearizability(t *testing.T) {
 	for name, c := range map[string]struct {
 		history []Lease
 		good    bool
@@ -167,7 +167,7 @@ func TestLeases(t *testing.T) {
 	}
 }
 
-func TestRaisesOfTraces(t *testing.T) {
+func TestFenceRaisesAreExtractedFromTraces(t *testing.T) {
 	of := func(mono int64, k trace.Kind, epoch fsm.Epoch, process byte) trace.Event {
 		return trace.Event{Mono: mono, Kind: k, Role: role, Epoch: epoch, Node: fsm.NodeID{process}, Incarnation: fsm.IncarnationID{process}}
 	}
@@ -182,7 +182,7 @@ func TestRaisesOfTraces(t *testing.T) {
 	require.NoError(t, Grants(Raises(append(late[:1], two...))), "it tried, and was refused")
 }
 
-func TestLeasesOfJournals(t *testing.T) {
+func TestLeasesAreExtractedFromJournals(t *testing.T) {
 	of := func(mono int64, k runner.EntryKind, lease string, attempt int) runner.Entry {
 		return runner.Entry{What: k, Lease: lease, Job: "j", Attempt: attempt, Mono: mono}
 	}

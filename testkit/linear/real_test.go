@@ -120,7 +120,7 @@ func TestRetryIsOneOperation(t *testing.T) {
 }
 
 // The recorded history of real takeovers and leases is linearizable, until an invalid row is planted.
-func TestRecordedRows(t *testing.T) {
+func TestRealHistoryIsLinearizableUntilTampered(t *testing.T) {
 	ctx, db := t.Context(), pgtest.New(t)
 	s, err := store.Open(ctx, store.Config{Owner: db.Owner, App: db.App, Direct: db.Direct, Cluster: cluster.NewClusterID()})
 	require.NoError(t, err)

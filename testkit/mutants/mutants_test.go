@@ -17,7 +17,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // Every fault has its case and every case its fault.
-func TestCatalogIsWhole(t *testing.T) {
+func TestMutantCatalogIsComplete(t *testing.T) {
 	var names []mutant.Name
 	for _, c := range Catalog() {
 		names = append(names, c.Mutant)
@@ -58,7 +58,7 @@ func TestPatchMustFitExactlyOnce(t *testing.T) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestVerdictSaysWhetherAMutantWasCaught(t *testing.T) {
 	const fails = "--- FAIL: TestX (0.00s)\n    x_test.go:9: \n" +
 		"        \tError Trace:\t/a/help_test.go:3\n" +
 		"        \t            \t\t\t\t/a/x_test.go:9\n        \t            \t\t\t\t/usr/asm.s:7\n" +

@@ -88,7 +88,7 @@ func TestLagHoldsBothDirectionsOfOneAddress(t *testing.T) {
 	})
 }
 
-func TestDelayReorders(t *testing.T) {
+func TestRandomDelayReordersPackets(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Delay(0, 100*time.Millisecond)
 		for i := range 50 {
@@ -151,7 +151,7 @@ func TestRateBoundsADirection(t *testing.T) {
 	})
 }
 
-func TestCuts(t *testing.T) {
+func TestCutLinksDropPackets(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		arrives := func(from, to net.PacketConn) bool {
 			send(t, from, to, "x")

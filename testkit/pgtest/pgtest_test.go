@@ -51,7 +51,7 @@ func TestDatabaseIsDroppedWithOpenSessions(t *testing.T) {
 	require.ErrorContains(t, err, "does not exist")
 }
 
-func TestClockShift(t *testing.T) {
+func TestDatabaseClockCanBeShifted(t *testing.T) {
 	d := pgtest.New(t)
 	c := connect(t, d.App)
 	read := func() (at time.Time) {

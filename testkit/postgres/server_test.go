@@ -56,7 +56,7 @@ func ping(ctx context.Context, dsn string) error {
 	return c.Ping(ctx)
 }
 
-func TestServerLife(t *testing.T) {
+func TestServerStartsAndStops(t *testing.T) {
 	dir := shortDir(t)
 	ctx := t.Context()
 	s, err := postgres.Start(ctx, postgres.Options{Dir: dir})
@@ -135,7 +135,7 @@ func TestBrokenStartSaysWhy(t *testing.T) {
 	require.Equal(t, 1, strings.Count(string(text), why), "%s", text)
 }
 
-func TestMissingBinaries(t *testing.T) {
+func TestMissingBinariesGiveInstallAdvice(t *testing.T) {
 	t.Setenv(postgres.BinEnv, t.TempDir())
 	_, err := postgres.Start(t.Context(), postgres.Options{Dir: shortDir(t)})
 	require.ErrorIs(t, err, postgres.ErrNotInstalled)

@@ -71,7 +71,7 @@ func TestRunIsRecordedUnderHead(t *testing.T) {
 	}
 }
 
-func TestNoRepository(t *testing.T) {
+func TestNothingIsRecordedOutsideAGitRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
 	recorded := recorded(t)
 	t.Setenv(SinceEnv, "nosuch")
@@ -86,7 +86,7 @@ func TestNoRepository(t *testing.T) {
 }
 
 // A repository that git cannot read is not the same as none.
-func TestBrokenRepository(t *testing.T) {
+func TestUnreadableGitRepositoryIsAnError(t *testing.T) {
 	for name, file := range map[string]string{"empty": "", "elsewhere": "gitdir: /nowhere\n"} {
 		t.Chdir(t.TempDir())
 		require.NoError(t, os.WriteFile(".git", []byte(file), 0o600))

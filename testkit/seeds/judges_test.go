@@ -40,7 +40,7 @@ func TestFaultsThatNeverHappened(t *testing.T) {
 	require.Empty(t, tally.Missing(map[Kind]int{Loss: 1, Cut: 2}))
 }
 
-func TestSickDisk(t *testing.T) {
+func TestSimulatedDiskFailsAndSlowsDown(t *testing.T) {
 	d := newDisk(1, 0)
 	require.NoError(t, d.write())
 	d.set(func(d *disk) { d.fail = 1 })
@@ -57,7 +57,7 @@ func TestSickDisk(t *testing.T) {
 	require.Equal(t, []int{1, 1, 1}, []int{slowed, failed, hung})
 }
 
-func TestStartedTwice(t *testing.T) {
+func TestLeaseStartedTwiceIsDetected(t *testing.T) {
 	w := &work{starts: map[string]int{"one": 1, "two": 2}}
 	started, twice := w.twice()
 	require.Equal(t, 2, started)

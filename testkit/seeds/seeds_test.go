@@ -76,9 +76,9 @@ func TestJobsStartOnDegradedMachines(t *testing.T) {
 	Run(t, drawRough(3), NewTally())
 }
 
-// TestSchedule checks that a seed determines its schedule, that seeds differ, that the fixed seeds cover every kind,
+// TestSeedDeterminesTheFaultSchedule checks that a seed determines its schedule, that seeds differ, that the fixed seeds cover every kind,
 // and that each kind is drawn often enough.
-func TestSchedule(t *testing.T) {
+func TestSeedDeterminesTheFaultSchedule(t *testing.T) {
 	require.Equal(t, Draw(7, fullFaultPhase), Draw(7, fullFaultPhase))
 	require.NotEqual(t, Draw(7, fullFaultPhase).String(), Draw(8, fullFaultPhase).String())
 	drawn := map[Kind]int{}

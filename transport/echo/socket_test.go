@@ -17,7 +17,7 @@ import (
 // testTimeout is the timeout for a reply that is certain to arrive.
 const testTimeout = 10 * time.Second
 
-func TestHeldAndClosedPort(t *testing.T) {
+func TestProbeTellsAnOpenPortFromAClosedOne(t *testing.T) {
 	of := fsm.IncarnationID(ulid.Make())
 	held, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)

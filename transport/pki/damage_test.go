@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	a := authority(t, filepath.Join(t.TempDir(), "ca"))
 	subject := pki.Node(a.Cluster(), nodeID())

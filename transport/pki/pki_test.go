@@ -91,7 +91,7 @@ func TestFilesArePrivate(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrExist)
 }
 
-func TestIssueRefuses(t *testing.T) {
+func TestAuthorityRefusesInvalidRequests(t *testing.T) {
 	a := authority(t, "")
 	for name, s := range map[string]pki.Subject{
 		"another cluster":  pki.Node(fsm.ClusterID(ulid.Make()), nodeID()),
@@ -176,9 +176,9 @@ func TestValidityIsCheckedAtTheGivenTime(t *testing.T) {
 	}
 }
 
-// TestHotRotation: replaced files are used by the next handshake, and old and
+// TestCertificatesAreRotatedWithoutARestart: replaced files are used by the next handshake, and old and
 // new authority are trusted side by side until the operator ends the overlap.
-func TestHotRotation(t *testing.T) {
+func TestCertificatesAreRotatedWithoutARestart(t *testing.T) {
 	dir := t.TempDir()
 	old := authority(t, "")
 	next, err := pki.NewAuthority("", pki.AuthorityOptions{Cluster: old.Cluster()})

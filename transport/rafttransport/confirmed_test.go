@@ -201,7 +201,7 @@ func TestFollowerDiskFailureIsNotTreatedAsALogConflict(t *testing.T) {
 }
 
 // Each kind of request times out at its own deadline.
-func TestDeadlines(t *testing.T) {
+func TestEachRequestTimesOutAtItsOwnDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(6)
 		ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}

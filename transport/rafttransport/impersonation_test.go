@@ -97,7 +97,7 @@ func TestSenderImpersonation(t *testing.T) {
 }
 
 // A responder cannot claim another node's id either.
-func TestAnswerImpersonation(t *testing.T) {
+func TestResponderCannotClaimAnotherNodesID(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 10*time.Second)
 	defer l.stop(t)

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	r := newRig(t)
 	id := r.signer.KeyID()

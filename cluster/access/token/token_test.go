@@ -73,7 +73,7 @@ func requireFault(t *testing.T, err error, want *access.Fault) {
 	require.Equal(t, want.Code, p.Code)
 }
 
-func TestGoodToken(t *testing.T) {
+func TestValidTokenIsAccepted(t *testing.T) {
 	r := newRig(t)
 	claims := r.claims()
 	text, err := r.signer.Sign(claims)
@@ -94,7 +94,7 @@ func TestGoodToken(t *testing.T) {
 	require.False(t, c.May(access.Public))
 }
 
-func TestRefusedTokens(t *testing.T) {
+func TestInvalidTokensAreRefused(t *testing.T) {
 	r := newRig(t)
 	stranger := r.key(t, t.TempDir())
 	public := r.signer.key.Public().(ed25519.PublicKey)
@@ -180,7 +180,7 @@ func TestRefusedTokens(t *testing.T) {
 }
 
 // Changing any byte makes a token invalid.
-func TestTamperedTokens(t *testing.T) {
+func TestTamperedTokensAreRefused(t *testing.T) {
 	r := newRig(t)
 	text, err := r.signer.Sign(r.claims())
 	require.NoError(t, err)
@@ -265,7 +265,7 @@ func TestKeyFilesArePrivate(t *testing.T) {
 }
 
 // The thumbprint is that of RFC 8037, appendix A.3.
-func TestKeyID(t *testing.T) {
+func TestKeyIDIsTheRFC8037Thumbprint(t *testing.T) {
 	public := ed25519.PublicKey{
 		0xd7, 0x5a, 0x98, 0x01, 0x82, 0xb1, 0x0a, 0xb7, 0xd5, 0x4b, 0xfe, 0xd3, 0xc9, 0x64, 0x07, 0x3a,
 		0x0e, 0xe1, 0x72, 0xf3, 0xda, 0xa6, 0x23, 0x25, 0xaf, 0x02, 0x1a, 0x68, 0xf7, 0x07, 0x51, 0x1a,
@@ -286,7 +286,7 @@ func (l *ledger) Record(_ context.Context, r cluster.AuditRecord) error {
 	return l.err
 }
 
-func TestGrantOfCustomPermissions(t *testing.T) {
+func TestCustomPermissionsCanBeGranted(t *testing.T) {
 	r := newRig(t)
 	g := Granter{Cluster: r.cluster, Epoch: func() fsm.Epoch { return 7 }, Keys: r.keys, Audit: &ledger{}, Now: r.now, Custom: []access.Permission{"counter.read"}}
 	in := Request{KeyID: r.signer.KeyID(), Subject: "ci", Permissions: g.Custom, TTLSeconds: 3600}
@@ -299,7 +299,7 @@ func TestGrantOfCustomPermissions(t *testing.T) {
 	require.ErrorContains(t, err, ", counter.read")
 }
 
-func TestGrant(t *testing.T) {
+func TestGranterValidatesTokenRequests(t *testing.T) {
 	r := newRig(t)
 	audit := &ledger{}
 	g := Granter{Cluster: r.cluster, Node: cluster.NewNodeID(), Epoch: func() fsm.Epoch { return 7 }, Keys: r.keys, Audit: audit, Now: r.now}

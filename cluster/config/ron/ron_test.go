@@ -55,7 +55,7 @@ func decode(src string) (outer, error) {
 	return o, err
 }
 
-func TestReadsTheLanguage(t *testing.T) {
+func TestParserAcceptsRONSyntax(t *testing.T) {
 	got, err := decode("#![enable(implicit_some)]\n// comment\nConfig(\n cluster: /* a /* nested */ one */ Cluster(\n" +
 		"  mode: Distributed, node_id: r#\"a \"raw\" one\"#, listen: Some(\"x:1\"), seeds: [\"a\", \"\\u{e9}\\x41\\n\",],\n" +
 		"  wait: \"1m30s\", count: 0xff, signed: -1_000, ratio: 1.5e-3, on: true, env: {\"A\": \"1\", \"B\": \"2\"},\n ),\n)")
@@ -67,13 +67,13 @@ func TestReadsTheLanguage(t *testing.T) {
 	}, got.Cluster)
 }
 
-func TestJSONReadsTheSame(t *testing.T) {
+func TestJSONDecodesLikeRON(t *testing.T) {
 	got, err := decode(`{"cluster": {"mode": "Distributed", "node_id": "a\u00e9\ud83d\ude00\/", "listen": null, "seeds": [], "count": 7, "on": false}}`)
 	require.NoError(t, err)
 	require.Equal(t, inner{Mode: "Distributed", NodeID: "aé😀/", Seeds: []string{}, Count: 7}, got.Cluster)
 }
 
-func TestOptionalForms(t *testing.T) {
+func TestOptionalValuesAcceptNoneNullAndSome(t *testing.T) {
 	for src, want := range map[string]string{`None`: "", `null`: "", `Some("v")`: "v", `"v"`: "v"} {
 		got, err := decode("(cluster: (listen: " + src + "))")
 		require.NoError(t, err, src)
@@ -89,7 +89,7 @@ func TestOptionalForms(t *testing.T) {
 }
 
 // Each error is compared whole: message, source line and caret.
-func TestErrorsShowThePlace(t *testing.T) {
+func TestErrorsShowLineAndColumn(t *testing.T) {
 	for _, c := range []struct{ name, src, want string }{
 		{"unknown field", "(\n  cluster: (\n    node_ids: \"node-a\",\n  ),\n)",
 			"forgeyard.ron:3:5: unknown field `node_ids` in cluster; did you mean `node_id`?\n  3 |     node_ids: \"node-a\",\n    |     ^^^^^^^^"},
@@ -150,7 +150,7 @@ func TestErrorsShowThePlace(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestParserEnforcesItsLimits(t *testing.T) {
 	_, err := decode(strings.Repeat("[", MaxDepth+1))
 	require.ErrorContains(t, err, fmt.Sprintf("nested deeper than %d", MaxDepth))
 	_, err = Parse("f", []byte(strings.Repeat("[", MaxDepth)+strings.Repeat("]", MaxDepth)))

@@ -35,7 +35,7 @@ func TestEverySavedFormReadsAsTheCleanOne(t *testing.T) {
 	require.Equal(t, "fyt_1", userinput.Token(inUTF16("\ufeff \"fyt_1\"\r\n", binary.LittleEndian)))
 }
 
-func TestDuration(t *testing.T) {
+func TestDurationAcceptsDaysAndSpaces(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"30d": 720 * time.Hour, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "1h 30m": 90 * time.Minute, "0": 0, " 5s\r": 5 * time.Second,
 	} {

@@ -48,7 +48,7 @@ func gone() scene {
 	}
 }
 
-func TestEachConditionIsNeeded(t *testing.T) {
+func TestEarlyElectionNeedsEveryCondition(t *testing.T) {
 	require.Equal(t, Campaign, gone().decide())
 	for name, change := range map[string]func(*scene){
 		"leads or campaigns":             func(c *scene) { c.s.Follows, c.wants = false, NotFollowing },

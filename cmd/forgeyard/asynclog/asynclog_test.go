@@ -58,7 +58,7 @@ func TestBlockedOutputDoesNotBlockWriters(t *testing.T) {
 	})
 }
 
-func TestLogInOrder(t *testing.T) {
+func TestLogLinesAreWrittenInOrder(t *testing.T) {
 	var out strings.Builder
 	w := New(&out, func(uint64) { t.Error("lines were lost") })
 	var want strings.Builder

@@ -36,7 +36,7 @@ func TestWrongCommandLinesSayWhatIsExpected(t *testing.T) {
 	}
 }
 
-func TestWantedFormat(t *testing.T) {
+func TestOutputFormatIsReadFromRawArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"x -o json": "json", "x -oyaml": "yaml", "x -o=json": "json", "x --output yaml": "yaml", "x --output=json": "json",
 		"x json": "", "x -o": "", "x -o wide": "", "submit -- y -o json": "", "": "",

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-func TestUntilInterrupted(t *testing.T) {
+func TestBlockingCallReturnsOnInterrupt(t *testing.T) {
 	failed := errors.New("failed")
 	got, err := shell.UntilInterrupted(t.Context(), func() (int, error) { return 3, failed })
 	require.Equal(t, 3, got)

@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-func TestEventsOfARun(t *testing.T) {
+func TestEventsCommandShowsOneRunsEvents(t *testing.T) {
 	t.Parallel()
 	endpoint := plane().serve(t)
 	read := func(t *testing.T, args ...string) *bytes.Buffer {

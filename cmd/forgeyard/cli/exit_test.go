@@ -125,14 +125,14 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestErrorTextsAreWhole(t *testing.T) {
+func TestErrorTextsAreComplete(t *testing.T) {
 	f := fleet{"GET /v1/cluster/status": degraded(), "POST /v1/cluster/promote": &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-MEMBER-002", Message: "node-d is 812 entries behind", Hint: "wait", OutcomeUnknown: true}}
 	s := invoke(t, []string{f.serve(t)}, nil, "cluster", "promote", "node-d")
 	require.Equal(t, "error: node-d is 812 entries behind\n  now: wait\n  the outcome is unknown: it may have been done\n  why: forgeyard explain FY-MEMBER-002\n", s.err.String())
 }
 
-func TestNextEndpoint(t *testing.T) {
+func TestCommandFallsBackToTheNextEndpoint(t *testing.T) {
 	alive := everything().serve(t)
 	refusing := fleet{"GET /v1/cluster/status": cluster.ErrNoQuorum}.serve(t)
 	s := invoke(t, []string{dead(t), refusing, alive}, nil, "cluster", "status")
@@ -196,7 +196,7 @@ func TestUnixEndpoint(t *testing.T) {
 	require.ErrorIs(t, <-served, http.ErrServerClosed)
 }
 
-func TestInterrupted(t *testing.T) {
+func TestInterruptedCommandSetsItsExitCode(t *testing.T) {
 	var out, errs bytes.Buffer
 	code := Run(cancelled(t), shell.IO{In: strings.NewReader(""), Out: &out, Err: &errs}, Deps{}, []string{"cluster", "status", "--endpoint", dead(t)})
 	require.Equal(t, shell.ExitInterrupted, code, errs.String())

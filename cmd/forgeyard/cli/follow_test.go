@@ -73,7 +73,7 @@ func answers(docs ...any) func(http.ResponseWriter, *http.Request) {
 	}
 }
 
-func TestWait(t *testing.T) {
+func TestSubmitWaitExitsWithTheRunsResult(t *testing.T) {
 	t.Parallel()
 	for end, want := range map[runner.RunState]int{runner.RunSucceeded: shell.ExitOK, runner.RunFailed: shell.ExitFailed} {
 		url := fleet{

@@ -35,7 +35,7 @@ func authority(t *testing.T) string {
 	return dir
 }
 
-func TestPKI(t *testing.T) {
+func TestPKICommandsIssueCertificates(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
 	s := invoke(t, nil, nil, "pki", "init", "--dir", dir, "-o", "json")
 	require.Zero(t, s.code, s.err.String())
@@ -108,7 +108,7 @@ func TestConfigCommands(t *testing.T) {
 	require.Contains(t, s.err.String(), "FY-CONFIG-001")
 }
 
-func TestExplain(t *testing.T) {
+func TestExplainDescribesAnErrorCode(t *testing.T) {
 	s := invoke(t, nil, nil, "explain", "fy-quorum-001")
 	require.Zero(t, s.code)
 	require.True(t, strings.HasPrefix(s.out.String(), "FY-QUORUM-001  no majority of the voters can be reached\n\nWhat: "), s.out.String())
@@ -125,14 +125,14 @@ func TestExplain(t *testing.T) {
 	require.Equal(t, len(all), strings.Count(s.out.String(), "code/"))
 }
 
-func TestVersion(t *testing.T) {
+func TestVersionCommandPrintsTheVersion(t *testing.T) {
 	s := &screen{}
 	s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader("")}
 	require.Zero(t, Run(t.Context(), s.IO, Deps{Version: "1.2.3"}, []string{"version"}))
 	require.True(t, strings.HasPrefix(s.out.String(), "forgeyard 1.2.3 ("), s.out.String())
 }
 
-func TestAdd(t *testing.T) {
+func TestClusterAddPrintsTheNextStep(t *testing.T) {
 	node := fsm.NodeID{1, 15: 4}
 	f := fleet{"POST /v1/cluster/add": membership.Added{APIVersion: shell.APIVersion, Kind: "JoinToken", Node: node, Name: "node-d", Token: "fyj_secret", TTLSeconds: 900}}
 	url := f.serve(t)
@@ -247,7 +247,7 @@ func TestTextsNameCommandsThatExist(t *testing.T) {
 	require.Greater(t, found, 50)
 }
 
-func TestHelpListsWhatExists(t *testing.T) {
+func TestHelpListsOnlyAvailableCommands(t *testing.T) {
 	s := invoke(t, nil, nil, "--help")
 	require.Zero(t, s.code)
 	require.NotContains(t, s.out.String(), "Processes:", "no heading without commands")
@@ -294,7 +294,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 	}
 }
 
-func TestFold(t *testing.T) {
+func TestFoldWrapsTextAtWords(t *testing.T) {
 	require.Equal(t, "", fold("", 10))
 	require.Equal(t, "one two\nthree", fold("one\ntwo three", 9))
 	require.Equal(t, "ünë twö\n\nthree", fold("ünë twö\n\nthree", 7), "columns, not bytes; paragraphs stay")
@@ -302,7 +302,7 @@ func TestFold(t *testing.T) {
 }
 
 // Commands from other packages report usage errors in the same way as this package's.
-func TestCobraErrors(t *testing.T) {
+func TestUsageErrorsAreUniformAcrossPackages(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes cobra.PositionalArgs
 		given []string

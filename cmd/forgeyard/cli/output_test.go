@@ -33,7 +33,7 @@ func reads() map[string][]string {
 	}
 }
 
-func TestCLI(t *testing.T) {
+func TestReadCommandsRenderInEveryFormat(t *testing.T) {
 	endpoint := everything().serve(t)
 	for name, args := range reads() {
 		t.Run(name, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestTablesFitTheTerminal(t *testing.T) {
 	}
 }
 
-func TestColour(t *testing.T) {
+func TestColourFollowsTerminalAndSettings(t *testing.T) {
 	endpoint := everything().serve(t)
 	status := func(env string, tty bool, args ...string) string {
 		return invoke(t, []string{endpoint}, func(s *screen) {
@@ -125,7 +125,7 @@ func TestRemoteTextCannotControlTheTerminal(t *testing.T) {
 	}
 }
 
-func TestEmptyAnswers(t *testing.T) {
+func TestEmptyListsAreRendered(t *testing.T) {
 	endpoint := fleet{"GET /v1/runs": map[string]any{"runs": []any{}}, "GET /v1/cluster/members": map[string]any{}}.serve(t)
 	s := invoke(t, []string{endpoint}, nil, "run", "list")
 	require.Equal(t, "ID  NAME  STATE  DONE  FAILED  QUEUE  SUBMITTED  TOOK\n", s.out.String())
@@ -134,7 +134,7 @@ func TestEmptyAnswers(t *testing.T) {
 	require.Zero(t, s.code)
 }
 
-func TestSpan(t *testing.T) {
+func TestDurationsAreFormattedForPeople(t *testing.T) {
 	for ms, want := range map[int64]string{
 		-1: "unknown", 0: "0 ms", 850: "850 ms", 3200: "3.2 s", 250_000: "4m10s", 11_100_000: "3h05m", 12 * 86_400_000: "12d",
 	} {

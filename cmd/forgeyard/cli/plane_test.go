@@ -57,7 +57,7 @@ func TestListAsksForPages(t *testing.T) {
 	require.Contains(t, s.out.String(), "more: forgeyard run list --limit 7 --state failed --queue nightly --after "+failedRun+"\n")
 }
 
-func TestCancel(t *testing.T) {
+func TestCancelCommandSendsItsRequest(t *testing.T) {
 	var got runner.CancelRequest
 	var path string
 	f := plane()
@@ -211,7 +211,7 @@ func TestCommandsThatChangeAnAgent(t *testing.T) {
 	require.Equal(t, shell.ExitUsage, s.code, "a quarantine says why")
 }
 
-func TestCollect(t *testing.T) {
+func TestGCCommandRequestsACollection(t *testing.T) {
 	var got artifact.CollectRequest
 	f := fleet{"POST /v1/gc": func(w http.ResponseWriter, r *http.Request) {
 		require.NoError(t, access.ReadJSON(w, r, &got))
@@ -225,7 +225,7 @@ func TestCollect(t *testing.T) {
 	require.Equal(t, "no collection has been recorded; start one: forgeyard gc run\n", s.out.String())
 }
 
-func TestCompletion(t *testing.T) {
+func TestShellCompletionQueriesTheDaemon(t *testing.T) {
 	endpoint := plane().serve(t)
 	complete := func(endpoint string, words ...string) string {
 		return invoke(t, []string{endpoint}, nil, append([]string{"__complete"}, words...)...).out.String()

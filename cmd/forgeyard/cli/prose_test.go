@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-func TestWrap(t *testing.T) {
+func TestProseIsWrappedAtWords(t *testing.T) {
 	for name, c := range map[string]struct {
 		text        string
 		width, hang int
@@ -65,7 +65,7 @@ func TestUnreachableMemberKeepsItsFacts(t *testing.T) {
 	}
 }
 
-func TestRolesThatNobodyOffers(t *testing.T) {
+func TestStatusListsRolesThatNoMemberOffers(t *testing.T) {
 	s := healthy()
 	for i := range s.RoleRows {
 		s.RoleRows[i].Unregistered = true
@@ -110,7 +110,7 @@ func TestActorsNameTheOwner(t *testing.T) {
 	}
 }
 
-func TestTablesCountColumns(t *testing.T) {
+func TestTablesMeasureWidthInColumns(t *testing.T) {
 	var out strings.Builder
 	var rows [][]render.Cell
 	for _, title := range []string{"修正版", "🚀 up", "cafe\u0301"} {

@@ -155,7 +155,7 @@ func TestAdminCertificateOfTheCommandLine(t *testing.T) {
 	require.Contains(t, s.problem(t).Message, "it is not trusted: FY-CERT-005")
 }
 
-func TestWrongCredentials(t *testing.T) {
+func TestWrongCredentialsAreExplained(t *testing.T) {
 	dir := t.TempDir()
 	secret := "eyJhbGciOiJFZERTQSJ9.c2VjcmV0.c2lnbmF0dXJl"
 	file := func(name, text string) string {

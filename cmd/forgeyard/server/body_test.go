@@ -15,7 +15,7 @@ import (
 
 // On both listeners, a body of exactly the limit is accepted. Any further byte is rejected with an error that states
 // the limit.
-func TestBodyLimit(t *testing.T) {
+func TestBodyBeyondTheLimitIsRejected(t *testing.T) {
 	read := func(w http.ResponseWriter, r *http.Request) {
 		var v string
 		if err := access.ReadJSON(w, r, &v); err != nil {
@@ -60,7 +60,7 @@ func TestBodyLimit(t *testing.T) {
 
 // Invalid Unicode, which a decoder would silently replace, is rejected anywhere in a body. Similar valid text is
 // accepted.
-func TestBodyIsUnicode(t *testing.T) {
+func TestBodyMustBeValidUnicode(t *testing.T) {
 	var got []string
 	read := func(w http.ResponseWriter, r *http.Request) {
 		got = nil

@@ -194,7 +194,7 @@ func (l *pipeListener) client() *http.Client {
 }
 
 // An ordinary request and a stalled upload time out, but a stream and a slow upload do not.
-func TestDeadlines(t *testing.T) {
+func TestRequestsTimeOutButStreamsDoNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tick := make(chan string)
 		var cut error

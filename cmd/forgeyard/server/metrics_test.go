@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-func TestMetrics(t *testing.T) {
+func TestMetricsEndpointServesCollectors(t *testing.T) {
 	extra := prometheus.NewGauge(prometheus.GaugeOpts{Name: "forgeyard_extra", Help: "x"})
 	extra.Set(42)
 	_, base, _ := serve(t, Config{

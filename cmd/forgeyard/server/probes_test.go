@@ -47,7 +47,7 @@ func TestPublicEndpointSet(t *testing.T) {
 	}
 }
 
-func TestProbes(t *testing.T) {
+func TestHealthProbesReflectReadinessChecks(t *testing.T) {
 	var broken atomic.Bool
 	ready := NewChecks(time.Now, Check{Name: "raft", Ask: func(context.Context) error { return nil }}, Check{Name: "postgres", Ask: func(context.Context) error {
 		if broken.Load() {
@@ -119,7 +119,7 @@ func TestChecksAreCachedAndBounded(t *testing.T) {
 	})
 }
 
-func TestAdminSocket(t *testing.T) {
+func TestAdminSocketIsPrivate(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "admin.sock")
 	l, err := ListenAdmin(path)

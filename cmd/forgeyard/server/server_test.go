@@ -80,7 +80,7 @@ func problem(t *testing.T, body string) access.Problem {
 	return d.Error
 }
 
-func TestStatusMapping(t *testing.T) {
+func TestErrorsMapToHTTPStatuses(t *testing.T) {
 	kind := func(k cluster.Kind) error {
 		return &cluster.Error{Kind: k, Code: "FY-TEST-001", Message: "what", Hint: "now", Err: errors.New("secret cause")}
 	}
@@ -195,7 +195,7 @@ func TestNotLoopbackIsRefused(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestRequestBounds(t *testing.T) {
+func TestOversizedRequestsAreRejected(t *testing.T) {
 	var log bytes.Buffer
 	echo := func(w http.ResponseWriter, r *http.Request) {
 		var v map[string]int

@@ -17,7 +17,7 @@ func TestListensOnLoopback(t *testing.T) {
 	require.Equal(t, OnLoopback, Listens(os.Getpid(), l.Addr().(*net.TCPAddr).Port))
 }
 
-func TestListening(t *testing.T) {
+func TestListeningStateIsReadFromKernelTables(t *testing.T) {
 	line := func(local, state string) string { return "0: " + local + " 00000000:0000 " + state + " 0\n" }
 	for tables, want := range map[string]Listening{
 		line("00000000:0051", "0A"):                               NotListening,

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestProofs(t *testing.T) {
+func TestEachForgesSignatureIsVerified(t *testing.T) {
 	sign := func(text string) string {
 		mac := hmac.New(sha256.New, []byte("secret"))
 		mac.Write([]byte(text))

@@ -72,7 +72,7 @@ func again(action service.Action, since time.Duration) change {
 	}
 }
 
-func TestGate(t *testing.T) {
+func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	cutOff := hostB(func(h *Host) { h.Present, h.Watching = false, true })
 	removed := func(_ *Gate, f *Facts) { f.Hosts = f.Hosts[:1] }
 	newer := Next{Action: service.Deploy, Version: "3"}

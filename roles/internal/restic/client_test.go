@@ -52,7 +52,7 @@ func scripted(t *testing.T, answers ...answer) (_ Client, calls *[]string) {
 	}}, calls
 }
 
-func TestVerdictsOnResticsAnswers(t *testing.T) {
+func TestResticOutputIsClassified(t *testing.T) {
 	ctx := t.Context()
 	backUp := func(c Client) error { _, err := c.Backup(ctx, Contents{}); return err }
 	forget := func(c Client) error { return c.Forget(ctx, []Snapshot{{ID: "0123abcd"}}) }

@@ -83,7 +83,7 @@ func (r *listed) Forget(_ context.Context, snapshots []Snapshot) error {
 	return r.refusal
 }
 
-func TestWhatABackupDeletes(t *testing.T) {
+func TestBackupDeletesNoSnapshotWhenInDoubt(t *testing.T) {
 	type change = func(r *listed, taken *Snapshot, policy *Retention)
 	for name, c := range map[string]struct {
 		change       change
@@ -118,7 +118,7 @@ func TestWhatABackupDeletes(t *testing.T) {
 	}
 }
 
-func TestPeriodsOfThreeYears(t *testing.T) {
+func TestRetentionOverThreeYearsOfSnapshots(t *testing.T) {
 	var all []Snapshot
 	never := func(Snapshot) bool { return false }
 	for hour := range time.Duration(3 * 365 * 24) {

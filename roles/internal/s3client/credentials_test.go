@@ -28,7 +28,7 @@ func bareEnvironment(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 }
 
-func TestRegion(t *testing.T) {
+func TestRegionComesFromTheEnvironment(t *testing.T) {
 	bareEnvironment(t)
 	require.Equal(t, "us-east-1", Region("", "s3.amazonaws.com"))
 	t.Setenv("AWS_DEFAULT_REGION", "ca-central-1")

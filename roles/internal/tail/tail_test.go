@@ -10,7 +10,7 @@ import (
 )
 
 // However the input is split, the buffer keeps the last bytes and counts all of them, in bounded memory.
-func TestTail(t *testing.T) {
+func TestTailKeepsTheLastBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 8
 		tl, all := New(limit), ""

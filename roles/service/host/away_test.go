@@ -92,7 +92,7 @@ func TestStopFirstNeverOverlaps(t *testing.T) {
 	})
 }
 
-func TestStopDeactivates(t *testing.T) {
+func TestStopRunsTheDeactivateCommand(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		site := model.Service{Activate: []string{"true"}, Deactivate: []string{"false"}}
 		s.deploy(s.instance("2", "", site, nil), 0)

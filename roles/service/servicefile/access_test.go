@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestAccessRule(t *testing.T) {
+func TestAccessRuleIsParsedAndValidated(t *testing.T) {
 	read := func(rule string) (model.Settings, error) {
 		return ReadEnvironment("staging.yaml", strings.NewReader("name: shop/staging\nhosts: web\nlisten: 8080\naccess: "+rule))
 	}

@@ -41,7 +41,7 @@ func TestBackupSettingsOfAnEnvironment(t *testing.T) {
 	}
 }
 
-func TestBackupStepsOfAService(t *testing.T) {
+func TestBackupStepsAreParsedAndValidated(t *testing.T) {
 	settings := model.Settings{Name: "db/production", Listen: ":5432", Backup: &model.Backup{Secrets: []string{"RESTIC_PASSWORD"}}}
 	for text, problem := range map[string]string{
 		"backup: {dump: pg_dump >dumps/db, load: [pg_restore], volumes: dumps}": "",

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBehaviorsAndCounts(t *testing.T) {
+func TestProxyImitatesVendorsAndCountsRequests(t *testing.T) {
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Seen-Host", r.Host) }))
 	defer backend.Close()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

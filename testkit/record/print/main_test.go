@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-func TestShow(t *testing.T) {
+func TestRecordedFaultCountsArePrinted(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "record.jsonl")
 	require.NoError(t, record.Counts{{Suite: "processes", Fault: "kill the owner", Count: 3}, {Suite: "s", Fault: "kill", Count: 4}}.Append(file))
 	show := func() (string, error) {

@@ -115,7 +115,7 @@ func TestKillEveryKind(t *testing.T) {
 
 // The root's death ends the process, once, so that another node can own what
 // this one can no longer control.
-func TestRootDies(t *testing.T) {
+func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 	counts := record.Begin(t, suite)
 	rounds, seed := chaosRounds(t), chaosSeed(t)
 	for round := range rounds {

@@ -189,7 +189,7 @@ func TestBadStartsAreRefusedAndChangeNothing(t *testing.T) {
 }
 
 // The commands that run processes are as strict about their arguments as the others.
-func TestWrongArgumentsOfProcesses(t *testing.T) {
+func TestProcessCommandsRefuseWrongArguments(t *testing.T) {
 	exe := product(t)
 	for _, args := range []string{"daemon extra", "daemon --bogus", "agent extra", "dev bogus", "dev kill", "dev kill a b", "dev --port x", "demo extra"} {
 		o := command(t, exe, environment(), strings.Fields(args)...)
@@ -200,7 +200,7 @@ func TestWrongArgumentsOfProcesses(t *testing.T) {
 }
 
 // An agent starts with an agent's certificate only, and leaves no directory otherwise.
-func TestBadAgentStarts(t *testing.T) {
+func TestAgentRefusesToStartWithoutItsCertificate(t *testing.T) {
 	s := newSite(t, product(t))
 	who := pki.Subject{Kind: pki.KindAgent, ID: "agent-1"}
 	node, nodeKey := s.Cert, s.Key

@@ -89,7 +89,7 @@ func agentOn(t *testing.T, s *site, pipe string) []string {
 	return []string{"agent", "--cert", cert, "--key", key, "--ca", s.CA, "--grace", "1s", "--dir", dir, "--endpoints", s.Agents}
 }
 
-func TestSignalsEndWhatHangs(t *testing.T) {
+func TestSignalsStopHungCommands(t *testing.T) {
 	exe := product(t)
 	var ended sync.WaitGroup
 	for _, c := range hangs {

@@ -140,8 +140,8 @@ func redeem(t *testing.T, s *site, token string) {
 	require.NoError(t, err)
 }
 
-// TestOversizeCommands sends requests above every bound: refused with a code, and nothing is stored.
-func TestOversizeCommands(t *testing.T) {
+// TestOversizedRequestsStoreNothing sends requests above every bound: refused with a code, and nothing is stored.
+func TestOversizedRequestsStoreNothing(t *testing.T) {
 	d := founder(t, pgtest.New(t))
 	long := strings.Repeat("x", 40<<10)
 	for _, c := range []struct {

@@ -27,10 +27,10 @@ func fy(c transport.Code) string {
 	return code
 }
 
-// TestWrongCertificates shows each kind of certificate to each socket of a
+// TestWrongCertificatesAreRefused shows each kind of certificate to each socket of a
 // running daemon, over every family it might ask for. Each is closed with its
 // reason, on the wire and in the daemon's log.
-func TestWrongCertificates(t *testing.T) {
+func TestWrongCertificatesAreRefused(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	stranger, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(t, err)
@@ -111,9 +111,9 @@ func TestWrongCertificates(t *testing.T) {
 	d.healthy()
 }
 
-// TestMalformedFrames sends what no build sends, with a certificate that may connect. The daemon closes the stream, or
+// TestDaemonSurvivesMalformedFrames sends what no build sends, with a certificate that may connect. The daemon closes the stream, or
 // the connection for a wrong family, and keeps running.
-func TestMalformedFrames(t *testing.T) {
+func TestDaemonSurvivesMalformedFrames(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	who := pki.Node(d.ca.Cluster(), cluster.NewNodeID())
 	issued, err := d.ca.Issue(who, pki.Validity{})
@@ -173,8 +173,8 @@ func TestMalformedFrames(t *testing.T) {
 	d.healthy()
 }
 
-// TestOversizeProposal uses a member's certificate to propose oversized and invalid commands. None may reach the log.
-func TestOversizeProposal(t *testing.T) {
+// TestOversizedProposalNeverReachesTheLog uses a member's certificate to propose oversized and invalid commands. None may reach the log.
+func TestOversizedProposalNeverReachesTheLog(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	who := pki.Node(d.ca.Cluster(), d.id)
 	cert, err := tls.LoadX509KeyPair(d.Cert, d.Key)

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestPostgresAway(t *testing.T) {
+func TestFleetSurvivesPostgresOutages(t *testing.T) {
 	t.Parallel()
 	w := scenario.Start(t, fleet.Options{Env: []string{fleet.CheapJobs}})
 	scenario.StopIdlePostgres(t, w)

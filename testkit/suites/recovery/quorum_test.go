@@ -52,7 +52,7 @@ func (s *site) destroy(nodes ...*fleet.Node) {
 	}
 }
 
-func TestVotersDestroyed(t *testing.T) {
+func TestQuorumIsRecoveredAfterLosingVoters(t *testing.T) {
 	s := start(t)
 	a, b, c := s.Nodes()[0], s.Nodes()[1], s.Nodes()[2]
 	s.works("0")

@@ -14,7 +14,7 @@ const (
 	second = time.Second
 )
 
-func TestAdapt(t *testing.T) {
+func TestTimersAdaptToDiskLatency(t *testing.T) {
 	defaults := Timers{500 * ms, 500 * ms, 500 * ms, 500 * ms}
 	long := Timers{10 * second, 10 * second, 5 * second, 500 * ms}
 	for name, c := range map[string]struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDiskFault(t *testing.T) {
+func TestDiskProbesDetectFullAndHungDisks(t *testing.T) {
 	quick, slow := Probe{Took: time.Millisecond}, Probe{Took: time.Minute}
 	full := Probe{Err: errors.Join(&fs.PathError{Op: "write", Path: "probe", Err: syscall.ENOSPC})}
 	healthy, hung := DiskHealth{}, DiskHealth{State: DiskHung}

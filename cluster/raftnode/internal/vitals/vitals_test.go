@@ -17,7 +17,7 @@ func lasting(seconds int, milliseconds time.Duration) []time.Duration {
 	return slices.Repeat([]time.Duration{milliseconds * time.Millisecond}, seconds)
 }
 
-func TestDiagnose(t *testing.T) {
+func TestDiagnoseFindsTheSlowDaemon(t *testing.T) {
 	type samples = [][]time.Duration
 	fast, slow := lasting(60, 2), lasting(60, 600)
 	busy := slices.Repeat(slices.Concat(fast[:11], lasting(4, 150)), 4)

@@ -60,7 +60,7 @@ func TestEveryCodeHasAnEntryAndEveryEntryACode(t *testing.T) {
 	}
 }
 
-func TestEntriesAreWhole(t *testing.T) {
+func TestCatalogueEntriesAreComplete(t *testing.T) {
 	all, err := All()
 	require.NoError(t, err)
 	for _, e := range all {
@@ -74,7 +74,7 @@ func TestEntriesAreWhole(t *testing.T) {
 	}
 }
 
-func TestFind(t *testing.T) {
+func TestFindLooksUpACodeInAnyCase(t *testing.T) {
 	e, ok, err := Find("fy-quorum-001")
 	require.NoError(t, err)
 	require.True(t, ok)

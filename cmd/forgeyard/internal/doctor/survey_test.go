@@ -74,7 +74,7 @@ func TestOneMachineWithAgentsIsASinglePoint(t *testing.T) {
 	require.Empty(t, singlePoints(in))
 }
 
-func TestServerOfTheStore(t *testing.T) {
+func TestStoresServerIsFoundInTheMountTable(t *testing.T) {
 	const mounts = `/dev/vda1 / ext4 rw 0 0
 systemd-1 /srv/store autofs rw 0 0
 10.0.0.1:/export /srv/store nfs4 rw 0 0

@@ -30,7 +30,7 @@ func writeFolder(t *testing.T, description string, newFleet bool) Fleet {
 	return f.Fleet
 }
 
-func TestLifetimesOfCertificates(t *testing.T) {
+func TestCertificateLifetimesFollowTheSetting(t *testing.T) {
 	for setting, want := range map[string][]int{"": {824, 1826, 1819, 1812}, "certificate_days: 90": {90, 90, 89, 88}} {
 		f := writeFolder(t, "daemons: [a]\nagents: [b]\ndeploy_hosts: [c]\n"+setting, true)
 		var days []int

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDockerAccess(t *testing.T) {
+func TestOnlyListedAgentsGetDockerAccess(t *testing.T) {
 	const hosts = "daemons: [d]\nagents: [a, b]\ntrusted_agents: [a]\ndeploy_hosts: [b]\n"
 	for name, c := range map[string]struct {
 		settings, host, notes string

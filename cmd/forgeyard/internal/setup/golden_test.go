@@ -28,7 +28,7 @@ func requireGolden(t *testing.T, name, have string) {
 	require.Equal(t, string(want), have)
 }
 
-func TestFilesOfAFolder(t *testing.T) {
+func TestFolderMatchesGoldenFiles(t *testing.T) {
 	f := writeFolder(t, "daemons: [10.0.0.11]\nagents: [ci.example.org]\ndeploy_hosts: [10.0.0.11]\n", true)
 	require.NoError(t, f.SecretKeys().Enable())
 	require.NoError(t, f.Tickets().Refound())
@@ -57,7 +57,7 @@ func TestFilesOfAFolder(t *testing.T) {
 	requireGolden(t, "folder.golden", listing.String())
 }
 
-func TestRecordOfARestore(t *testing.T) {
+func TestRestoreProgressMatchesGoldenFile(t *testing.T) {
 	f := Fleet{Dir: t.TempDir()}
 	progress := Progress{
 		Snapshot: model.FleetSnapshot{ID: "0123abcd", Time: time.Unix(1900000000, 0).UTC(), Build: "0.7.0", Bytes: 5},

@@ -16,7 +16,7 @@ import (
 const files = `mkdir -p node_modules/m src/new build; printf '.env\nnode_modules\n*.log\nbuild\n' > .gitignore
 touch .env node_modules/m/i.js src/a.js src/new/b.js src/new/b.log kept.log build/out;`
 
-func TestFilter(t *testing.T) {
+func TestFilterLeavesOutFilesThatGitIgnores(t *testing.T) {
 	const repository = files + "git init -q; git add -f kept.log src/a.js;"
 	for name, c := range map[string]struct {
 		setup, below     string

@@ -119,7 +119,7 @@ func TestBadArchiveIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "258 modules")
 }
 
-func TestClassifier(t *testing.T) {
+func TestBundleIsClassifiedByItsChanges(t *testing.T) {
 	live := Manifest{ABI: testABI, Private: []File{{"priv/a", "1"}}}
 	for reason, candidate := range map[string]Manifest{
 		"priv/a changed":       {ABI: testABI, Private: []File{{"priv/a", "2"}}},

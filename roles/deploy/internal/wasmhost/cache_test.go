@@ -46,7 +46,7 @@ func cached(t *testing.T, dir, answer string) (code, digest string) {
 	return files[0], filepath.Join(files[0], "../../../digest")
 }
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
 	// The length of an answer is part of the machine code, so the other module's code would cut this one's short.
 	const answer, other = `{"long":"answer"}`, `{}`
 	dir := t.TempDir()

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRemove(t *testing.T) {
+func TestRemoveWaitsUntilTheContainerIsGone(t *testing.T) {
 	const (
 		inProgress = "Error response from daemon: removal of container x is already in progress\n"
 		down       = "Cannot connect to the Docker daemon at unix:///run/docker.sock. Is the docker daemon running?\n"

@@ -50,7 +50,7 @@ func likeCeph(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	next.ServeHTTP(w, r)
 }
 
-func TestContract(t *testing.T) {
+func TestPublishersMeetTheirContract(t *testing.T) {
 	ceph := s3test.New(t)
 	ceph.Intercept(likeCeph)
 	keepsTheContract(t, map[string]func(*testing.T) model.Publisher{
@@ -124,7 +124,7 @@ func TestPausedWriterCannotRewindTheDirectory(t *testing.T) {
 	}
 }
 
-func TestDirectoryRefusals(t *testing.T) {
+func TestDirectoryPublisherRefusesUnusablePaths(t *testing.T) {
 	dir := t.TempDir()
 	require.ErrorContains(t, putText(t.Context(), NewDirectory(filepath.Join(dir, "unmounted", "site")), "x"), "refused: the parent")
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "app"), 0o755))
@@ -184,7 +184,7 @@ func TestBucketThatMatchesNoETagIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "refuses a write whose If-Match is right")
 }
 
-func TestWebhook(t *testing.T) {
+func TestWebhookPublisherSendsSignedRequests(t *testing.T) {
 	var status atomic.Int32
 	var last atomic.Pointer[http.Request]
 	keys, err := signature.Parse("key")

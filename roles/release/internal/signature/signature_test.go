@@ -19,7 +19,7 @@ func sign(t *testing.T, secret string) (header, warning string) {
 	return k.Sign("id-1", "1700000000", []byte("{}")), k.Warning
 }
 
-func TestSecrets(t *testing.T) {
+func TestWebhookSecretsAreParsedInEveryForm(t *testing.T) {
 	// From: printf 'id-1.1700000000.{}' | openssl dgst -sha256 -hmac key -binary | base64
 	const ofKey = "v1,E98AYSNogJnwNU702HYvoYIu/imf0sHzkTbSuarQAx8="
 	for secret, warns := range map[string]string{"key": "lacks the prefix whsec_", "whsec_a2V5": "has 3 bytes"} {

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func TestReports(t *testing.T) {
+func TestAttemptReportsItsOutcome(t *testing.T) {
 	zero, three := 0, 3
 	away := &transfer.TemporaryError{Err: errors.New("FY-CAS-001 away")}
 	for name, c := range map[string]struct {

@@ -47,7 +47,7 @@ func runScript(t *testing.T, p *Prestarted, script string) (int, string) {
 }
 
 // Consecutive tasks share a supervisor. Killing or suspending an idle one fails no task, and none is leaked.
-func TestPrestarted(t *testing.T) {
+func TestConsecutiveTasksShareASupervisor(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	require.Empty(t, p.idle, "nothing is started before the first task")
 	runScript(t, p, "true")

@@ -15,7 +15,7 @@ import (
 )
 
 // A correct agent is never delayed, but a flood of small chunks is throttled.
-func TestPacer(t *testing.T) {
+func TestFloodOfLogChunksIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := newPacer(), time.Now()
 		for range 1000 { // a backlog

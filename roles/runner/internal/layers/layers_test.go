@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOldImages(t *testing.T) {
+func TestOldImagesAreEvictedToFitTheSpace(t *testing.T) {
 	sizes := map[string]int64{"main-1": 10, "topic-2": 10, "main-3": 10, "huge-4": 100}
 	for space, want := range map[int64][]string{
 		200: {"main-1"},

@@ -96,7 +96,7 @@ func describe(text string) string {
 
 const uploads = "/v2/a/b/blobs/uploads/"
 
-func TestUploads(t *testing.T) {
+func TestRegistryValidatesBlobUploads(t *testing.T) {
 	j, d := newJob(t), digest.FromString("layer").String()
 	j.expect("400 .*have the digest", "POST", uploads+"?digest="+d, "other")
 	j.expect("400 .*not a digest", "POST", uploads+"?digest=sha256:../x", "layer")

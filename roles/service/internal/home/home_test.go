@@ -40,7 +40,7 @@ func TestRecordFollowsOnlyHigherNumbers(t *testing.T) {
 	}
 }
 
-func TestPermit(t *testing.T) {
+func TestPermitDecidesWhetherAHostMayRunAService(t *testing.T) {
 	halted := func(a SwapAction) Permit { return Permit{StopCommands: true, Swap: a} }
 	for name, c := range map[string]struct {
 		host     Host
@@ -110,7 +110,7 @@ func TestLostAndEmptiedVolumes(t *testing.T) {
 	require.False(t, earlier.Recheck(always(filled), rows, rows).Emptied)
 }
 
-func TestChoiceOfTheCoordinator(t *testing.T) {
+func TestCoordinatorChoosesTheHomeHost(t *testing.T) {
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
 	f := Fleet{Generation: 1, Selects: yes, Reports: map[string]wire.Report{}}
 	first := Choice{}.AssignFirst("a", f)

@@ -40,7 +40,7 @@ func TestShellWithoutBashFailsOrWarns(t *testing.T) {
 	require.NotEqual(t, err != nil, strings.Contains(string(out), "warning: the shell has no pipefail"))
 }
 
-func TestNotesOfAPlan(t *testing.T) {
+func TestPlanWarnsAboutShellPipelines(t *testing.T) {
 	for _, c := range []struct {
 		argv        []string
 		image, want string

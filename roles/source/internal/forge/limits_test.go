@@ -33,7 +33,7 @@ func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, nil
 }
 
-func TestLimitsOfAnApp(t *testing.T) {
+func TestGitHubAppRateLimitsAreRespected(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "app.pem")

@@ -13,7 +13,7 @@ import (
 )
 
 // The sample in the help must be a valid run file.
-func TestSampleRun(t *testing.T) {
+func TestSampleRunFileIsValid(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sample.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(sampleRun), 0o600))
 	spec, err := (&app{&shell.App{}}).readSpec(path)

@@ -31,7 +31,7 @@ EMPTY=
 NOTHING= # to be filled in
 COLOUR=#000`
 
-func TestDotenv(t *testing.T) {
+func TestDotenvFileIsParsedInAnyEncoding(t *testing.T) {
 	var utf16 []byte
 	for _, b := range []byte(sample) {
 		utf16 = append(utf16, b, 0)
@@ -82,7 +82,7 @@ func TestWrongDotenvNamesItsLineAndNoValue(t *testing.T) {
 	}
 }
 
-func TestSingleValue(t *testing.T) {
+func TestSingleLineSecretLosesItsLineEnding(t *testing.T) {
 	for raw, want := range map[string]string{
 		"word\n": "word", "word\r\n": "word", " two words ": " two words ", "a\r\nb\n\n": "a\r\nb\n\n", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\ufeff'q'": "'q'",
 	} {
@@ -90,7 +90,7 @@ func TestSingleValue(t *testing.T) {
 	}
 }
 
-func TestPrompt(t *testing.T) {
+func TestHiddenPromptHandlesEditingKeys(t *testing.T) {
 	line, err := readHidden(iotest.OneByteReader(strings.NewReader("wrong\x15paß\x7fss\r")))
 	require.NoError(t, err)
 	require.Equal(t, "pass", string(line))

@@ -201,7 +201,7 @@ func TestWhatKeepsARolloutFromGoingLive(t *testing.T) {
 	}
 }
 
-func TestEndOfARevert(t *testing.T) {
+func TestRevertWaitsForHostsToConfirm(t *testing.T) {
 	silent := func(p *planner) { p.changeReport("web2", func(r *wire.Report) { r.Stamp.Seq = 0 }) }
 	migrating := func(p *planner) {
 		p.Running.Progress.BeforeUntil = noon.Add(time.Minute)
@@ -230,7 +230,7 @@ func TestEndOfARevert(t *testing.T) {
 	}
 }
 
-func TestAdmissionOfARequest(t *testing.T) {
+func TestRolloutRequestBeginsOnlyWithoutObstacles(t *testing.T) {
 	busy := func(p *planner, _ *record.Rollout) { waiting := p.Waiting; p.startIn(model.Stage); p.Waiting = waiting }
 	for name, c := range map[string]struct {
 		change func(*planner, *record.Rollout)

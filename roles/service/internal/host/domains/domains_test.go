@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestDecide(t *testing.T) {
+func TestHostDecidesWhichDomainsToServe(t *testing.T) {
 	for name, c := range map[string]struct {
 		order *Order
 		fetch fetchState

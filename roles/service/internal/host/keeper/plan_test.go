@@ -20,7 +20,7 @@ func instance(id, listen string, how model.Switch) *wire.Instance {
 	return &wire.Instance{ID: id, Revision: model.Revision{Listen: listen, Service: model.Service{Run: []string{"serve"}, Switch: how}}}
 }
 
-func TestPlan(t *testing.T) {
+func TestPlanSelectsTheInstancesToRun(t *testing.T) {
 	old, next, alone := instance("old", ":80", ""), instance("new", ":80", ""), instance("new", ":80", model.StopFirst)
 	oldWorker, worker := instance("old", "", ""), instance("new", "", "")
 	onlyOld, both := map[string]bool{"old": true}, map[string]bool{"old": true, "new": true}
@@ -54,7 +54,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-func TestNextStep(t *testing.T) {
+func TestRolloutStepFollowsTheCandidatesHealth(t *testing.T) {
 	healthy, steady := process.Status{Healthy: true}, process.Status{Healthy: true, Steady: true}
 	for _, c := range []struct {
 		reached, ordered model.Step

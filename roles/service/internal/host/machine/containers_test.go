@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHostname(t *testing.T) {
+func TestContainerHostnameDependsOnTheCommand(t *testing.T) {
 	kept := model.Service{Volumes: map[string]string{"db": "/db"}}
 	for _, c := range []struct {
 		command process.Command

@@ -39,7 +39,7 @@ func newLog(t *testing.T, file string, limits Limits) *Log {
 
 func say(l *Log, source, text string) { _, _ = fmt.Fprintln(l.Writer(source, new(Tail)), text) }
 
-func TestSearch(t *testing.T) {
+func TestSearchFindsLinesInRotatedLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file, began := filepath.Join(t.TempDir(), "output.log"), time.Now()
 		require.NoError(t, os.WriteFile(file+".1", []byte("1999-01-01T00:00:00.000Z 0.9 of an earlier keeper\n"), 0o600))

@@ -22,7 +22,7 @@ import (
 // python is Debian's, which has the package python3-grpcio that make programs installs.
 const python = "/usr/bin/python3"
 
-func TestPythonGRPC(t *testing.T) {
+func TestPythonGRPCServerIsProbedAndProxied(t *testing.T) {
 	server := exec.Command(python, "testdata/shop.py")
 	server.Stderr = t.Output()
 	printed, err := server.StdoutPipe()

@@ -38,7 +38,7 @@ func describe(text string) (p wire.Peer) {
 	return p
 }
 
-func TestDecide(t *testing.T) {
+func TestHostReadinessFollowsItsEnvironments(t *testing.T) {
 	for _, c := range []struct {
 		name, own, others string
 		want              routes.Readiness

@@ -33,7 +33,7 @@ func (d *daemon) Secrets(context.Context, string, string) (map[string]string, er
 	return nil, err
 }
 
-func TestValuesOfAnInstance(t *testing.T) {
+func TestInstanceSecretsComeFromFilesOrTheFleet(t *testing.T) {
 	stored := map[string]string{"TOKEN": "stored"}
 	for name, c := range map[string]struct {
 		daemon      daemon

@@ -46,7 +46,7 @@ func (w *world) Run(ctx context.Context, _ model.Revision, _ process.Command, _ 
 	}
 }
 
-func TestEndOfACommand(t *testing.T) {
+func TestCommandReportsHowItFinished(t *testing.T) {
 	for name, c := range map[string]struct {
 		world  world
 		state  model.CommandState
@@ -81,7 +81,7 @@ func TestEndOfACommand(t *testing.T) {
 	}
 }
 
-func TestCancel(t *testing.T) {
+func TestRunningCommandCanBeCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, loop := &world{takes: time.Hour, nonces: map[string]bool{}}, eventloop.New(t.Context())
 		s, cancel := NewSet(Config{Environment: "shop/prod", Loop: loop, Daemon: w, Runner: w}), wire.StreamRequest{Command: "1", CancelBy: "an operator"}

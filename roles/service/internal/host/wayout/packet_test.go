@@ -29,7 +29,7 @@ func TestOnlyTheOpeningOfAConnectionIsRefused(t *testing.T) {
 	}
 }
 
-func TestDefaultGateway(t *testing.T) {
+func TestDefaultGatewayIsReadFromTheRouteTable(t *testing.T) {
 	const head = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n"
 	const onLink = "eth0\t0000580A\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n"
 	require.Equal(t, netip.MustParseAddr("10.88.0.1"), defaultGateway(head+onLink+"eth0\t00000000\t0100580A\t0003\t0\t0\t100\t00000000\t0\t0\t0\n"))
