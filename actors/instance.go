@@ -22,7 +22,7 @@ var (
 	// errStopped is the reason given for revoking a role's guard when the role's actor stops although this process
 	// still owns the role.
 	errStopped = errors.New("the role actor was stopped")
-	errNotOurs = errors.New("this epoch of the role is not ours")
+	errNotOurs = errors.New("this process does not own this epoch of the role")
 )
 
 // failed tells an actor that one of its goroutines has panicked.

@@ -119,7 +119,7 @@ const CodeDatabaseHistory = "FY-DB-007"
 var (
 	// ErrFenced means that a write was refused because its epoch is no longer, or not yet, the current one. Note that
 	// in GuardFenced the same word means that the epoch may write.
-	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner goes on; nothing to do"}
+	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "this epoch may not write", Hint: "the role stops and the current owner continues; nothing to do"}
 	// ErrNotOwner means that the committed view does not assign the role to this process.
 	ErrNotOwner = &Error{Kind: NotLeader, Code: "FY-ROLE-001", Message: "the committed view does not give this role to this process"}
 	// ErrUnconfirmed means that this node cannot confirm that its view is current, so its guards refuse writes.
@@ -134,13 +134,13 @@ var (
 	// ErrClosing means that this process is releasing its roles because it is shutting down.
 	ErrClosing = &Error{Kind: Fenced, Code: "FY-ROLE-005", Message: "this process is shutting down"}
 	// ErrTreeDied means that a role's actors stopped without being told to.
-	ErrTreeDied = &Error{Kind: Internal, Code: "FY-ROLE-006", Message: "the role's actors ended by themselves"}
+	ErrTreeDied = &Error{Kind: Internal, Code: "FY-ROLE-006", Message: "the role's actors stopped unexpectedly"}
 	// ErrTreeHung means that a role's actors or loops did not stop in time, so the process exits.
 	ErrTreeHung = &Error{Kind: Internal, Code: "FY-ROLE-007", Message: "the role's work did not end in time"}
 	// ErrNotLeader means that the call needs the leader, and that no leader is known or leadership has moved.
 	ErrNotLeader = &Error{Kind: NotLeader, Code: "FY-RAFT-001", Message: "this node does not lead", Hint: "retry; the fleet elects a leader by itself"}
 	// ErrNoQuorum means that a majority of the voters cannot be reached.
 	ErrNoQuorum = &Error{
-		Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs go on meanwhile",
+		Kind: NoQuorum, Code: "FY-QUORUM-001", Message: "no majority of the voters can be reached", Hint: "bring voters back; running jobs continue meanwhile",
 	}
 )

@@ -156,7 +156,7 @@ func (g RoleGuard) CheckActive() error { return g.check(GuardActive) }
 func (g RoleGuard) check(least GuardState) error {
 	c := g.cell
 	if c == nil {
-		return ErrFenced.Because("the zero guard may not write")
+		return ErrFenced.Because("an uninitialized role guard may not write")
 	}
 	err := c.check(least)
 	if err == nil {

@@ -89,7 +89,7 @@ func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 // been left, even if the cluster has since entered the same state again.
 func (g MaintenanceGuard) Check() error {
 	if g.service == nil {
-		return ErrFenced.Because("the zero guard permits nothing")
+		return ErrFenced.Because("an uninitialized role guard permits nothing")
 	}
 	basis, err := g.service.permits(g.act, g.node)
 	switch {
@@ -125,7 +125,7 @@ func (s *Service) permits(act Destructive, node fsm.NodeID) (fsm.Epoch, error) {
 	case RotateTrust:
 		return s.holds(v, act, fsm.TrustRootRotation)
 	}
-	return 0, ErrNotInMaintenance.Because("%s is no destructive act", act)
+	return 0, ErrNotInMaintenance.Because("%s is not a destructive operation", act)
 }
 
 // holds returns the epoch under which this process holds the exclusive scope, or an error if it does not hold it.

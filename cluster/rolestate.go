@@ -231,7 +231,7 @@ func (s *roleState) acquire() (RoleGuard, error) {
 	live, g := s.state.live(), RoleGuard{s.cell}
 	s.mu.Unlock()
 	if !live {
-		return RoleGuard{}, ErrNotOwner.Because("the committed view does not give %s to this process, or its epoch is spent", s.role)
+		return RoleGuard{}, ErrNotOwner.Because("the cluster has not assigned %s to this process, or its epoch was revoked", s.role)
 	}
 	if err := g.CheckGranted(); err != nil {
 		return RoleGuard{}, err
@@ -279,7 +279,7 @@ func (s *roleState) busy() error {
 	case s.state.spent():
 		return fmt.Errorf("%s epoch %d is not released", s.role, s.state.view.epoch)
 	case s.unanswered > 0:
-		return fmt.Errorf("a proposal about %s is unanswered", s.role)
+		return fmt.Errorf("a Raft proposal about %s has no result yet", s.role)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (c DeclareMaintenance) apply(b *body, _ entry) (Result, *Rejection) {
 
 func (c RevokeCertificate) check() error {
 	if c.Revocation.Expires == 0 {
-		return errors.New("a revocation has an expiry")
+		return errors.New("a revocation must have an expiry")
 	}
 	return checkIDs(!c.Revocation.ID.IsZero())
 }
@@ -122,7 +122,7 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 func (b *body) checkFeature2() error {
 	if b.Feature < Feature2 {
 		if b.MaintenanceNote != (MaintenanceNote{}) || len(b.Revoked) > 0 || b.Rotation != (Rotation{}) || b.Founded != 0 {
-			return errors.New("facts of a feature version that is not active")
+			return errors.New("the state has fields of a feature version that is not active")
 		}
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 
 var (
 	errZeroID  = errors.New("an id is zero")
-	errNoValue = errors.New("a value is outside its closed set")
+	errNoValue = errors.New("a field has an unknown enum value")
 )
 
 func (p Proposal) check() error {
@@ -33,7 +33,7 @@ func (c InitCluster) check() error {
 		return errZeroID
 	}
 	if m.Role > Voter || m.State != 0 && m.State != Active {
-		return errors.New("the founder becomes an Active Voter and nothing else")
+		return errors.New("the founding member must be an Active Voter")
 	}
 	if m.Endpoint != "" { // The only member of a standalone cluster has no endpoint.
 		if err := m.Endpoint.Check(); err != nil {
@@ -46,10 +46,10 @@ func (c InitCluster) check() error {
 func (c AddLearner) check() error {
 	m := c.Member
 	if m.Role != Learner && m.Role != Observer {
-		return errors.New("a new member is a Learner or an Observer")
+		return errors.New("a new member must be a Learner or an Observer")
 	}
 	if m.State != 0 && m.State != Joining {
-		return errors.New("a new member is Joining")
+		return errors.New("a new member must be Joining")
 	}
 	return errors.Join(m.Endpoint.Check(), m.check())
 }
@@ -86,7 +86,7 @@ func (c UpdateMember) check() error {
 		return errNoValue
 	}
 	if c.State == Joining || c.State == Removed {
-		return fmt.Errorf("a member becomes %s by another command", c.State)
+		return fmt.Errorf("this command cannot make a member %s", c.State)
 	}
 	for _, e := range []Endpoint{c.Endpoint, c.Agents} {
 		if e == "" {
@@ -149,7 +149,7 @@ func (c CompleteExclusiveOperation) check() error {
 
 func (c ActivateFeature) check() error {
 	if c.Feature != c.Expected+1 || c.Feature == 0 {
-		return errors.New("features are activated one by one")
+		return errors.New("feature versions must be activated one at a time")
 	}
 	return nil
 }

@@ -101,7 +101,7 @@ func (t ServiceToken) check() error {
 
 func (c Cutoff) check() error {
 	if c.Expires == 0 {
-		return errors.New("a cutoff has an expiry")
+		return errors.New("a cutoff must have an expiry")
 	}
 	return checkIDs(c.ID != CredentialID{})
 }
@@ -156,7 +156,7 @@ func (c SetCutoff) apply(b *body, _ entry) (Result, *Rejection) {
 func (b *body) checkFeature3() (err error) {
 	switch {
 	case b.Feature < Feature3 && len(b.ServiceTokens)+len(b.Cutoffs) > 0:
-		return errors.New("facts of a feature version that is not active")
+		return errors.New("the state has fields of a feature version that is not active")
 	case len(b.ServiceTokens) > MaxServiceTokens || !strictlySorted(b.ServiceTokens, compareServiceTokens),
 		len(b.Cutoffs) > MaxCutoffs || !strictlySorted(b.Cutoffs, compareCutoffs):
 		return errors.New("service tokens or cutoffs out of bounds")

@@ -44,7 +44,7 @@ func parseID[T ~[16]byte](what, s string) (T, error) {
 		return T{}, fmt.Errorf("%s %q: %w", what, s, err)
 	}
 	if u.IsZero() {
-		return T{}, fmt.Errorf("%s %q: the zero id names nothing", what, s)
+		return T{}, fmt.Errorf("%s %q: the id must not be zero", what, s)
 	}
 	return T(u), nil
 }

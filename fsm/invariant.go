@@ -27,7 +27,7 @@ func (b *body) checkInvariants() error {
 		return err
 	}
 	if b.MaintenanceEpoch > b.Epoch || b.Leader.Epoch.Epoch > b.Epoch {
-		return errors.New("an epoch above the counter")
+		return errors.New("an epoch is above the cluster's epoch counter")
 	}
 	return errors.Join(b.checkMembers(), b.checkRoles(), b.checkExclusive(), b.checkRecent(), b.checkFeature2(), b.checkFeature3())
 }
@@ -36,7 +36,7 @@ func (b *body) checkInvariants() error {
 func (b *body) checkBlank() error {
 	blank := NewState().body
 	if !slices.Equal(encodeBody(*b), encodeBody(blank)) {
-		return errors.New("content without a cluster id")
+		return errors.New("the state has content but no cluster id")
 	}
 	return nil
 }

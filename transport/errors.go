@@ -149,7 +149,7 @@ func classify(err error) error {
 	case errors.As(err, &idle), errors.As(err, &hs):
 		return &Error{Code: CodeNetwork, Message: "the peer is silent", Err: err}
 	case errors.As(err, &reset):
-		return &Error{Code: CodeNetwork, Message: "the peer restarted and knows nothing of the connection", Err: err}
+		return &Error{Code: CodeNetwork, Message: "the peer restarted and no longer knows this connection", Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, os.ErrDeadlineExceeded):
 		return &Error{Code: CodeTimeout, Err: err}
 	case errors.Is(err, net.ErrClosed), errors.Is(err, quic.ErrTransportClosed):

@@ -37,7 +37,7 @@ func checkHello(own, theirs Hello, peer pki.Subject) *Error {
 	case theirs.ID != peer.ID:
 		return CodeIDMismatch.Because("the peer says it is %q, its certificate is of %q", clip(theirs.ID), peer.ID)
 	case theirs.ProtocolMin > theirs.ProtocolMax || len(theirs.Endpoint) > fsm.MaxEndpoint:
-		return CodeMalformed.Because("hello out of bounds")
+		return CodeMalformed.Because("a field of the hello message exceeds its limit")
 	case theirs.ProtocolMax < own.ProtocolMin || theirs.ProtocolMin > own.ProtocolMax:
 		return CodeProtocol.Because("the peer supports %d to %d, and this side %d to %d",
 			theirs.ProtocolMin, theirs.ProtocolMax, own.ProtocolMin, own.ProtocolMax)

@@ -262,7 +262,7 @@ func (e *Endpoint) nextCall(s *Stream) (opening, error) {
 		return open, err
 	}
 	if !open.Call {
-		return open, CodeMalformed.Because("a stream of calls carries only calls")
+		return open, CodeMalformed.Because("a stream for calls received another kind of frame")
 	}
 	return open, nil
 }

@@ -214,7 +214,7 @@ func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	case !utf8.Valid(body):
 		return ErrBadRequest.Because("the body is not UTF-8")
 	case loneSurrogate(body):
-		return ErrBadRequest.Because("the body has half of a surrogate pair")
+		return ErrBadRequest.Because("the body contains an unpaired UTF-16 surrogate")
 	}
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()

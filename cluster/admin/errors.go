@@ -15,7 +15,7 @@ var (
 	ErrState = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-013", Message: "the member's state does not allow this",
 		Hint: "see its state: forgeyard cluster members"}
 	ErrUnfinished = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-014", Message: "the change has begun and is not finished",
-		Hint: "the leader goes on with it; repeat the command to wait for it", OutcomeUnknown: true}
+		Hint: "the leader continues the change; repeat the command to wait for it", OutcomeUnknown: true}
 	ErrUnconfirmed = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-MEMBER-015", Message: "the removal was not confirmed",
 		Hint: "repeat the member's name with --confirm"}
 	ErrRotation = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CERT-013", Message: "the fleet is not ready for this step of the rotation"}

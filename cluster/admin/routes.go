@@ -34,7 +34,7 @@ func (o *Operator) Routes() []access.Route {
 		command("transfer-leader", access.ClusterManage, false, post(o.TransferLeader, noteChange),
 			&access.Doc{Summary: "Move leadership", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
 		command("remove", access.ClusterManage, true, post(o.Remove, noteChange),
-			&access.Doc{Summary: "Remove a member for good", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+			&access.Doc{Summary: "Remove a member permanently", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
 		command("activate", access.ClusterManage, false, post(o.Activate, noteActivation), &access.Doc{
 			Summary: "Activate the newest feature version", Request: access.JSONOf[ActivateRequest](), Response: access.JSONOf[Activation](),
 		}),

@@ -69,7 +69,7 @@ type Timers struct {
 	Multiplier float64       `ron:"multiplier" doc:"scales all three timers at once, 0.2 to 20"`
 	Heartbeat  time.Duration `ron:"heartbeat" doc:"how long a follower waits for the leader before it suspects it"`
 	Election   time.Duration `ron:"election" doc:"how long a candidate waits for votes"`
-	Lease      time.Duration `ron:"lease" doc:"how long a leader goes on without hearing from a majority; 0s means as long as heartbeat"`
+	Lease      time.Duration `ron:"lease" doc:"how long a leader stays leader without contact with a majority; 0s means as long as heartbeat"`
 	MaxRTT     time.Duration `ron:"max_rtt" doc:"slowest round trip between voters"`
 }
 

@@ -200,7 +200,7 @@ func unknownVariables(env map[string]string, known map[string]bool) error {
 		if s := ron.Suggest(name, candidates); s != "" {
 			hint = "did you mean " + s + "?"
 		}
-		return &Error{Code: CodeUnknownEnv, Hint: hint, Err: fmt.Errorf("environment variable %s sets nothing", name)}
+		return &Error{Code: CodeUnknownEnv, Hint: hint, Err: fmt.Errorf("environment variable %s matches no setting", name)}
 	}
 	return nil
 }

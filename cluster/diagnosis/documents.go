@@ -224,7 +224,7 @@ type WhatIf struct {
 func (w WhatIf) quorumSentences() []string {
 	count := fmt.Sprintf("%d of %d voters remain and the quorum needs %d", w.After.Reachable, w.After.Voters, w.After.Needed)
 	if !w.QuorumHolds {
-		return []string{"NO QUORUM: " + count + ".", "No job would start and nothing would be promoted or deployed. Running jobs would go on."}
+		return []string{"NO QUORUM: " + count + ".", "No job would start and nothing would be promoted or deployed. Running jobs would continue."}
 	}
 	verdict := "The cluster keeps working"
 	if w.Effects.Outage() {

@@ -144,7 +144,7 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Findin
 	switch s.Quorum.Health {
 	case QuorumLost:
 		s.Headline = NoQuorum
-		s.Hint = "bring voters back; running jobs go on meanwhile"
+		s.Hint = "bring voters back; running jobs continue meanwhile"
 	case QuorumUnknown:
 		s.Headline = Unknown
 		s.Hint = "wait a few seconds and ask again, or ask another node"

@@ -326,7 +326,7 @@ func TestRoleRowsReflectTheOwnersReports(t *testing.T) {
 		"active":      {state(cluster.GuardActive), Yes, Yes, Yes, "active"},
 		"fenced":      {state(cluster.GuardFenced), Yes, Yes, No, "reconciling"},
 		"granted":     {state(cluster.GuardGranted), Yes, No, No, "raising the database fence"},
-		"revoked":     {state(cluster.GuardRevoked), Yes, No, No, "epoch is spent"},
+		"revoked":     {state(cluster.GuardRevoked), Yes, No, No, "epoch was revoked"},
 		"not yet":     {func(in *Input) { in.Facts.Reports[0].Roles = nil }, Yes, No, No, "node-a has not started it yet"},
 		"other epoch": {func(in *Input) { in.Facts.Reports[0].Roles[0].Epoch-- }, Yes, No, No, "node-a has not started it yet"},
 		"no report":   {func(in *Input) { in.Facts.Reports = in.Facts.Reports[1:] }, Yes, NotKnown, NotKnown, "node-a does not report"},

@@ -188,7 +188,7 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	case at == cluster.GuardRevoked && !in.current():
 		row.Why = "stopped: no quorum confirms its grant"
 	case at == cluster.GuardRevoked:
-		row.Why = "its epoch is spent; a new one is being taken"
+		row.Why = "its epoch was revoked; a new one is being acquired"
 	case at == cluster.GuardFenced:
 		row.Why = "reconciling with the database"
 	case at == cluster.GuardGranted:

@@ -95,7 +95,7 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	}
 	e := a.engine.Load()
 	if e == nil {
-		return transport.CodeStarting.Because("node %s has no engine yet", a.self.Node)
+		return transport.CodeStarting.Because("node %s has not started Raft yet", a.self.Node)
 	}
 	joins := family == transport.FamilyControl && method == methodJoin
 	v := e.knowledge.View()

@@ -104,7 +104,7 @@ func (e *election) Ask(ctx context.Context, voter fsm.NodeID) (early.Testimony, 
 	return t, CallError(err)
 }
 
-var errLeaderBack = errors.New("the leader appends again, or the term has passed")
+var errLeaderBack = errors.New("the leader is sending entries again, or a newer term has begun")
 
 // Campaign implements early.Engine. It checks the leader once more, but cannot see an append that arrives between that
 // check and the moment at which the library's main loop takes the request. The deadline of ctx limits that window.

@@ -141,7 +141,7 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 	switch {
 	case high >= snapshot.Index:
 		l.stuck(cluster.ErrStoreFailed.Wrap(err,
-			"the log reached entry %d, none of it committed beyond the installed snapshot of entry %d; a new start goes on from there", high, snapshot.Index))
+			"the log reached entry %d, none of it committed beyond the installed snapshot of entry %d; a restart continues from there", high, snapshot.Index))
 	case err != nil:
 		l.undeleted.Store(&span{low, high})
 	}
@@ -173,7 +173,7 @@ func (l *installedLog) StoreLogs(entries []*raft.Log) error {
 	}
 	if l.shortened.Swap(false) && err != nil {
 		l.stuck(cluster.ErrStoreFailed.Wrap(err,
-			"the end of the log was removed, and its disk has no room for entry %d in its place; a new start goes on from there", entries[0].Index))
+			"the end of the log was removed, and its disk has no room for entry %d in its place; a restart continues from there", entries[0].Index))
 	}
 	return err
 }

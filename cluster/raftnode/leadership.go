@@ -95,7 +95,7 @@ func (l *leadership) verify(ctx context.Context) error {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if err := l.lib.verifyLeadership(ctx); err != nil {
-		return cluster.ErrNoQuorum.Wrap(err, "leadership could not be proved")
+		return cluster.ErrNoQuorum.Wrap(err, "leadership could not be confirmed with a majority")
 	}
 	return nil
 }

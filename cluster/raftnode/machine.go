@@ -225,7 +225,7 @@ func (e encoded) verify() error {
 		return err
 	}
 	if state.Hash() != e.hash {
-		return errors.New("it reads back as a different state")
+		return errors.New("the snapshot decodes to a different state than was written")
 	}
 	return nil
 }

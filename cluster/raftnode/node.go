@@ -118,7 +118,7 @@ func (n *Node) shutdown() error {
 		err = errors.Join(err, n.replica.close())
 		select {
 		case <-timedOut:
-			n.cfg.Logger.Warn("the engine stopped at last", "error", err)
+			n.cfg.Logger.Warn("the Raft engine has stopped after a delay", "error", err)
 		default:
 		}
 		done <- err

@@ -171,7 +171,7 @@ func TestFindingIsLoggedOnlyAfterASecondSweep(t *testing.T) {
 
 	db.facts = Facts{}
 	require.Empty(t, sweep().Findings)
-	require.Contains(t, log.String(), "agrees again")
+	require.Contains(t, log.String(), "is consistent again")
 
 	db.err = errors.New("connection refused")
 	report := sweep()

@@ -87,7 +87,7 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 		// confirm findings.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
-			return Report{}, fmt.Errorf("confirm the view that the database disagrees with: %w", err)
+			return Report{}, fmt.Errorf("confirm the Raft state that differs from the database: %w", err)
 		}
 		found = check(v)
 	}
@@ -125,7 +125,7 @@ func (r *Reconciler) keep(report *Report) {
 	}
 	for _, f := range before.Findings {
 		if f.Confirmed && same(report.Findings, f) < 0 && (report.Skipped == "" || f.Check == RoleOwner || f.Check == Exclusive) {
-			r.cfg.Logger.Info("coordination state agrees again", "check", f.Check, "subject", f.Subject, "code", f.Code)
+			r.cfg.Logger.Info("the coordination state is consistent again", "check", f.Check, "subject", f.Subject, "code", f.Code)
 		}
 	}
 	r.last.Store(report)

@@ -79,7 +79,7 @@ func (c *Collector) Loop(ctx context.Context) {
 		case err == nil:
 			c.cfg.Logger.Info("collected garbage", "blobs", r.Blobs, "deleted", r.Deleted, "reclaimed", r.Reclaimed)
 		case ctx.Err() == nil && !heldElsewhere(err):
-			c.cfg.Logger.Warn("garbage was not collected", "error", err)
+			c.cfg.Logger.Warn("garbage collection failed", "error", err)
 		}
 	}
 }

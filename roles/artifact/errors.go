@@ -53,9 +53,9 @@ var (
 var (
 	// ErrTooLarge (FY-CAS-008) means that the content exceeds the size limit. Nothing was stored.
 	ErrTooLarge = &access.Fault{Status: http.StatusRequestEntityTooLarge, Code: "FY-CAS-008", Message: "too many bytes"}
-	// ErrMismatch (FY-CAS-009) means that the bytes do not have the promised digest; nothing was stored.
+	// ErrMismatch (FY-CAS-009) means that the data does not match its declared digest; nothing was stored.
 	ErrMismatch = &access.Fault{
-		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the bytes do not have the promised digest", Hint: "send them again",
+		Status: http.StatusUnprocessableEntity, Code: "FY-CAS-009", Message: "the data does not match its declared digest", Hint: "send them again",
 	}
 )
 

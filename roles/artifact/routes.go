@@ -26,7 +26,7 @@ func (c *Collector) Routes() []access.Route {
 			Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write,
 			Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect),
 			Doc: &access.Doc{
-				Summary: "Collect blobs that nothing names", Request: access.JSONOf[CollectRequest](), Response: access.JSONOf[Collection](),
+				Summary: "Delete unreferenced blobs", Request: access.JSONOf[CollectRequest](), Response: access.JSONOf[Collection](),
 			},
 		},
 	}

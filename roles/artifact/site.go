@@ -63,7 +63,7 @@ func NotesIn(s Store) (Notes, error) {
 	if b, ok := s.(builtin); ok {
 		return b, nil
 	}
-	return nil, fmt.Errorf("artifact: a store of type %T keeps no notes", s)
+	return nil, fmt.Errorf("artifact: a store of type %T cannot store notes", s)
 }
 
 const maxNote = 64 << 10 // bytes

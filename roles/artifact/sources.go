@@ -85,7 +85,7 @@ func judge(ctx context.Context, r io.Reader, limits Limits) *validatingReader {
 }
 
 // errScanDone stops an upload whose scan has finished.
-var errScanDone = errors.New("the archive has been judged")
+var errScanDone = errors.New("the archive's validation has finished")
 
 func (j *validatingReader) Read(p []byte) (int, error) {
 	n, err := j.r.Read(p)

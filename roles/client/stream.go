@@ -123,7 +123,7 @@ func abandoned(endpoint string, err error) error {
 	}
 	return &Error{Err: err, Problem: access.Problem{
 		Code: CodeUnreachable, Kind: "TransportFailure", Retryable: true,
-		Message: "no daemon goes on with the stream; the last one tried, " + endpoint + ": " + reason(err),
+		Message: "no daemon can resume the stream; the last one tried, " + endpoint + ": " + reason(err),
 		Hint:    "is a daemon running? name more of them with --endpoint or FORGEYARD_ENDPOINTS",
 	}}
 }

@@ -115,7 +115,7 @@ func (s situation) reasons(j waiting) []Reason {
 	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
 	// last, because they matter only once that wait is over.
 	if !s.role.Active {
-		add(Reason{Code: WaitsForScheduler}, "nobody schedules: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
+		add(Reason{Code: WaitsForScheduler}, "no scheduler is active: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
 	}
 	if r, ok := s.placement(j); ok {
 		reasons = append(reasons, r)

@@ -42,7 +42,7 @@ func TestWaitExplanationNamesEachReasonWhyAJobIsNotRunning(t *testing.T) {
 			want: []ReasonCode{WaitsForCapacity}, says: "2 busy, 1 draining, 1 quarantined, 1 away",
 		},
 		"no agents":      {job: waiting{state: "queued"}, role: active, want: []ReasonCode{WaitsForCapacity}, says: "the fleet has no agents"},
-		"no scheduler":   {job: waiting{state: "queued"}, agents: []agentRow{free}, role: RoleState{Reason: "no quorum: 1 of 3 voters answer"}, want: []ReasonCode{WaitsForScheduler}, says: "nobody schedules: no quorum"},
+		"no scheduler":   {job: waiting{state: "queued"}, agents: []agentRow{free}, role: RoleState{Reason: "no quorum: 1 of 3 voters answer"}, want: []ReasonCode{WaitsForScheduler}, says: "no scheduler is active: no quorum"},
 		"no idea":        {job: waiting{state: "queued"}, agents: []agentRow{free}, want: []ReasonCode{WaitsForScheduler}, says: "the reason is not known"},
 		"needs":          {job: waiting{state: "blocked", needs: []string{"a", "b", "c"}, unmet: 2}, states: map[string]string{"a": "succeeded", "b": "leased", "c": "blocked"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "it needs b (leased), c (blocked)"},
 		"needs met":      {job: waiting{state: "blocked", needs: []string{"a"}}, states: map[string]string{"a": "succeeded"}, agents: []agentRow{free}, role: active, want: []ReasonCode{WaitsForNeeds}, says: "about to queue it"},

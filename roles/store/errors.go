@@ -81,7 +81,7 @@ var (
 	}
 	// ErrRaiseBlocked (FY-DB-013): the sessions of a previous owner could not be terminated in time.
 	ErrRaiseBlocked = &cluster.Error{
-		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "sessions under an older fence do not end",
+		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "database sessions of an older epoch could not be terminated",
 		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
 	}
 	// ErrNotAdmitted (FY-DEPLOY-013): a run or promotion does not name the live revision of the admission modules. It may be retried.

@@ -50,7 +50,7 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 // approaching expiry.
 var (
 	ErrMissing = &Error{
-		Code: "FY-CERT-001", Message: "the peer showed no certificate", Hint: "every peer needs a certificate of this cluster: forgeyard pki issue",
+		Code: "FY-CERT-001", Message: "the peer presented no certificate", Hint: "every peer needs a certificate of this cluster: forgeyard pki issue",
 	}
 	ErrAuthority = &Error{
 		Code: "FY-CERT-002", Message: "the certificate is not signed by an authority of this cluster",

@@ -100,7 +100,7 @@ func (t *Transport) roundTrip(
 	case l.turn <- struct{}{}:
 		defer func() { <-l.turn }()
 	case <-ctx.Done():
-		return sent, fmt.Errorf("raft request to %s: an earlier one is still under way: %w", node, context.Cause(ctx))
+		return sent, fmt.Errorf("raft request to %s: an earlier one is still in progress: %w", node, context.Cause(ctx))
 	}
 	for {
 		fresh := l.stream == nil

@@ -227,7 +227,7 @@ func TestNoQuorumBanner(t *testing.T) {
 	require.Zero(t, s.code)
 	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - this is one node's last known state, which may be outdated\n"), s.out.String())
 	s = invoke(t, []string{url}, nil, "cluster", "status")
-	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - no job starts; running jobs go on\n"), s.out.String())
+	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - no job starts; running jobs continue\n"), s.out.String())
 	require.Contains(t, s.out.String(), "leader       none known\n")
 	require.Contains(t, s.out.String(), "as seen by node-b (no leader known), read: local, 14.0 s old\nwhy: 1 of 3 voters is in contact; 2 are needed\nnow: bring node-a or node-c back\n")
 }

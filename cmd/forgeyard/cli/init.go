@@ -43,7 +43,7 @@ func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
 func (a *app) checkDatabaseFlags(d *setup.Database) error {
 	d.Admin = strings.TrimSpace(cmp.Or(d.Admin, a.IO.Getenv(adminURLVariable)))
 	if (d.Owner == "") != (d.App == "") {
-		return shell.Usagef("give both", "--postgres-owner and --postgres-app belong together")
+		return shell.Usagef("give both", "--postgres-owner and --postgres-app must be given together")
 	}
 	return nil
 }

@@ -164,7 +164,7 @@ func TestWhyNamesTheFix(t *testing.T) {
 		r    scheduler.Reason
 		want []string
 	}{
-		"scheduler":   {scheduler.Reason{Code: scheduler.WaitsForScheduler, Message: "nobody schedules: no quorum"}, []string{"FAIL scheduler  nobody schedules", "fix: check the scheduler's role"}},
+		"scheduler":   {scheduler.Reason{Code: scheduler.WaitsForScheduler, Message: "no scheduler is active: no quorum"}, []string{"FAIL scheduler  no scheduler is active", "fix: check the scheduler's role"}},
 		"no agents":   {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "the fleet has no agents"}, []string{"--   labels     nobody to ask", "FAIL capacity", "fix: start an agent"}},
 		"busy":        {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 busy", Agents: agent("busy")}, []string{"wait capacity   1 busy", "agent-1  busy  2/2 slots"}},
 		"quarantined": {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 quarantined", Agents: agent("quarantined")}, []string{"FAIL capacity", "fix: when agent-1 has been repaired: forgeyard agents release agent-1"}},

@@ -199,7 +199,7 @@ func TestFollowedLogsEndWithAVerdict(t *testing.T) {
 	}{
 		"failed":           {failed, "", "run " + failedRun + " failed in 9.7 s: test failed\n"},
 		"documents":        {failed, "-o json", ""},
-		"one job of a run": {running, "vet", "job vet of run " + failedRun + " succeeded; the run goes on\n"},
+		"one job of a run": {running, "vet", "job vet of run " + failedRun + " succeeded; the run continues\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := plane()

@@ -175,7 +175,7 @@ func TestWrongCredentialsAreExplained(t *testing.T) {
 		"two lines":           {"", nil, []string{"--token-file", file("two", secret+"\n"+secret)}, "is not a token"},
 		"endless":             {"", nil, []string{"--token-file", "/dev/zero"}, "is not a token"},
 		"no authority":        {"", nil, []string{"--ca", file("ca", "x")}, "FY-CERT-010"},
-		"certificate alone":   {"", nil, []string{"--cert", "x"}, "belong together"},
+		"certificate alone":   {"", nil, []string{"--cert", "x"}, "must be given together"},
 		"no certificate":      {"", nil, []string{"--cert", "x", "--cert-key", "y"}, "--cert: "},
 	} {
 		t.Run(name, func(t *testing.T) {

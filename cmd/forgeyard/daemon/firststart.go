@@ -121,7 +121,7 @@ func retryFirstStart(ctx context.Context, log *slog.Logger, step func() error) e
 			return nil
 		}
 		if !errors.Is(err, errNotJoined) && !errors.Is(err, errNoView) {
-			log.Info("first start: not done yet", "error", err)
+			log.Info("the first start has not finished yet", "error", err)
 			refusals++
 		}
 		if ended := backoff.Sleep(ctx, backoff.Delay(refusals, firstStartRetry, 30*time.Second)); ended != nil {

@@ -67,7 +67,7 @@ func TestFindsTheRunningFleet(t *testing.T) {
 	require.Contains(t, out.String(), `export FORGEYARD_DEV="`+now+`"`)
 	environ := strings.Split(strings.NewReplacer("export ", "", `"`, "").Replace(out.String()), "\n")
 	_, err = config.Load(config.Options{Environ: environ})
-	require.NotContains(t, fmt.Sprint(err), "sets nothing", "a daemon must start in a shell with these settings")
+	require.NotContains(t, fmt.Sprint(err), "matches no setting", "a daemon must start in a shell with these settings")
 
 	answering(t, ended)
 	s, err = runningFleet()

@@ -32,7 +32,7 @@ var errMissed = errors.New("the kill did not interrupt the work")
 func DemoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Kill the leader amid each kind of work, and check the results",
+		Short: "Kill the leader during each kind of work, and check the results",
 		Long: `Starts a temporary fleet and kills its leader amid 200 jobs, pushes, a release promotion, a
 deployment of modules and a rollout of a service. Exits with 0 only if every job ran once, every
 push has one build, the channel has one chain of promotions that agrees with its publisher, all
@@ -57,7 +57,7 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed amid each kind of work")
+	fmt.Fprintln(out, "forgeyard demo: three daemons; the leader is killed during each kind of work")
 	f, err := fleet.Start(ctx, fleet.Options{
 		Dir: dir, Binary: exe, Trace: true, Downloads: true, Modules: true, Git: true, Hosts: 3, Progress: progressPrinter(out),
 	})

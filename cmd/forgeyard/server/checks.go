@@ -150,6 +150,6 @@ func (c *Checks) settle(ctx context.Context) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("a readiness check does not end: %w", ctx.Err())
+		return fmt.Errorf("a readiness check hangs: %w", ctx.Err())
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // errMethod means that the path exists but does not support the method.
-var errMethod = &access.Fault{Status: http.StatusMethodNotAllowed, Code: "FY-API-009", Message: "this path does not have that method"}
+var errMethod = &access.Fault{Status: http.StatusMethodNotAllowed, Code: "FY-API-009", Message: "this path does not support that HTTP method"}
 
 // unmatched is the label under which requests that no route takes are counted.
 const unmatched = "unmatched"
@@ -52,7 +52,7 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 func (s *Server) mountable(r access.Route) error {
 	switch {
 	case r.Method == "" || r.Handler == nil:
-		return errors.New("a route has a method and a handler")
+		return errors.New("a route must have a method and a handler")
 	case r.Permission.Known(), slices.Contains(s.cfg.Custom, r.Permission):
 		return nil
 	case r.Permission != access.Public:

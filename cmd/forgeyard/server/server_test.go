@@ -122,7 +122,7 @@ func TestNoQuorumResponse(t *testing.T) {
 	require.Equal(t, "5", resp.Header.Get("Retry-After"))
 	p := problem(t, body)
 	require.Equal(t, "FY-QUORUM-001", p.Code)
-	require.Contains(t, p.Hint, "running jobs go on")
+	require.Contains(t, p.Hint, "running jobs continue")
 	require.NotContains(t, body, "10.0.0.12")
 }
 

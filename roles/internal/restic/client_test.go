@@ -156,7 +156,7 @@ func TestEachVersionGetsWhatItUnderstands(t *testing.T) {
 
 func TestProgramIsAskedForItsVersion(t *testing.T) {
 	var p Program
-	for says, want := range map[string]string{"": "has no restic", "restic 0.12.1 compiled": "has restic 0.12.1", "restic 0.19.1-dev": "<nil>", "usage": "does not tell"} {
+	for says, want := range map[string]string{"": "has no restic", "restic 0.12.1 compiled": "has restic 0.12.1", "restic 0.19.1-dev": "<nil>", "usage": "does not report"} {
 		t.Setenv("PATH", t.TempDir())
 		if says != "" {
 			require.NoError(t, os.WriteFile(filepath.Join(os.Getenv("PATH"), "restic"), []byte("#!/bin/sh\necho "+says), 0o700))

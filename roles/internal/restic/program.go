@@ -46,7 +46,7 @@ func (p *Program) Find() (path string, v Version, err error) {
 		return "", v, errors.New("this machine has no restic; install the package restic")
 	}
 	if v, err = p.versionOf(path); err != nil {
-		return "", v, fmt.Errorf("%s does not tell its version: %w", path, err)
+		return "", v, fmt.Errorf("%s does not report its version: %w", path, err)
 	}
 	if !v.has(oldestSupported) {
 		return "", v, fmt.Errorf("this machine has restic %s; install %s or later", v, oldestSupported)

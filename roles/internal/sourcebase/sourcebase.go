@@ -62,7 +62,7 @@ func Decompress(r io.Reader) (*zstd.Decoder, error) {
 }
 
 // ErrWhole says that an archive does not begin with a Header.
-var ErrWhole = errors.New("the archive is no list of changes")
+var ErrWhole = errors.New("the archive is not a list of changes")
 
 // Changes is an archive of changes whose header has been read.
 type Changes struct {

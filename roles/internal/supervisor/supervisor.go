@@ -114,7 +114,7 @@ func Supervise() error {
 		return fmt.Errorf("supervisor: an agent starts this command and tells it what to do: %w", err)
 	}
 	if first.Begin == nil {
-		return errors.New("supervisor: the first order is not to begin")
+		return errors.New("supervisor: the first order must be a begin order")
 	}
 	orders := make(chan Order)
 	go readOrders(in, orders) // ends with the process

@@ -164,7 +164,7 @@ func changeMember(verb, back string, method func(*client.Client, context.Context
 				before.Available, after.Available, after.Needed))
 		}
 		if plan.Verdict.LeaderMoves || q.Action == "transfer-leader" {
-			q.Lines = append(q.Lines, "Leadership moves away from "+plan.Before.Leader+", and every role takes a new epoch. Running jobs go on.")
+			q.Lines = append(q.Lines, "Leadership moves away from "+plan.Before.Leader+", and every role takes a new epoch. Running jobs continue.")
 		}
 		return problem
 	}
@@ -198,9 +198,9 @@ func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 func maintenanceEffect(m fsm.Maintenance) string {
 	return map[fsm.Maintenance]string{
 		fsm.Normal:             "Everything works.",
-		fsm.NoScheduling:       "No job starts. Runs are accepted, and running jobs go on.",
+		fsm.NoScheduling:       "No job starts. Runs are accepted, and running jobs continue.",
 		fsm.NoReleasePromotion: "Promotions are held. Everything else works.",
-		fsm.ReadOnly:           "No run is accepted, no job starts, nothing is promoted or deployed. Running jobs go on.",
+		fsm.ReadOnly:           "No run is accepted, no job starts, nothing is promoted or deployed. Running jobs continue.",
 		fsm.FullMaintenance:    "As ReadOnly, and every role is stopped.",
 	}[m]
 }

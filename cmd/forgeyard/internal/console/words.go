@@ -79,7 +79,7 @@ func runState(r runner.Run) string {
 func verdict(s health.ClusterStatus) string {
 	switch s.Headline {
 	case health.NoQuorum:
-		return "No job starts, and nothing is promoted or deployed. Running jobs go on."
+		return "No job starts, and nothing is promoted or deployed. Running jobs continue."
 	case health.Unknown:
 		return "No leader has confirmed what this node knows. An election may be running."
 	case health.Degraded:

@@ -62,7 +62,7 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 		err = conn.QueryRow(ctx, targetSQL, t.Name, d.Owner != "", migrations.OwnerRole).Scan(&t.Version, &t.Tables, &t.Foreign, &ownerExists)
 	}
 	if err != nil {
-		return errDatabase.Wrap(err, "PostgreSQL cannot be asked").Hinted("correct the URL; the user of --postgres needs CREATEROLE and CREATEDB")
+		return errDatabase.Wrap(err, "PostgreSQL cannot be queried").Hinted("correct the URL; the user of --postgres needs CREATEROLE and CREATEDB")
 	}
 	if err := accept(t); err != nil {
 		return err

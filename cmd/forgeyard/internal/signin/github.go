@@ -34,11 +34,11 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 	}
 	api, err := github.NewClient(options...)
 	if err != nil {
-		return who, errProviderDown.Because("GitHub cannot be asked: %.300v", err)
+		return who, errProviderDown.Because("the request to GitHub failed: %.300v", err)
 	}
 	user, _, err := api.Users.Get(ctx, "")
 	if err != nil {
-		return who, errProviderDown.Because("GitHub cannot be asked: %.300v", err)
+		return who, errProviderDown.Because("the request to GitHub failed: %.300v", err)
 	}
 	if who.name = user.GetLogin(); who.name == "" || who.name != fsm.Clip(who.name, maxPersonName) {
 		return who, errRefused.Because("GitHub gave no usable name")
@@ -64,7 +64,7 @@ func (p provider) gitHubPerson(ctx context.Context, c connection, tokens *oauth2
 		})
 	}
 	if err != nil {
-		return who, errProviderDown.Because("GitHub cannot be asked: %.300v", err)
+		return who, errProviderDown.Because("the request to GitHub failed: %.300v", err)
 	}
 	for _, group := range slices.Sorted(maps.Keys(p.Groups)) {
 		if len(p.Groups[group]) > 0 && slices.ContainsFunc(memberOf, func(name string) bool { return strings.EqualFold(name, group) }) {

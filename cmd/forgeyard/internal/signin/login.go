@@ -32,7 +32,7 @@ var challengeForm = regexp.MustCompile(`^[A-Za-z0-9_-]{43}$`)
 func terminalOf(q url.Values) (t terminal, err error) {
 	t.Challenge = q.Get("challenge")
 	if (q.Has("challenge") || q.Has("port")) && !challengeForm.MatchString(t.Challenge) {
-		return t, access.ErrBadRequest.Because("the link is not whole").Hinted("copy all of the link that forgeyard login prints")
+		return t, access.ErrBadRequest.Because("the link is incomplete").Hinted("copy all of the link that forgeyard login prints")
 	}
 	t.Port, err = access.QueryInt(q, "port", 0, 1<<16-1)
 	return t, err

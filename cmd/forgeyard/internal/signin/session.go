@@ -111,7 +111,7 @@ func (s *Sessions) sign(c claims, audience string, expires time.Time) (string, e
 	}
 	text, err := token.SignedString(key)
 	if len(text) > maxSigned {
-		return "", access.ErrBadRequest.Because("so many groups or permissions do not fit into a session").
+		return "", access.ErrBadRequest.Because("there are too many groups or permissions to fit into a session").
 			Hinted("use fewer groups, and prefixes such as shop/*")
 	}
 	return text, err

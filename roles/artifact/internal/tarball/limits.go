@@ -136,7 +136,7 @@ func (r *rules) cleanPath(name string) (string, error) {
 		switch {
 		case part == "" || part == ".":
 		case part == "..":
-			return "", ErrEscape.Because("entry %q climbs with \"..\"", shown(name))
+			return "", ErrEscape.Because("entry %q leaves the archive's folder with \"..\"", shown(name))
 		case len(part) > maxName:
 			return "", ErrLimit.Because("entry %q has a name of %d bytes; the limit is %d", shown(name), len(part), maxName)
 		default:

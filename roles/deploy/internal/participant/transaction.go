@@ -147,7 +147,7 @@ func (n *Node) begin(b Binding) (*transaction, error) {
 	candidate := n.loaded(b.Candidate.Revision)
 	switch {
 	case n.unverified:
-		return nil, ErrRefused.Because("an earlier rollback is unverified")
+		return nil, ErrRefused.Because("an earlier rollback has not been verified")
 	case n.current.Identity.Revision != b.Prior:
 		return nil, ErrRefused.Because("this node runs revision %s, not %s", n.current.Identity.Revision.Short(), b.Prior.Short())
 	case !slices.ContainsFunc(b.Members, func(m model.Member) bool { return m.Node == self.Node && m.Incarnation == self.Incarnation }):

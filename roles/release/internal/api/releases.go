@@ -131,7 +131,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentF
 		}
 		files = append(files, more...)
 	case len(in.Artifacts) > 0:
-		return nil, access.ErrBadRequest.Because("outputs are named without a run")
+		return nil, access.ErrBadRequest.Because("outputs can be selected only together with a run")
 	}
 	if err := model.CheckFiles(files); err != nil {
 		return nil, err

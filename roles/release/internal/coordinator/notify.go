@@ -92,7 +92,7 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 			err = errors.New(err.Error()) // Drop ErrRefused, because a refused inspection leaves the delivery unknown.
 		}
 		if err != nil {
-			return fmt.Errorf("ask whether it has arrived: %w", err)
+			return fmt.Errorf("check whether it was delivered: %w", err)
 		}
 		if received {
 			return nil

@@ -175,7 +175,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			r.Abandoned = left.Epoch
 		}
 		if scope, err = c.scopes.Begin(ctx, r); err != nil {
-			return nil, fmt.Errorf("take the scope of global channels: %w", err)
+			return nil, fmt.Errorf("acquire the exclusive scope of global channels: %w", err)
 		}
 	}
 	// An abandoned operation's promotion is still Promoting, and is the first to get the worker. Its first step is the inspection.

@@ -50,7 +50,7 @@ func Refresh(dir string) error {
 		length := bytes.IndexByte(rest[min(nameAt, len(rest)):], 0)
 		size := (nameAt + length + 8) &^ 7
 		if length < 0 || size > len(rest) {
-			return fmt.Errorf("%s ends within an entry", indexFile)
+			return fmt.Errorf("%s is truncated in the middle of an entry", indexFile)
 		}
 		if bytes.Count(rest[:modeAt], []byte{0}) == modeAt {
 			fill(root, string(rest[nameAt:nameAt+length]), rest[:nameAt])

@@ -94,9 +94,9 @@ func (sh *Shipper) begin(lease string, s *spool.Spool) {
 		switch err := sh.ship(lease, s); {
 		case err == nil:
 		case transfer.IsFinal(err):
-			sh.cfg.Logger.Warn("a log was refused; its rest is dropped", "lease", lease, "err", err)
+			sh.cfg.Logger.Warn("a log was refused; the rest of it is dropped", "lease", lease, "err", err)
 		case sh.life.Err() == nil:
-			sh.cfg.Logger.Warn("a log could not be stored in time; its rest is dropped", "lease", lease)
+			sh.cfg.Logger.Warn("a log could not be stored in time; the rest of it is dropped", "lease", lease)
 		default: // the spool stays for the next process
 			if err := s.Close(); err != nil {
 				sh.cfg.Logger.Warn("a log file could not be closed", "err", err)

@@ -192,7 +192,7 @@ func (o *observer) noteOutcome(ctx context.Context, g cluster.RoleGuard, r obser
 		return nil
 	}
 	if r.Error == "" {
-		o.Logger.Warn("a repository cannot be read; polling goes on", "repository", r.Name, "err", failure)
+		o.Logger.Warn("a repository cannot be read; polling continues", "repository", r.Name, "err", failure)
 	}
 	return o.write(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.repositories SET error = $2, failing_since = CASE WHEN $2 <> '' THEN coalesce(failing_since, coordination.clock()) END

@@ -149,7 +149,7 @@ func headlineTail(s health.ClusterStatus) string {
 		}
 		return " - jobs still start; " + margin(s.Quorum)
 	case health.NoQuorum:
-		return " - no job starts; running jobs go on"
+		return " - no job starts; running jobs continue"
 	}
 	return " - cannot tell: no leader has confirmed what this node knows"
 }

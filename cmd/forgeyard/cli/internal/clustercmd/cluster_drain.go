@@ -215,7 +215,7 @@ func (a *app) removeCommand() *cobra.Command {
 		return err
 	}
 	c := a.changeCommand(&cobra.Command{
-		Use: "remove NODE", Short: "Remove a node from the cluster for good", Args: shell.Args(1, 1, "NODE"),
+		Use: "remove NODE", Short: "Remove a node from the cluster permanently", Args: shell.Args(1, 1, "NODE"),
 		Long: "Drain a node and remove it. Its id and certificate never work again. This needs the administration socket or an\n" +
 			"admin certificate, and the node's name typed again. Exits 5 if the quorum cannot spare it, with --force too.",
 		Example: "  forgeyard cluster remove node-d --confirm node-d\n  forgeyard cluster remove node-c --force --confirm node-c",

@@ -55,7 +55,7 @@ func (a *app) maintenanceCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use: "maintenance [STATE]", Short: "Show or set the maintenance state", Args: shell.Args(0, 1, "[STATE]"),
-		Long:    "Show or set the maintenance state of the whole cluster. Running jobs go on in every state.",
+		Long:    "Show or set the maintenance state of the whole cluster. Running jobs continue in every state.",
 		Example: "  forgeyard cluster maintenance read-only --reason \"new disks\" --for 30m\n  forgeyard cluster maintenance normal",
 		RunE: func(c *cobra.Command, given []string) error {
 			if len(given) == 0 {

@@ -64,7 +64,7 @@ func (a *app) recoverQuorum(ctx context.Context, flags offlineFlags, from raftre
 	case from.Database && from.Snapshot != "":
 		return shell.Usagef("prefer the snapshot: it also holds revocations and maintenance", "--snapshot and --from-database exclude each other")
 	case (from.Snapshot == "") != (from.SHA256 == ""):
-		return shell.Usagef("the export printed the digest; sha256sum prints that of a file you trust", "a snapshot and --sha256 go together")
+		return shell.Usagef("the export printed the digest; sha256sum prints that of a file you trust", "a snapshot and --sha256 must be given together")
 	}
 	return a.withStopped(ctx, flags.config, func(node *raftrecovery.Stopped) error {
 		if flags.confirm == "" || flags.dryRun {

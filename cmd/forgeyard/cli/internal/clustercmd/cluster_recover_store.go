@@ -26,7 +26,7 @@ func (a *app) recoverStoreCommand() *cobra.Command {
 		Use: "store", Short: "Make the artifact store this site's, or begin an empty one", Args: shell.NoArguments, PreRun: a.StepUp,
 		Long: "Write this site's database and generation into the artifact store, which lets it collect garbage there.\n" +
 			"A place without a marker becomes a new, empty store: first make sure that the real one is not just unmounted.\n" +
-			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs go on.",
+			"This needs the administration socket or an admin certificate, and the cluster's id typed. Running jobs continue.",
 		Example: "  forgeyard cluster recover store --dry-run\n  forgeyard cluster recover store --confirm 01JDVW5Z3M8Q4T6XKB2N7R9CFH",
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if !c.Flags().Changed("timeout") {

@@ -81,7 +81,7 @@ func (a *app) releasePruneCommand() *cobra.Command {
 			return err
 		},
 	}
-	c.Flags().IntVar(&keep, "keep", 0, "keep so many of the most recently created releases")
+	c.Flags().IntVar(&keep, "keep", 0, "keep this many of the most recently created releases")
 	c.Flags().StringVar(&in.OlderThan, "older-than", "", "keep releases that are younger than this `duration`, such as 36h or 90d")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be deleted")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")

@@ -49,7 +49,7 @@ func inspect(ctx context.Context, program Origin, name string) (localImage, erro
 	}
 	var found []localImage
 	if json.Unmarshal(out, &found) != nil || len(found) != 1 || found[0].ID == "" {
-		return localImage{}, fmt.Errorf("%s has not described one image", program)
+		return localImage{}, fmt.Errorf("%s did not describe exactly one image", program)
 	}
 	found[0].ID, found[0].program = strings.TrimPrefix(found[0].ID, "sha256:"), program
 	return found[0], nil

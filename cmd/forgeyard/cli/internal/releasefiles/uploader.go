@@ -33,7 +33,7 @@ const (
 	busyPatience = time.Minute
 )
 
-const awaitedUpload = "the daemon to write the uploaded files to the artifact store; if this goes on, see: forgeyard cluster doctor"
+const awaitedUpload = "the daemon to write the uploaded files to the artifact store; if this persists, see: forgeyard cluster doctor"
 
 // Uploader sends the files of one shipment.
 type Uploader struct {

@@ -64,7 +64,7 @@ func (a *app) logsCommand() *cobra.Command {
 			return a.showLogs(ctx, id, jobs, attempt, follow, starts)
 		},
 	}
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "go on until the jobs have ended")
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing until the jobs have finished")
 	c.Flags().IntVar(&tail, "tail", 0, "only this many `lines` from the end of each log (default: all)")
 	c.Flags().IntVar(&attempt, "attempt", 0, "of this attempt (default: the newest)")
 	return c
@@ -183,7 +183,7 @@ func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.
 	if d.State == runner.RunRunning { // the one job has ended, others have not
 		j, err := jobOf(d, f.job)
 		if err == nil {
-			a.Note("job %s of run %s %s; the run goes on", j.Name, d.ID, j.State)
+			a.Note("job %s of run %s %s; the run continues", j.Name, d.ID, j.State)
 		}
 		return err
 	}

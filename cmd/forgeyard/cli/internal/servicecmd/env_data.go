@@ -159,7 +159,7 @@ type restoreFlags struct {
 }
 
 func (f *restoreFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&f.detach, "detach", false, "do not wait for the end; the rollout goes on without this command anyway")
+	c.Flags().BoolVar(&f.detach, "detach", false, "do not wait for the end; the rollout continues without this command anyway")
 	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 }
 

@@ -81,7 +81,7 @@ func (a *app) shipCommand() *cobra.Command {
 			case c.Flags().Changed("domain") && len(s.domains) == 0:
 				return shell.Usagef("name the domain, or leave the flag out", "--domain is empty")
 			case len(s.domains) > 0 && c.Flags().Changed("settings"):
-				return shell.Usagef("list the domains in the file", "--domain does not go with --settings")
+				return shell.Usagef("list the domains in the file", "--domain cannot be combined with --settings")
 			case s.noDeploy && (len(s.domains) > 0 || c.Flags().Changed("settings")):
 				return shell.Usagef("store the settings with forgeyard env set", "--no-deploy changes no environment, so it takes no --domain or --settings")
 			case s.keepImage && (sources.Image != "" || sources.From != "" || sources.Pull):

@@ -56,7 +56,7 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	case cert == "" && key == "":
 		return s, nil
 	case cert == "" || key == "":
-		return s, Usagef("give both", "--cert and --cert-key belong together")
+		return s, Usagef("give both", "--cert and --cert-key must be given together")
 	}
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {

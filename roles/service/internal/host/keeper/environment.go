@@ -163,7 +163,7 @@ func (e *environment) save() error {
 func (e *environment) accept(o wire.Order, cluster string) {
 	age := o.Stamp.Compare(e.Stamp)
 	if age < 0 {
-		e.log.Warn("refused an order with an old stamp", "stamp", o.Stamp, "highest", e.Stamp)
+		e.log.Warn("refused an outdated order", "stamp", o.Stamp, "highest", e.Stamp)
 		e.resend = true
 		return
 	}

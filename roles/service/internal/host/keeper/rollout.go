@@ -135,7 +135,7 @@ func (r *rollout) canRevert() bool { return r.active() != nil && r.progress.Step
 
 func (r *rollout) checkToken() {
 	if r.canRevert() && r.progress.Step.Reaches(model.Prepared) && r.loop.Due(r.attempt.expires) {
-		r.failBlamelessly(wire.FailedByToken + ": it heard nothing from the coordinator for " + r.ordered.TokenTTL.String())
+		r.failBlamelessly(wire.FailedByToken + ": it got no message from the coordinator for " + r.ordered.TokenTTL.String())
 	}
 }
 

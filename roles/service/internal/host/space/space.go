@@ -101,7 +101,7 @@ func (w *walk) add(ctx context.Context, path string, info fs.FileInfo, depth int
 	w.sum.Partial = w.sum.Partial || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-var errLimit = errors.New("the time or the depth has reached its limit")
+var errLimit = errors.New("the scan has reached its limit of time or folder depth")
 
 // addEntries skips other file systems, such as the merged folders of running containers, which would count their images again.
 func (w *walk) addEntries(ctx context.Context, path string, id fileID, depth int) error {
