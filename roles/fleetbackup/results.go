@@ -47,7 +47,7 @@ type results struct {
 	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
 
 	// The following are stored from feature version 8 on.
-	Origin restic.Origin `json:"origin,omitzero"` // Origin is that of the last attempt.
+	Origin restic.Origin `json:"origin,omitzero"` // Origin is the origin of the last attempt.
 	Fork   string        `json:"fork,omitempty"`  // describes the other histories in the repository
 }
 

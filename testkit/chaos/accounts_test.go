@@ -106,7 +106,7 @@ func (a *accounts) checkRows() {
 	a.none("jobs that ended otherwise than they must", endedWrong, a.c.cancelled)
 }
 
-// none requires a count of 0.
+// none fails the test unless the query returns a count of 0.
 func (a *accounts) none(what, sql string, args ...any) {
 	a.t.Helper()
 	var n int

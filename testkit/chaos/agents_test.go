@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// The faults of TestChaosAgents.
+// These are the kinds of fault of TestChaosAgents.
 const (
 	daemonOfAgent = "an agent's daemon killed"
 	shortCut      = "an agent cut off for 20 s, the lease lasts"

@@ -9,12 +9,12 @@ import "math/rand/v2"
 type Deck[C any] struct {
 	rand  *rand.Rand
 	all   []C
-	often func(C) int // cards of the kind in a deck
+	often func(C) int // returns how many cards of a kind one deck has
 	dealt bool
 	cards []C
 }
 
-// NewDeck returns a deck of these kinds.
+// NewDeck returns a deck of fault kinds, which has often(kind) cards of each kind.
 func NewDeck[C any](r *rand.Rand, all []C, often func(C) int) *Deck[C] {
 	return &Deck[C]{rand: r, all: all, often: often}
 }

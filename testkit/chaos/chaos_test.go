@@ -88,7 +88,7 @@ func TestChaosProcesses(t *testing.T) {
 	}
 }
 
-// seedOf is FORGEYARD_CHAOS_SEED, or a new one.
+// seedOf returns FORGEYARD_CHAOS_SEED, or a new seed if that is not set.
 func seedOf(t *testing.T) uint64 {
 	text := os.Getenv("FORGEYARD_CHAOS_SEED")
 	if text == "" {

@@ -25,9 +25,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// Bounds of a client's work.
+// These are the limits and timeouts of a client.
 const (
-	clientCall  = 5 * time.Second // one request
+	clientCall  = 5 * time.Second // the timeout of one request
 	clientPause = 200 * time.Millisecond
 	fullQueue   = 400 // submissions pause while this many jobs are queued
 	cancelEvery = 25  // every n-th run is cancelled
@@ -43,8 +43,8 @@ type client struct {
 
 	mu        sync.Mutex
 	outcomes  map[uuid.UUID]history.Outcome // final outcome, by key
-	runs      map[int]string                // pipeline → its run
-	cancelled []string                      // runs
+	runs      map[int]string                // the run's id, by the number of its pipeline
+	cancelled []string                      // the ids of the cancelled runs
 	repeats   int                           // submissions that had to be sent again
 }
 

@@ -13,15 +13,15 @@ import (
 // Fault is one kind of fault with the scenario that makes it and checks what follows.
 type Fault struct {
 	Name  string
-	Often int  // cards in a deck
+	Often int  // the relative frequency with which the fault is drawn
 	Calm  bool // the scenario creates its own traffic and tolerates no other
 	Run   func(testing.TB, *scenario.World)
 }
 
-// processes is the suite of the record under which these faults count.
+// processes is the suite name under which the record counts these faults.
 const processes = "processes"
 
-// Bounds of the scenarios in a chaos run.
+// These are the limits of the scenarios in a chaos run.
 const (
 	leasesBeforeKill = 500 // less traffic would prove nothing
 	postgresAway     = 30 * time.Second

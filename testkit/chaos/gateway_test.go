@@ -22,14 +22,14 @@ import (
 // versitygw is built from the module proxy at this version; the product does not depend on it.
 const versitygw = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
 
-// The gateway's only account, and its bucket, which is a directory.
+// These are the gateway's only account, and its bucket, which is a directory.
 const (
 	gatewayAccess = "forgeyard"
 	gatewaySecret = "forgeyard-chaos-secret"
 	gatewayBucket = "forge"
 )
 
-// gateway is one versitygw over one directory.
+// gateway is a versitygw S3 server that stores its objects in one directory.
 type gateway struct {
 	binary, dir, addr string
 	proc              *fleet.Process

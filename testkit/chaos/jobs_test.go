@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// The fleet of TestChaosJobs.
+// These constants describe the fleet of TestChaosJobs.
 const (
 	jobAgents = 20
 	jobSlots  = 2
@@ -72,7 +72,7 @@ func TestChaosJobs(t *testing.T) {
 	a.checkFaults(minutes, counts)
 }
 
-// upload packs a small source for runs to name.
+// upload stores a small source archive that runs can refer to.
 func upload(t *testing.T, f *fleet.Fleet) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -81,7 +81,7 @@ func TestX(t *testing.T) { w := scenario.Start(t, o); b := &book{w.Fleet}; n := 
 
 // code is the source of a package. Identifiers are matched by name, without regard to scope.
 type code struct {
-	funcs map[string][]*ast.FuncDecl // methods too
+	funcs map[string][]*ast.FuncDecl // the declarations of functions and methods, by name
 	world map[string]bool            // names of type *scenario.World or *fleet.Fleet
 	parts map[string]bool            // values that the current function got from a fleet, such as a node
 }
@@ -210,7 +210,7 @@ func (c *code) judges(e ast.Expr) bool {
 	return of && len(names) == 1 && (names[0] == "Settle" || names[0] == "Judge")
 }
 
-// works tells whether an expression itself does something with a fleet.
+// works reports whether the expression itself uses a fleet.
 func (c *code) works(e ast.Expr) bool {
 	call, ok := e.(*ast.CallExpr)
 	if !ok {
@@ -243,7 +243,7 @@ func (c *code) reaches(from string, kind func(ast.Expr) bool) bool {
 	return found
 }
 
-// late lists what is done to a fleet after it was judged.
+// late lists the operations on a fleet that come after its final check.
 func (c *code) late() (late []string) {
 	for name, decls := range c.funcs {
 		for _, f := range decls {
@@ -290,7 +290,7 @@ func (c *code) after(judgement *ast.CallExpr, around []ast.Node) (did string) {
 	return did
 }
 
-// root is the name with which an expression begins.
+// root returns the identifier with which an expression begins.
 func root(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.Ident:

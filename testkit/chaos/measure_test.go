@@ -26,7 +26,7 @@ type figure struct {
 	flat Flat
 }
 
-// The figures, and how much each may grow over the measured time.
+// These functions define the measured resources, and how much each may grow over the measured time.
 func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // measured for each agent, and for all daemons together
 func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // measured for all daemons together
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
@@ -36,14 +36,14 @@ func connections() figure { return figure{"database connections", Flat{Least: 3}
 // part is a share of the preceding sum. It has no bound of its own, and shows where the sum grew.
 func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
 
-// series is one figure of one process, or of all daemons together.
+// series holds the samples of one resource for one process, or for all daemons together.
 type series struct {
 	process string
 	figure  figure
 	samples []Sample
 }
 
-// measures are all series of a fleet.
+// measures holds all series of a fleet.
 type measures struct {
 	w     *scenario.World
 	start time.Time
@@ -63,7 +63,7 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 	return m
 }
 
-// take samples every figure. No fault may be in progress.
+// take samples every resource. No fault may be in progress.
 func (m *measures) take(t *testing.T) {
 	t.Helper()
 	// A daemon holds more of these while it leads, owns a role or serves agents. Faults move that work, so only the sum is judged.
@@ -130,7 +130,7 @@ func (m *measures) add(process string, f figure, value float64) {
 	m.all = append(m.all, &series{process, f, []Sample{s}})
 }
 
-// flat prints every series and requires each to be flat.
+// flat prints every series, and fails the test if one of them keeps growing.
 func (m *measures) flat(t *testing.T) {
 	t.Helper()
 	var steep []string
@@ -162,7 +162,7 @@ func status(t *testing.T, pid int, field string) float64 {
 	return 0
 }
 
-// metric reads a figure without labels.
+// metric reads the value of a Prometheus metric that has no labels.
 func metric(t *testing.T, url, name string) float64 {
 	t.Helper()
 	resp, err := http.Get(url)

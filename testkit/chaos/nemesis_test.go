@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// The kinds of fault of TestChaosJobs.
+// These are the kinds of fault of TestChaosJobs.
 const (
 	killDaemon   = "a daemon killed"
 	killLeader   = "the leader killed"
@@ -49,7 +49,7 @@ var errTooLate = errors.New("the storm is over")
 // healing is the timeout for undoing one fault.
 const healing = 60 * time.Second
 
-// span is a time without a quorum.
+// span is a period during which the fleet had no quorum.
 type span struct{ from, to time.Time }
 
 // nemesis injects faults into one fleet.

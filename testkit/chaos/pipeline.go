@@ -16,7 +16,7 @@ const JobsOfAPipeline = 20
 // LogLines is how many numbered lines each job named LinesJob writes.
 const LogLines = 300
 
-// Names of jobs whose results a checker looks at.
+// These are the names of the jobs whose results a checker verifies.
 const (
 	BuildJob    = "build"
 	BuildOutput = "binary"
@@ -64,7 +64,7 @@ func Pipeline(i int, source string) runner.RunSpec {
 	return spec
 }
 
-// Built is what the build of the i-th run makes.
+// Built returns the output that the build job of the i-th run produces.
 func Built(i int) string { return fmt.Sprintf("built-by-run-%d", i) }
 
 // ExpectedLog is the whole log of a job named LinesJob.

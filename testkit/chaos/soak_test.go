@@ -21,7 +21,7 @@ import (
 
 const (
 	sampleEvery  = 5 * time.Second
-	soakRun      = 10 // jobs
+	soakRun      = 10 // the number of jobs in a run
 	soakRunEvery = 2 * time.Second
 	leastRate    = 2.0 // minimum finished jobs per second; fewer would prove nothing
 )

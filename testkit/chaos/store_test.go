@@ -27,7 +27,7 @@ const (
 	storeAgents    = 4
 	storePipelines = 25 // the number of pipelines in the traffic
 	storeSpan      = time.Minute
-	storeLease     = "20s" // so that a job's heartbeat says soon what it waits for
+	storeLease     = "20s" // It is short, so that a job's heartbeat soon reports what the job waits for.
 	storeBound     = 3 * time.Minute
 	killStore      = "the artifact store killed"
 )

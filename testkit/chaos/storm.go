@@ -10,8 +10,8 @@ import (
 // Kind is one kind of fault.
 type Kind struct {
 	Name           string
-	Often          int           // cards in a deck
-	AtLeast, Under time.Duration // how long it lasts
+	Often          int           // the relative frequency with which the kind is drawn
+	AtLeast, Under time.Duration // the range of the fault's duration
 }
 
 // Blow is one fault that was drawn.

@@ -12,7 +12,7 @@ import "fmt"
 // AgentOp is one step of an agent with an order. It may restart between any two.
 type AgentOp uint8
 
-// The steps.
+// These are the steps of the modelled agent.
 const (
 	// CheckMark refuses an order whose epoch is below the watermark. RaiseMark stores the order's epoch as the
 	// watermark.
@@ -23,7 +23,7 @@ const (
 	NoteStart
 	// Accept answers the order.
 	Accept
-	// Run is when the job's processes begin.
+	// Run starts the job's processes.
 	Run
 )
 
@@ -34,7 +34,7 @@ func (o AgentOp) String() string { return agentOpNames[o] }
 // silent steps change nothing, so they are taken together with the step before them.
 func (o AgentOp) silent() bool { return o == CheckMark || o == CheckStarts }
 
-// RightAgent is the agent of the product.
+// RightAgent returns the steps that the product's agent takes.
 func RightAgent() []AgentOp {
 	return []AgentOp{CheckMark, RaiseMark, CheckStarts, Accept, NoteStart, Run}
 }
@@ -57,7 +57,7 @@ func WrongAgents() []Protocol {
 // maxLeases is how many leases an owner makes at most where there is an agent.
 const maxLeases = 2
 
-// orders are the leases ordered under each epoch, as bits.
+// orders holds a bit set of the leases that were dispatched under each epoch.
 type orders [maxOwners]uint8
 
 // send emits the orders of a committed mutation.
@@ -71,13 +71,13 @@ func (o *orders) send(owner int, mutation uint8) {
 // agent holds the agent's persistent state, its current order, and the history that the invariants need.
 type agent struct {
 	mark  uint8 // the watermark on disk
-	noted uint8 // leases, on disk
+	noted uint8 // the leases that are recorded on disk
 
 	busy         bool
 	epoch, lease uint8 // the epoch and lease of the current order
 	pc           uint8
 
-	seen uint8 // the highest epoch of any order it has answered for
+	seen uint8 // the highest epoch of any order that it has answered
 	ran  uint8 // leases whose processes ever began
 }
 

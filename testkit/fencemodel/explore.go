@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Bounds keep the model finite.
+// Bounds limits the numbers of operations and faults, so that the model is finite.
 type Bounds struct {
 	Owners    int // 1 to 3; owner n has epoch n, and all act as the owner from the start
 	Mutations int // sequential mutations per owner
@@ -114,7 +114,7 @@ func (x *exploration) visit(w world, from int32) {
 	x.worlds, x.from, x.depth = append(x.worlds, w), append(x.from, from), append(x.depth, x.depth[from]+1)
 }
 
-// trace names the moves of the shortest path to a world.
+// trace returns the names of the moves on the shortest path to a state.
 func (x *exploration) trace(m machine, id int32) (names []string) {
 	for ; x.from[id] >= 0; id = x.from[id] {
 		found := false

@@ -50,7 +50,7 @@ func TestWrongProtocolsAreRefuted(t *testing.T) {
 	}
 }
 
-// refute returns what is violated.
+// refute explores a faulty protocol, and returns the property that it violates.
 func refute(t *testing.T, p Protocol, b Bounds) string {
 	t.Helper()
 	r := Explore(p, b)

@@ -10,9 +10,9 @@ package fencemodel
 // Op is one step of a transaction. Two sessions interleave between any two of them.
 type Op uint8
 
-// The steps.
+// These are the steps of a modelled database transaction.
 const (
-	// Snap takes a new snapshot: what a statement in READ COMMITTED begins with.
+	// Snap takes a new snapshot, as each statement does under READ COMMITTED.
 	Snap Op = iota
 	// Latest reads the newest committed version of the fence row, as a row lock does after its wait.
 	Latest
@@ -65,7 +65,7 @@ type Protocol struct {
 	Agent  []AgentOp
 }
 
-// Right is the protocol of the product.
+// Right returns the fencing protocol that the product uses.
 func Right() Protocol {
 	return Protocol{
 		Name:   "shared lock, then the fence in a statement of its own",

@@ -9,7 +9,7 @@ const (
 	perOwner  = 2 // the current session, and one that still runs after its owner lost the connection
 )
 
-// task is what a session works on.
+// task is the kind of transaction that a modelled session runs.
 type task uint8
 
 const (
@@ -22,7 +22,7 @@ const (
 type session struct {
 	task   task
 	pc     uint8 // the next step
-	snap   uint8 // the fence of its snapshot
+	snap   uint8 // the fence's value in the session's snapshot
 	lock   Op    // the lock it holds; Snap for none
 	heard  bool  // its owner waits for its answer
 	fence  bool  // has written the fence row
@@ -33,7 +33,7 @@ type session struct {
 
 // owner is a process that was given the epoch of its number: 1, 2, 3.
 type owner struct {
-	done uint8 // 0: the fence is not raised; n: n-1 mutations are over
+	done uint8 // 0 until the fence is raised, and then 1 plus the number of finished mutations
 	gone bool  // it crashed, was FENCED, does not know an outcome, or has finished
 }
 
@@ -41,9 +41,9 @@ type owner struct {
 type world struct {
 	owners   [maxOwners]owner
 	sessions [maxOwners][perOwner]session
-	fence    uint8 // the committed row
+	fence    uint8 // the epoch in the committed fence row
 	high     uint8 // the highest epoch whose raise was ever committed
-	crashes  uint8 // how many may still happen
+	crashes  uint8 // how many more crashes the bounds allow
 	losses   uint8
 	restarts uint8
 
@@ -56,7 +56,7 @@ type world struct {
 type move struct {
 	kind  moveKind
 	owner uint8 // the owner that moves
-	of    uint8 // the owner whose session a raise ends
+	of    uint8 // the owner whose session is terminated by raising the fence
 	done  uint8 // what that owner had done before
 	task  task
 	op    Op // set for a step
@@ -125,13 +125,13 @@ const (
 	raised
 	mutated
 	fenced
-	ended // a session was ended by a raise
+	ended // a session was terminated by raising the fence
 	crashed
 	lost
 	restarted
 	started // the agent started a job
-	older   // an order refused for its epoch
-	again   // one refused because its lease was started
+	older   // an order was refused because its epoch is too old
+	again   // an order was refused because its lease was started already
 	agentRestarted
 	events
 )
@@ -139,7 +139,7 @@ const (
 var eventNames = [...]string{"", "raises", "mutations", "FENCED", "sessions ended by a raise", "crashes", "lost replies", "restarts of the database",
 	"jobs started", "orders of an older epoch", "orders repeated", "restarts of the agent"}
 
-// machine is a protocol within bounds.
+// machine is the state machine of one protocol, limited by the bounds of the exploration.
 type machine struct {
 	protocol Protocol
 	bounds   Bounds
@@ -152,7 +152,7 @@ func (m machine) program(t task) []Op {
 	return m.protocol.Mutate
 }
 
-// moves lists everything that can happen in w.
+// moves lists the state transitions that are possible in w.
 func (m machine) moves(w *world, add func(*move)) {
 	for i := range m.bounds.Owners {
 		m.ownerMoves(w, i, add)
@@ -335,7 +335,7 @@ func (m machine) answer(w *world, i, j int, ok bool) {
 	o.gone = int(o.done) > m.bounds.Mutations
 }
 
-// abort ends a session, whatever it was doing. What is committed stays.
+// abort terminates a session at any step. Its committed writes stay.
 func (mv *move) abort(i, j int) {
 	s := mv.next.sessions[i][j]
 	if s.told && !s.placed {
@@ -347,7 +347,7 @@ func (mv *move) abort(i, j int) {
 	}
 }
 
-// lockOf is the lock that a step waits for; Snap for none.
+// lockOf returns the lock that a step waits for, or Snap if it needs none.
 func lockOf(op Op) Op {
 	switch op {
 	case LockShared, LockExclusive, RowKeyShare, RowShare, RowUpdate:

@@ -181,7 +181,7 @@ func (s *supervisor) observe(n *Node) provider.Observation {
 	}
 	if s.images[p] == "" {
 		image, err := copyAndHash(io.Discard, executableOf(p))
-		if err != nil { // it is exiting
+		if err != nil { // The process is exiting.
 			return provider.Observation{State: provider.Changing}
 		}
 		s.images[p] = image

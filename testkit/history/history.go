@@ -68,7 +68,7 @@ func AddAgentEvents(ctx context.Context, conn *pgx.Conn, events []AgentEvent) er
 // Report is what was recorded, and which invariants it breaks.
 type Report struct {
 	Counts     map[string]int    // rows of hist by kind, and by kind and state: "write", "write active"
-	Violations map[string]string // view → its first row
+	Violations map[string]string // the first row of each violated invariant, by the name of its view
 }
 
 // Err is nil when nothing is broken and at least the given traffic was recorded:
@@ -138,10 +138,10 @@ const QuorumLoss = "quorum_loss"
 // Outcome is what a client knows of an operation that it asked for.
 type Outcome string
 
-// The outcomes, as client_op has them.
+// These are the outcomes, spelled as in the table client_op.
 const (
 	Acknowledged Outcome = "ok"
-	Rejected     Outcome = "rejected" // certainly not done
+	Rejected     Outcome = "rejected" // the operation certainly had no effect
 	Unknown      Outcome = "unknown"
 )
 
@@ -157,13 +157,13 @@ func Answered(status int) Outcome {
 	return Unknown
 }
 
-// AddClientOperation notes what a client was told about the submission under a key.
+// AddClientOperation records the outcome that a client received for the submission with a key.
 func AddClientOperation(ctx context.Context, conn *pgx.Conn, key [16]byte, outcome Outcome) error {
 	_, err := conn.Exec(ctx, `INSERT INTO client_op VALUES ($1, $2)`, key, outcome)
 	return err
 }
 
-// AddFault notes a fault that an invariant asks about.
+// AddFault records a fault that an invariant depends on.
 func AddFault(ctx context.Context, conn *pgx.Conn, kind string, from, to time.Time) error {
 	_, err := conn.Exec(ctx, `INSERT INTO nemesis VALUES ($1, '', $2, $3)`, kind, from, to)
 	return err

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Ids of the correct history.
+// These are the ids in the correct history.
 const (
 	cluster = "01CLVSTER00000000000000000"
 	run     = "01RVN000000000000000000000"
@@ -101,7 +101,7 @@ func (r recorded) removed(node string) {
 	require.NoError(r, AddRemoved(r.Context(), r.conn, node))
 }
 
-// did plants a row in hist.
+// did inserts a row into the history table, as if the operation had happened.
 func (r recorded) did(kind string, generation, epoch int64, node, subject string, attempt int, state string) {
 	r.Helper()
 	r.exec(`INSERT INTO hist (kind, role, generation, epoch, node, inc, subject, attempt, state) VALUES ($1, 'role-1', $2, $3, $4, 'process', $5, $6, $7)`,

@@ -24,10 +24,10 @@ func (i Interval) operation(input any) porcupine.Operation {
 	return porcupine.Operation{Input: input, Call: i.Call, Return: i.Return}
 }
 
-// Outcome is what the caller was told.
+// Outcome is the result of an operation as its caller saw it.
 type Outcome uint8
 
-// The outcomes. An operation that was Refused certainly changed nothing.
+// These are the outcomes. An operation that was Refused certainly changed nothing.
 const (
 	Done Outcome = iota
 	Refused

@@ -15,10 +15,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// GrantKind is what was done to the ownership of a role.
+// GrantKind is the kind of an operation on the ownership of a role.
 type GrantKind uint8
 
-// The operations. All of them but Raise are on the committed state.
+// These are the operations. All but Raise act on the committed state.
 const (
 	Assign  GrantKind = iota // the role, at epoch Expected, went to Owner under Epoch
 	Renew                    // Owner, who held epoch Expected, got Epoch instead
@@ -67,7 +67,7 @@ type held struct {
 	epoch      fsm.Epoch
 	owner      string
 	above      bool   // epoch is only a lower bound: the answer that named it was lost
-	removed    string // nodes, in order, with a space between them
+	removed    string // the removed nodes, in order and separated by spaces
 }
 
 func (h held) String() string {
@@ -81,13 +81,13 @@ func (h held) String() string {
 // at reports whether the state may be at exactly this epoch.
 func (h held) at(e fsm.Epoch) bool { return h.epoch == e || h.above && h.epoch < e }
 
-// gone reports whether a process is one of a removed node.
+// gone reports whether a process belongs to a removed node.
 func (h held) gone(process string) bool {
 	node, _, _ := strings.Cut(process, "/")
 	return slices.Contains(strings.Fields(h.removed), node)
 }
 
-// without is the state once a node is removed.
+// without returns the state after a node is removed.
 func (h held) without(node string) held {
 	if h.gone(node) {
 		return h

@@ -8,10 +8,10 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// LeaseKind is what was done to a job's lease.
+// LeaseKind is the kind of an operation on a job's lease.
 type LeaseKind uint8
 
-// The operations.
+// These are the operations on a lease.
 const (
 	Take     LeaseKind = iota // Holder got the lease
 	Complete                  // Holder ended it with a result; a repetition is answered as the first time was

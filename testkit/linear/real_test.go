@@ -77,7 +77,7 @@ func TestConcurrentProposalsOnTheLocalEngineAreLinearizable(t *testing.T) {
 	require.NoError(t, Grants(rec.Grants()))
 }
 
-// lagging answers linearizable reads from the view before the newest.
+// lagging is a faulty backend that answers linearizable reads from the second newest view.
 type lagging struct {
 	cluster.Backend
 	mu   sync.Mutex

@@ -59,7 +59,7 @@ func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	return watched{b, r}
 }
 
-// vacate is what the end of a process does to its grants.
+// vacate returns the operations that revoke a process's grants when it exits.
 func vacate(n fsm.NodeID, inc fsm.IncarnationID, g fsm.Generation) (ops []Grant) {
 	for _, role := range fsm.BuiltinRoles() {
 		ops = append(ops, Grant{Kind: Vacate, Role: role, Generation: g, Owner: Process(n, inc)})
@@ -72,7 +72,7 @@ type watched struct {
 	to *Recorder
 }
 
-// Process names a process as histories do.
+// Process returns the name by which histories identify a process.
 func Process(n fsm.NodeID, inc fsm.IncarnationID) string {
 	if n.IsZero() {
 		return ""
@@ -109,7 +109,7 @@ func (w watched) LinearizableView(ctx context.Context) (cluster.View, error) {
 	return v, nil
 }
 
-// called notes the operations of a command, at first with an unknown outcome.
+// called records the operations of a command, at first with an unknown outcome.
 func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,7 +160,7 @@ func (r *Recorder) answered(request *asked, commit cluster.Commit, err error) {
 	}
 }
 
-// operations are what a command does to grants.
+// operations returns the operations on grants that a command performs.
 func operations(c fsm.Command, g fsm.Generation) (ops []Grant) {
 	switch c := c.(type) {
 	case fsm.AssignRole:

@@ -38,7 +38,7 @@ func TestNewIncarnationMayVacate(t *testing.T) {
 	}
 }
 
-// answers is an engine that answers proposals in this order.
+// answers is a stub engine that returns these results for successive proposals.
 type answers struct {
 	process
 	errs *[]error

@@ -86,7 +86,7 @@ func (n *Network) loses() bool { return n.bad.Loss > 0 && n.rnd.Float64() < n.ba
 // RemoteAddr is the address that the socket talks to.
 func (c *dialled) RemoteAddr() net.Addr { return net.UDPAddrFromAddrPort(c.to) }
 
-// Write sends one packet. It fails for a refusal that nobody has read.
+// Write sends one packet. It fails if a refusal has not been reported yet.
 func (c *dialled) Write(b []byte) (int, error) {
 	if err := c.pending("write"); err != nil {
 		return 0, err

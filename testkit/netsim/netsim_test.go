@@ -133,7 +133,7 @@ func TestRateBoundsADirection(t *testing.T) {
 	pair(t, 1, func(t *testing.T, n *netsim.Network, a, b net.PacketConn) {
 		n.Rate(10_000)
 		began := time.Now()
-		for range 20 { // two tenths of a second of data: half of it fits
+		for range 20 { // This is 0.2 s of data, of which half fits.
 			send(t, a, b, string(make([]byte, 100)))
 		}
 		send(t, b, a, string(make([]byte, 100)))

@@ -30,7 +30,7 @@ type Network struct {
 	busy  map[link]time.Time           // until when each direction is busy transmitting earlier packets
 	seq   uint64
 	stats Stats
-	spent map[link]int // packets that a cut of this direction has stopped
+	spent map[link]int // the number of packets that a cut of this direction has dropped
 
 	loseRefusals bool
 	rejected     map[netip.AddrPort]bool           // connected sockets are refused there
@@ -55,8 +55,8 @@ type Weather struct {
 
 // Stats counts packets since the network was made.
 type Stats struct {
-	Sent      int // written by somebody
-	Delivered int // put into somebody's queue
+	Sent      int // packets that were written to a socket
+	Delivered int // packets that reached a receiver's queue
 	Lost      int // packets lost to the loss rate, a cut, a full queue or a missing listener
 	Refused   int // written by connected sockets to where nobody listens, or to where they are rejected
 
@@ -278,7 +278,7 @@ func (n *Network) send(from, to netip.AddrPort, payload []byte) {
 	}
 }
 
-// upTo draws a time below d; the caller holds mu.
+// upTo returns a random duration below d. The caller holds mu.
 func (n *Network) upTo(d time.Duration) time.Duration {
 	return time.Duration(n.rnd.Float64() * float64(d))
 }
@@ -309,7 +309,7 @@ func (n *Network) cable(l link) link {
 // stopped reports whether packets of this direction go nowhere; the caller holds mu.
 func (n *Network) stopped(l link) bool { return n.cuts[l] || n.off[l.from] || n.off[l.to] }
 
-// stop counts a packet that goes nowhere; the caller holds mu.
+// stop counts a packet that is dropped by a cut. The caller holds mu.
 func (n *Network) stop(l link) {
 	n.stats.Cut++
 	if n.cuts[l] {

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/netsim"
 )
 
-// received reads until nothing comes any more.
+// received reads packets until no more arrive.
 func received(t *testing.T, c net.PacketConn) (all []string) {
 	t.Helper()
 	for {

@@ -50,7 +50,7 @@ func serverTimes(b *testing.B, srv *postgres.Server) map[int]time.Duration {
 	for _, pid := range pids {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
 		if err != nil {
-			continue // it has just ended
+			continue // The process has just exited.
 		}
 		var used time.Duration
 		_, err = fmt.Sscan(string(text), &used)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// Names of environment variables.
+// These are the names of environment variables.
 const (
 	minutesEnv = "FORGEYARD_SEEDS_MINUTES" // how long to run new seeds
 	seedEnv    = "FORGEYARD_SEED"          // a seed to replay

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 )
 
-// stopping is longer than a daemon takes to stop, whatever hangs.
+// stopping is longer than a daemon takes to stop, even if its disk hangs.
 const stopping = 15 * time.Second
 
 var errDisk = errors.New("the disk fails, as was ordered")
@@ -26,7 +26,7 @@ type disk struct {
 	slow time.Duration // maximum extra delay of a write
 	fail float64       // this share of the writes fails
 	hang chan struct{} // writes wait until it closes; nil when they do not
-	over time.Time     // when the last hang was over
+	over time.Time     // when the last hang finished
 
 	slowed, failed, hung int // numbers of affected writes
 }
@@ -161,7 +161,7 @@ func (d *disk) startHanging() {
 	})
 }
 
-// release lets the writes that wait fail, and later ones pass.
+// release makes the blocked writes fail, and lets later ones succeed.
 func (d *disk) release() {
 	d.set(func(d *disk) {
 		if d.hang != nil {

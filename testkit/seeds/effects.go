@@ -18,7 +18,7 @@ const (
 	Election       Kind = "election"             // the leader's term changed during a seed
 	LedEarly       Kind = "leader elected early" // elected before the election timeout
 	Compacted      Kind = "snapshot taken"
-	Installed      Kind = "snapshot installed" // on a follower or a new node
+	Installed      Kind = "snapshot installed" // A follower or a new node has installed a snapshot.
 	Interrupted    Kind = "hand-over failed"   // a leadership transfer began and failed
 	TaskRun        Kind = "task run"
 	Notified       Kind = "notification delivered"
@@ -96,7 +96,7 @@ func (o teeHandler) WithGroup(name string) slog.Handler {
 	return teeHandler{o.Handler.WithGroup(name), o.by}
 }
 
-// effects says how often each effect came about.
+// effects formats how often each effect occurred.
 func (t *Tally) effects() string {
 	counts, said := t.Counts(), []string{}
 	for _, kind := range Effects() {

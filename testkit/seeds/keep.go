@@ -110,7 +110,7 @@ func (w *world) keepTables(db *pgtest.Database) error {
 	return w.keepLines(tablesFile, all)
 }
 
-// traces are the events of all incarnations, each with its process.
+// traces returns the events of all incarnations, each with its process.
 func (w *world) traces() (lines []any) {
 	for node, incarnations := range w.fleet.Traces() {
 		for i, events := range incarnations {

@@ -22,13 +22,13 @@ const (
 	lockPause = 250 * time.Millisecond
 )
 
-// taken is one operation that was certainly started.
+// taken is an exclusive operation that certainly started.
 type taken struct {
-	call, answer int64 // on the traces' time scale
+	call, answer int64 // the times of the request and the response, on the traces' clock
 	epoch        fsm.Epoch
 }
 
-// locks is the simulated administrator.
+// locks simulates an administrator who runs exclusive operations.
 type locks struct {
 	stop context.CancelFunc
 	work sync.WaitGroup
@@ -38,7 +38,7 @@ type locks struct {
 	unknown int // proposals with an unknown outcome
 }
 
-// startLocks acts through one daemon after the other until halt.
+// startLocks runs exclusive operations through each daemon in turn, until halt is called.
 func startLocks(ctx context.Context, node func(i int) *bubble.Node) *locks {
 	l := &locks{}
 	ctx, l.stop = context.WithCancel(ctx)

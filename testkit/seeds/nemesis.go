@@ -125,7 +125,7 @@ func (n *nemesis) end() {
 	n.settle()
 }
 
-// settle returns once there is nothing left to undo.
+// settle returns once every fault has been undone.
 func (n *nemesis) settle() {
 	for n.attend(); len(n.undos) > 0; n.attend() {
 		<-time.After(pollInterval)

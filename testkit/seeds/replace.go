@@ -50,7 +50,7 @@ func (w *world) replace(gone *bubble.Node) {
 	})
 }
 
-// recordRemoved notes in the history that a node may do nothing any more.
+// recordRemoved records in the history that a node was removed, and may no longer act.
 func (w *world) recordRemoved(ctx context.Context, gone fsm.NodeID) error {
 	c, err := pgx.Connect(ctx, w.fleet.Database.Super) // w.super belongs to the test's goroutine
 	if err != nil {

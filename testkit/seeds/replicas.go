@@ -13,7 +13,7 @@ import (
 type replicas struct {
 	mu      sync.Mutex
 	entries map[uint64]*state
-	last    map[string]uint64 // process → the entry it reached
+	last    map[string]uint64 // the last applied entry, by process
 	differ  []string
 }
 
@@ -28,7 +28,7 @@ func newReplicas() *replicas {
 	return &replicas{entries: map[uint64]*state{}, last: map[string]uint64{}}
 }
 
-// heard notes one replica's state; process names the incarnation.
+// heard records the state hash that one replica reports. process names the incarnation.
 func (r *replicas) heard(process string, index uint64, hash [32]byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

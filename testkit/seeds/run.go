@@ -40,7 +40,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/targets"
 )
 
-// The fleet of every seed.
+// These constants describe the fleet that every seed runs.
 const (
 	daemons  = 3
 	agents   = 2
@@ -48,8 +48,8 @@ const (
 	leaseTTL = 15 * time.Second // short enough that a partitioned agent loses its leases
 
 	promoteEvery = time.Second     // pause of each release client
-	deployEvery  = time.Second     // between two deployments
-	pushEvery    = 8 * time.Second // between two pushes; each costs real time, in git
+	deployEvery  = time.Second     // the pause between two deployments
+	pushEvery    = 8 * time.Second // the pause between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
 	roundEvery   = 4 * time.Second // between two rounds of the application: secret, certificate, gate and task
 
@@ -59,7 +59,7 @@ const (
 	compactKeeps = 8
 )
 
-// world is one fleet under one schedule.
+// world is one simulated fleet that runs under one fault schedule.
 type world struct {
 	t        testing.TB
 	ctx      context.Context // for all requests to the fleet
@@ -91,8 +91,8 @@ type world struct {
 	strangers       int
 	removedStranger bool
 	starts          map[string]int // number of starts, by node
-	ended           int            // daemons that ended by themselves
-	judged          bool           // the verdict was reached
+	ended           int            // the number of daemons that exited without being stopped
+	judged          bool           // whether the final checks have run
 	mu              sync.Mutex
 	problems        []string
 }
@@ -130,7 +130,7 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 	t.Logf("seed %d: %s of real time", s.Seed, time.Since(began).Round(time.Millisecond))
 }
 
-// open makes the world without a fleet.
+// open creates the world, but starts no fleet yet.
 func open(t testing.TB, s Schedule, dir string) *world {
 	file, err := os.OpenFile(filepath.Join(dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600) // one write a line: daemons share it
 	require.NoError(t, err)
@@ -166,7 +166,7 @@ func open(t testing.TB, s Schedule, dir string) *world {
 	return w
 }
 
-// begin starts clock, fleet and traffic.
+// begin starts the clock, the fleet and the traffic.
 func (w *world) begin(db *pgtest.Database) {
 	clock, err := dbclock.Start(context.Background(), db.Super)
 	require.NoError(w.t, err)

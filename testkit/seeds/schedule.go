@@ -49,7 +49,7 @@ const (
 	slowDisks  Kind = "all disks slow"
 )
 
-// Leader as Step.Who means whoever leads at that time.
+// Leader, as the value of Step.Who, selects the daemon that leads at that time.
 const Leader = -1
 
 // Step is one scheduled fault, with its time, target and duration.
@@ -61,7 +61,7 @@ type Step struct {
 	Other int           // the other end of a cut, as an offset from the victim's index
 	Share float64       // for FailingLog, the fraction of writes that fail
 	By    time.Duration // for SlowLog, the maximum delay
-	Pick  uint64        // CrashActor, CutAgent, KillAgent: which; CutOneWay: which way; CutTransfer: how soon
+	Pick  uint64        // selects the victim of CrashActor, CutAgent and KillAgent, the direction of CutOneWay, and the delay of CutTransfer
 }
 
 // Schedule is everything that is done to one fleet. It follows from the seed alone.
@@ -116,7 +116,7 @@ func Kinds() []Kind {
 // alone reveals.
 const half = 0.5
 
-// Draw makes the schedule of a seed.
+// Draw generates the fault schedule of a seed.
 func Draw(seed uint64, length time.Duration) Schedule {
 	rnd := rand.New(rand.NewPCG(seed, 0x4831))
 	s := Schedule{Seed: seed, Length: length}
@@ -145,7 +145,7 @@ func draw(rnd *rand.Rand, k faultLimits, length time.Duration) Step {
 		Lasts: k.atLeast + time.Duration(rnd.Float64()*float64(k.under-k.atLeast)).Round(time.Millisecond),
 		Share: 0.2 + 0.8*rnd.Float64(), By: time.Duration(50+rnd.IntN(1450)) * time.Millisecond,
 	}
-	if rnd.Float64() < half { // most of what can go wrong goes wrong around the leader
+	if rnd.Float64() < half { // Prefer the leader as the victim, because most bugs involve it.
 		step.Who = Leader
 	}
 	return step

@@ -26,7 +26,7 @@ type Tally struct {
 // NewTally returns an empty tally.
 func NewTally() *Tally { return &Tally{count: map[Kind]int{}} }
 
-// Add counts n more of a kind.
+// Add adds n to the count of a kind of fault.
 func (t *Tally) Add(kind Kind, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -21,10 +21,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// Bounds of the traffic.
+// These are the limits of the traffic.
 const (
-	pauseMost  = 1200 * time.Millisecond // between two runs
-	clientsMax = 8                       // submissions in progress
+	pauseMost  = 1200 * time.Millisecond // the longest pause between two runs
+	clientsMax = 8                       // the maximum number of submissions in progress
 	tryAgain   = 300 * time.Millisecond  // delay after an inconclusive response
 	workMost   = 1500 * time.Millisecond // longest duration of a job
 	slowAnswer = time.Second             // slower responses are logged

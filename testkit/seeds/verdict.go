@@ -34,8 +34,8 @@ const (
 	leastRuns       = 3
 	leastLeases     = 4
 	leastPromotions = 1
-	leastEntries    = 5 // compared between replicas
-	leastTakeover   = 1 // operations of the administrator
+	leastEntries    = 5 // the minimum number of entries that are compared between replicas
+	leastTakeover   = 1 // the minimum number of the administrator's operations
 )
 
 // This is the traffic that recover itself adds.
@@ -108,7 +108,7 @@ func (w *world) await(what string, bound time.Duration, ok func() bool) {
 	w.note("after %s: %s", time.Since(begun), what)
 }
 
-// owners is how many daemons have the scheduler's role active.
+// owners returns how many daemons have an active scheduler role.
 func (w *world) owners() (count int) {
 	for _, n := range w.fleet.Nodes {
 		for _, row := range n.Roles() {
@@ -120,7 +120,7 @@ func (w *world) owners() (count int) {
 	return count
 }
 
-// open is how many jobs have not ended.
+// open returns the number of unfinished jobs.
 func (w *world) open() (count int) {
 	w.query(func(ctx context.Context, c *pgx.Conn) {
 		require.NoError(w.t, c.QueryRow(ctx, `SELECT count(*) FROM forge.jobs WHERE finished_at IS NULL`).Scan(&count))
@@ -253,7 +253,7 @@ func (w *world) judgeLeases(ctx context.Context, c *pgx.Conn) {
 	require.NoError(w.t, linear.Leases(held), "the leases, as the agents noted them")
 }
 
-// journals are the agents' own logs, by agent.
+// journals returns each agent's journal, by the agent's name.
 func (w *world) journals() map[string][]runner.Entry {
 	all := map[string][]runner.Entry{}
 	for _, a := range w.fleet.Agents {

@@ -264,7 +264,7 @@ func TestKeyFilesArePrivate(t *testing.T) {
 	require.Error(t, err)
 }
 
-// The thumbprint is that of RFC 8037, appendix A.3.
+// The key id is the thumbprint in RFC 8037, appendix A.3.
 func TestKeyIDIsTheRFC8037Thumbprint(t *testing.T) {
 	public := ed25519.PublicKey{
 		0xd7, 0x5a, 0x98, 0x01, 0x82, 0xb1, 0x0a, 0xb7, 0xd5, 0x4b, 0xfe, 0xd3, 0xc9, 0x64, 0x07, 0x3a,

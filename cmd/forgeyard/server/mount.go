@@ -121,7 +121,7 @@ func (s *Server) callerOf(r *http.Request, route access.Route, web bool) (access
 	return c, err
 }
 
-// permissions are those of an administrator: Forgeyard's and the modules'.
+// permissions returns all permissions of an administrator, including those that modules define.
 func (s *Server) permissions() []access.Permission {
 	return append(access.Permissions(), s.cfg.Custom...)
 }

@@ -54,7 +54,7 @@ func launcherDir(parent string) (string, error) {
 // RemoveOld removes the launchers of other builds below parent. No container may be using them.
 func (*Launchers) RemoveOld(parent string) error {
 	own, err := launcherDir(parent)
-	entries, _ := os.ReadDir(filepath.Dir(own)) // it may not exist
+	entries, _ := os.ReadDir(filepath.Dir(own)) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if err == nil && entry.Name() != filepath.Base(own) {
 			err = os.RemoveAll(filepath.Join(filepath.Dir(own), entry.Name()))

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// settings are those of the process and of the thread that starts steps. Steps inherit them.
+// settings holds the settings of the process and of the thread that starts steps. Steps inherit them.
 type settings struct {
 	limits   [unix.RLIMIT_RTTIME + 1]unix.Rlimit
 	sched    unix.SchedAttr

@@ -52,7 +52,7 @@ func TestTargetsSurviveKilledActors(t *testing.T) {
 		traffic := targets.Start(t.Context(), func(n int) *http.Client { return f.Nodes[n%daemons].Client() }, 0)
 		t.Cleanup(traffic.Wait)
 		for round := range rounds {
-			<-time.After(3400 * time.Millisecond) // within the restart budget
+			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
 			owner, epoch := f.ActiveAbove(role, 0, f.Nodes...)
 			for range 1 + rng.IntN(6) {
 				select {

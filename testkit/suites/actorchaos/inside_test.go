@@ -41,7 +41,7 @@ func (w *tripwire) arm(parts ...string) {
 	w.armed = append(w.armed, regexp.MustCompile("(?s)"+strings.Join(parts, ".*")))
 }
 
-// left returns the panics that have not happened.
+// left returns the planted panics that have not fired yet.
 func (w *tripwire) left() []*regexp.Regexp {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -75,7 +75,7 @@ func (c wiredConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// wires are the tripwires of all daemons.
+// wires holds the planted panics of all daemons.
 type wires struct {
 	postgres, clock tripwire
 	log             panics
@@ -114,10 +114,10 @@ func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 			{"roles/DeploymentCoordinator/*/certificates/", "issuer.(*attempt)"},
 			{"roles/DeploymentCoordinator/*/rollouts/", "(*run).storeStep"},
 			{"roles/DeploymentCoordinator/*/tasks/", "(*taskRun).storeCommands"},
-			// Loops, while their workers run.
+			// These entries are loops, while their workers run.
 			{"roles/DeploymentCoordinator/*/rollouts", "(*focus).read"},
 			{"roles/SchedulerLeader/*/lease", "(*Scheduler).LeaseBatch"},
-			// Services.
+			// These entries are services.
 			{"services/host-links", "(*exchanger).exchange"},
 			{"services/agent-sessions/", "(*Sessions).apply"},
 		}

@@ -20,7 +20,7 @@ import (
 // suite is the name under which kills are counted.
 const suite = "actors"
 
-// victim is a kind of actor.
+// victim is a kind of actor that the test kills.
 type victim struct {
 	name   string
 	prefix string // prefix of its path
@@ -38,7 +38,7 @@ func victims() []victim {
 	fixed := func(path string) func(*node, fsm.Role) bool {
 		return at(func(*node, fsm.Role) string { return path })
 	}
-	const withinBudget = 3400 * time.Millisecond // at most 3 in any 10 s
+	const withinBudget = 3400 * time.Millisecond // This pause allows at most 3 kills in any 10 s.
 	return []victim{
 		{"coordination supervisor", "coordination", 1, withinBudget, fixed("coordination")},
 		{"watcher", "watcher", 1, withinBudget, fixed("watcher")},

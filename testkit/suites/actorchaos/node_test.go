@@ -117,7 +117,7 @@ func (n *node) settle(d time.Duration) {
 	synctest.Wait()
 }
 
-// random lets up to most of virtual time pass.
+// random advances virtual time by a random duration up to the given limit.
 func (n *node) random(most time.Duration) { n.settle(time.Duration(n.rng.Int64N(int64(most)))) }
 
 // eventually waits up to five virtual minutes until ok holds.
@@ -153,7 +153,7 @@ func (n *node) allActive() {
 
 func (n *node) grant(role fsm.Role) fsm.RoleGrant { return n.backend.View().Role(role) }
 
-// rows is what `forgeyard cluster roles` shows.
+// rows returns the rows that `forgeyard cluster roles` shows.
 func (n *node) rows() []health.RoleRow {
 	status := health.Build(health.Input{Self: n.backend.Self(), View: n.backend.View(), Own: n.report(), Now: time.Now()})
 	return status.RoleList().Roles
@@ -178,7 +178,7 @@ func (n *node) vacate(role fsm.Role) {
 	}}) // refused when the owner renewed its epoch in between: then nothing moves
 }
 
-// exits notes how the process was asked to end.
+// exits records the requests to exit the process.
 type exits struct {
 	mu    sync.Mutex
 	codes []int

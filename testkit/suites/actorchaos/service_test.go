@@ -50,7 +50,7 @@ func TestRolloutsSurviveKilledActors(t *testing.T) {
 
 		_, epoch := f.ActiveAbove(role, 0, n)
 		for range rounds {
-			<-time.After(3400 * time.Millisecond) // within the restart budget
+			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
 			f.Await("a rollout runs", func() (running bool) {
 				require.NoError(t, c.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM forge.rollouts WHERE state = 'running')`).Scan(&running))
 				return running

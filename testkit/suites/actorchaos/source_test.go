@@ -52,7 +52,7 @@ func TestBuildsSurviveKilledActors(t *testing.T) {
 
 		_, epoch := f.ActiveAbove(role, 0, n)
 		for range rounds {
-			<-time.After(3400 * time.Millisecond) // within the restart budget
+			<-time.After(3400 * time.Millisecond) // Wait, so that the kills stay within the restart budget.
 			f.Await("a build is being started", func() (pending bool) {
 				require.NoError(t, c.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM forge.builds WHERE state = 'pending')`).Scan(&pending))
 				return pending

@@ -21,7 +21,7 @@ import (
 // deafness is the longest time for which the deaf loop ignores its context.
 const deafness = 700 * time.Millisecond
 
-// The loops of a worker.
+// These are the names of a worker's loops.
 const (
 	loopWrites  = "writes"
 	loopDeaf    = "deaf"
@@ -36,14 +36,14 @@ type worker struct {
 
 	mu      sync.Mutex
 	rng     *rand.Rand
-	guard   cluster.RoleGuard // the newest
+	guard   cluster.RoleGuard // the newest guard
 	running map[fsm.Epoch]int
 	overlap bool
 	writes  []fsm.Epoch // the epochs of the writes that passed the guard, in order
 	refused int
 	early   bool // a context ended before its guard was inactive
 	deaf    bool // the deaf loop always takes the whole time
-	above   bool // the next raise finds the fence above its epoch
+	above   bool // whether the next raise fails because the fence is above its epoch
 }
 
 func newWorker(role fsm.Role, rng *rand.Rand) *worker {
@@ -177,7 +177,7 @@ func (w *worker) leave(e fsm.Epoch) {
 	}
 }
 
-// runsOnly reports whether all loops of the epoch run, and no others.
+// runsOnly reports whether all loops of the epoch are running, and no others.
 func (w *worker) runsOnly(e fsm.Epoch) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -31,7 +31,7 @@ type shippingFleet struct {
 	*fleet.Fleet
 	b       *testing.B
 	db      *pgx.Conn
-	cliPeak float64 // MiB
+	cliPeak float64 // in MiB
 }
 
 const seedProjects = `

@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
 )
 
-// distantLoopback is 127.0.0.1 as it is reached over the line.
+// distantLoopback is the address that reaches 127.0.0.1 over the simulated slow link.
 var distantLoopback = netip.MustParseAddr("10.77.0.2")
 
 // inOwnNetwork returns only in a copy of the benchmark that runs in a new network namespace.

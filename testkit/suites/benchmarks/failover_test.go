@@ -125,7 +125,7 @@ type kind struct {
 	crowded  bool          // every agent is linked to the scheduler's owner
 }
 
-// failovers makes the trials.
+// failovers injects the fault repeatedly, and measures each failover.
 func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *fleet.Node) error, repair func(context.Context, *fleet.Fleet, *fleet.Node) error) {
 	var last time.Time
 	for range b.N {
@@ -141,12 +141,12 @@ func failovers(b *testing.B, f *fleet.Fleet, k kind, fault func(*fleet.Fleet, *f
 	}
 }
 
-// steps are the moments of one failover, each counted from the fault.
+// steps holds the times of one failover's stages, each counted from the fault.
 type steps struct {
 	fault time.Time
 
 	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
-	active                                                                     time.Duration // the last of the roles that the lost daemon held
+	active                                                                     time.Duration // when the last of the lost daemon's roles became active
 	moved                                                                      time.Duration // the last agent that linked to another daemon; 0 if none had to
 }
 
@@ -202,7 +202,7 @@ func trial(b *testing.B, f *fleet.Fleet, i int, k kind, fault func(*fleet.Fleet,
 	return s
 }
 
-// crowd restarts each agent until it has chosen the scheduler's owner.
+// crowd restarts each agent until it connects to the daemon that owns the scheduler.
 func crowd(ctx context.Context, b *testing.B, f *fleet.Fleet) {
 	owner, _, err := f.RoleOwner(ctx, fsm.SchedulerLeader, 0)
 	require.NoError(b, err)
@@ -221,7 +221,7 @@ func crowd(ctx context.Context, b *testing.B, f *fleet.Fleet) {
 	}
 }
 
-// dissect reads the steps from the new owner's log and trace.
+// dissect reads the times of a failover's stages from the new owner's log and trace.
 func dissect(b *testing.B, f *fleet.Fleet, old *fleet.Node, epoch fsm.Epoch, at time.Time) steps {
 	var s steps
 	for _, n := range f.Nodes() {

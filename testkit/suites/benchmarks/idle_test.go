@@ -30,7 +30,7 @@ const (
 // a relay is between them, which passes no lifelines.
 func BenchmarkIdleDaemon(b *testing.B) { idleDaemons(b, fleet.Options{}, idleFor) }
 
-// BenchmarkIdleDaemonQuick is the cost of the timers of BenchmarkFailoverKillQuick.
+// BenchmarkIdleDaemonQuick measures an idle daemon with the short timers of BenchmarkFailoverKillQuick.
 func BenchmarkIdleDaemonQuick(b *testing.B) {
 	idleDaemons(b, fleet.Options{Timers: quickTimers}, idleFor)
 }
@@ -86,7 +86,7 @@ type usage struct {
 	switches int64
 }
 
-// usageOf reads the scheduler's own counts: /proc/PID/stat has only hundredths of a second.
+// usageOf reads the kernel scheduler's counters, because /proc/PID/stat has only hundredths of a second.
 func usageOf(b *testing.B, pid int) (sum usage) {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	require.NoError(b, err)

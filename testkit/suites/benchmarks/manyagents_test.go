@@ -33,7 +33,7 @@ const (
 	agentsAtOnce = 50
 	// manyAgentsFor is how long the daemon is observed: two heartbeats of each agent.
 	manyAgentsFor = 20 * time.Second
-	// noAgents makes a fleet start none of its own.
+	// noAgents makes a fleet start without agents.
 	noAgents = -1
 )
 

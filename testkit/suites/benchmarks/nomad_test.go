@@ -50,7 +50,7 @@ func BenchmarkNomad(b *testing.B) {
 		b.ReportMetric(0, "ns/op")
 		b.ReportMetric(median(rates), "jobs/s")
 	})
-	// The dead leader's ports refuse here, which can only help Nomad.
+	// The dead leader's ports refuse connections here, which can only favour Nomad.
 	b.Run("FailoverKill", func(b *testing.B) {
 		var took []float64
 		for range nomadTrials {

@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 )
 
-// givenLink is a dialer with one link.
+// givenLink is a dialer that always returns the same link.
 type givenLink struct{ runner.Uplink }
 
 func (g givenLink) Dial(context.Context, string) (runner.Uplink, error) { return g.Uplink, nil }

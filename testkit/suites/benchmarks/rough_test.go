@@ -104,7 +104,7 @@ func failoverOnSlowDisks(b *testing.B, s servers, fsync time.Duration) time.Dura
 	return trialBound
 }
 
-// daemons are a fleet's servers.
+// daemons implements servers for a Forgeyard fleet.
 type daemons struct{ *fleet.Fleet }
 
 func (d daemons) leader(b *testing.B) int {
@@ -124,7 +124,7 @@ func (d daemons) term(b *testing.B) int {
 
 func (d daemons) pid(i int) int { return d.Nodes()[i].PID() }
 
-func (d daemons) kill(i int) { _ = d.Nodes()[i].Kill() } // start fails if the daemon still runs
+func (d daemons) kill(i int) { _ = d.Nodes()[i].Kill() } // The error is ignored, because start fails if the daemon still runs.
 
 func (d daemons) start(b *testing.B, i int) { require.NoError(b, d.Nodes()[i].Resume(b.Context())) }
 

@@ -21,7 +21,7 @@ func BenchmarkRunExec(b *testing.B) {
 	f := startFleetWith(b, fleet.Options{Fsync: true})
 	var lists, execs []time.Duration
 	for range 41 {
-		<-time.After(200 * time.Millisecond) // the fleet is idle again
+		<-time.After(200 * time.Millisecond) // Let the fleet become idle again.
 		lists = append(lists, timeCommand(b, command(b, f, "run", "list")))
 		execs = append(execs, timeCommand(b, command(b, f, "run", "exec", "--", "true")))
 	}

@@ -65,7 +65,7 @@ func response(status int, header http.Header) *http.Response {
 }
 
 func (r *receivers) RoundTrip(req *http.Request) (res *http.Response, err error) {
-	body, _ := io.ReadAll(req.Body) // it is in memory
+	body, _ := io.ReadAll(req.Body) // Reading from memory cannot fail.
 	m := message{req.URL.Host, req.Header.Get("Webhook-Id"), string(body), req.Header.Get("Webhook-Signature") != "", time.Now()}
 	r.mu.Lock()
 	r.attempts = append(r.attempts, m)

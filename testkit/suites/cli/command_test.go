@@ -66,7 +66,7 @@ func (o outcome) fault(t testing.TB) (code, message string) {
 	return doc.Error.Code, doc.Error.Message
 }
 
-// environment is that of a user who has configured nothing.
+// environment returns the environment variables of a user who has configured nothing.
 func environment(extra ...string) []string {
 	var env []string
 	for _, kv := range os.Environ() {

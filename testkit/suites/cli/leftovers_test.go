@@ -55,7 +55,7 @@ func processes(t testing.TB, text string) map[int]string {
 		}
 		b, err := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline"))
 		if err != nil {
-			continue // it has just ended
+			continue // The process has just exited.
 		}
 		if line := string(bytes.ReplaceAll(b, []byte{0}, []byte{' '})); strings.Contains(line, text) {
 			found[pid] = line

@@ -110,7 +110,7 @@ func (s backupSite) kill(host int) {
 	defer s.mu.Unlock()
 	for _, key := range slices.Collect(maps.Keys(s.running)) {
 		if root, unit, _ := strings.Cut(key, " "); root == s.root(host) {
-			_ = s.running[key].cmd.Process.Kill() // it may have ended
+			_ = s.running[key].cmd.Process.Kill() // The process may have exited already.
 			<-s.running[key].done
 			delete(s.running, key)
 			require.NoError(s.t, os.RemoveAll(filepath.Join(root, unit+".running")))

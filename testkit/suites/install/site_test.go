@@ -176,7 +176,7 @@ func (s *site) start(cmd *exec.Cmd) *process {
 		return nil
 	}
 	s.t.Cleanup(func() {
-		_ = cmd.Process.Kill() // it may have ended
+		_ = cmd.Process.Kill() // The process may have exited already.
 		if <-p.done; s.t.Failed() {
 			s.t.Logf("%s\n%s", cmd, p.log.Bytes()[max(0, p.log.Len()-3000):])
 		}
@@ -185,7 +185,7 @@ func (s *site) start(cmd *exec.Cmd) *process {
 }
 
 func (p *process) stop() int {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // The process may have exited already.
 	<-p.done
 	return p.cmd.ProcessState.ExitCode()
 }

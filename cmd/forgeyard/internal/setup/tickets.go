@@ -31,7 +31,7 @@ func (f Fleet) Tickets() Tickets { return Tickets{fleet: f} }
 type founder struct {
 	Host       string         `json:"host"`
 	Adopt      bool           `json:"adopt"`
-	Generation fsm.Generation `json:"generation"` // Generation is that of an adopted database. The adoption raises it.
+	Generation fsm.Generation `json:"generation"` // Generation is the generation of an adopted database. The adoption raises it.
 
 	waits bool // the cluster was still to be created when the founder was read
 }

@@ -104,7 +104,7 @@ func (s *Sessions) VerifyLogin(_ context.Context, text string) (access.Caller, e
 	return access.NewCaller(access.ByLogin, holderOf(session.Subject), session.ID, s.permissions(session)...), nil
 }
 
-// logout needs no permission: whoever has a token may end it.
+// logout needs no permission, because the holder of a token may always revoke it.
 func (s *Sessions) logout(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
 	var in model.LogoutRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {

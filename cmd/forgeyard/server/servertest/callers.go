@@ -50,7 +50,7 @@ func New(t testing.TB) *Cluster {
 	return c
 }
 
-// Client makes a client that trusts the cluster and shows a certificate, nil for none.
+// Client returns a client that trusts the cluster, and presents the certificate own unless that is nil.
 func (c *Cluster) Client(t testing.TB, own *tls.Certificate) *http.Client {
 	t.Helper()
 	trust, err := pki.ParseAuthorities(c.CA.CertPEM())

@@ -85,7 +85,7 @@ func (s *Shipment) Close() {
 	s.untagging.Wait()
 	s.spool.close()
 	for _, f := range s.received {
-		_ = f.Close() // it was only read
+		_ = f.Close() // Closing a file that was only read loses nothing.
 	}
 }
 

@@ -38,7 +38,7 @@ func (a *app) runShowCommand() *cobra.Command {
 	}
 }
 
-// runResult shows a run; why is the reason for which it waits, "" for none.
+// runResult shows a run. why is the reason for which it waits, or "" if there is none.
 func runResult(d runner.RunDocument, why string) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"run/" + d.ID}, Draw: func(p *shell.Painter) {
 		drawRun(p, d.Run)

@@ -152,7 +152,7 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 	}})
 }
 
-// restoreFlags are those of restore and move.
+// restoreFlags holds the flags that `env restore` and `env move` share.
 type restoreFlags struct {
 	detach bool
 	key    string

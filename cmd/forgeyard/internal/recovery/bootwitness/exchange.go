@@ -152,7 +152,7 @@ func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.N
 	}
 }
 
-// tellPeers returns a function that tells each voter what it has not heard yet.
+// tellPeers returns a function that sends each voter the updates that it has not received yet.
 func (w *Witness) tellPeers(timeout time.Duration) func(context.Context, store.NodeProgress) bool {
 	told := map[fsm.NodeID]store.NodeProgress{}
 	return func(ctx context.Context, now store.NodeProgress) bool {

@@ -225,7 +225,7 @@ func (p *commandPlanner) schedule(name string, task model.Task) {
 		if at, err := t.Next(after); err == nil {
 			return &at
 		}
-		return nil // it has no cron
+		return nil // The task has no schedule.
 	}
 	changed := s.Generation != p.term.Generation
 	stored := model.Task{Cron: s.Cron, Zone: s.Zone}

@@ -66,7 +66,7 @@ type Step struct {
 	Narrowed *record.Rollout
 	Orders   []Order  // the orders that need a new stamp
 	Done     []string // the hosts whose order is no longer needed
-	// Backups are those of the running rollout whose runs must be requested now.
+	// Backups lists the running rollout's backups whose runs must be requested now.
 	Backups []model.MigrationBackup
 }
 

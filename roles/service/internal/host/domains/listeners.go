@@ -20,7 +20,7 @@ type Service int
 // The states of a service.
 const (
 	ServiceDown    Service = iota // it is stopped or broken, or it has taken too long to start
-	ServiceAwaited                // it is starting
+	ServiceAwaited                // The service is starting.
 	ServiceAnswers
 )
 

@@ -120,7 +120,7 @@ func (s server) measureDisks() (disks []model.Disk) {
 	for _, e := range all {
 		add(string(e.folder), e.name)
 		add(e.folder.Data(), e.name)
-		volumes, _ := os.ReadDir(e.folder.Volumes()) // it may not exist
+		volumes, _ := os.ReadDir(e.folder.Volumes()) // A missing folder counts as empty.
 		for _, v := range volumes {
 			add(e.folder.Volumes(v.Name()), e.name)
 		}

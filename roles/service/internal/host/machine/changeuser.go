@@ -140,7 +140,7 @@ func lookUp(name string) (owner, error) {
 
 func finishChange(f folder.Folder, r userRecord) (userRecord, error) {
 	trees := []string{f.Data()}
-	volumes, _ := os.ReadDir(f.Volumes()) // it may not exist
+	volumes, _ := os.ReadDir(f.Volumes()) // A missing folder counts as empty.
 	for _, v := range volumes {
 		trees = append(trees, f.Volumes(v.Name()))
 	}

@@ -71,7 +71,7 @@ func (c *containers) openFolder() error {
 		return nil
 	}
 	err := os.MkdirAll(c.folder(), 0o700)
-	entries, _ := os.ReadDir(c.folder()) // it may not exist
+	entries, _ := os.ReadDir(c.folder()) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if failed := os.Chmod(c.folder(entry.Name()), 0o700); !errors.Is(failed, fs.ErrNotExist) {
 			err = errors.Join(err, failed)

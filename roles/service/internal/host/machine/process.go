@@ -177,7 +177,7 @@ func notSupervised(err error) error { return fmt.Errorf("start its supervisor: %
 // stopWith has a supervisor stop its command when ctx ends, and kills one that does not.
 func stopWith(ctx context.Context, orders io.Writer, p *os.Process, grace time.Duration, ended <-chan struct{}) (cancel func() bool) {
 	return context.AfterFunc(ctx, func() {
-		_ = json.NewEncoder(orders).Encode(supervisor.Order{Stop: &grace}) // it may have ended
+		_ = json.NewEncoder(orders).Encode(supervisor.Order{Stop: &grace}) // The process may have exited already.
 		select {
 		case <-ended:
 		case <-time.After(grace + killTimeout):

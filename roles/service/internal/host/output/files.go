@@ -72,7 +72,7 @@ func (l *Log) load() {
 		return
 	}
 	l.loaded, l.rotated, l.present = true, nil, segment{start: 1}
-	entries, _ := os.ReadDir(filepath.Dir(l.file)) // it may not exist
+	entries, _ := os.ReadDir(filepath.Dir(l.file)) // A missing folder counts as empty.
 	for _, entry := range entries {
 		suffix, ours := strings.CutPrefix(entry.Name(), filepath.Base(l.file)+".")
 		start, malformed := strconv.ParseInt(suffix, 10, 64)
@@ -183,7 +183,7 @@ func (l *Log) Remove() {
 	l.load()
 	l.closeFile()
 	for _, s := range l.rotated {
-		_ = os.Remove(l.nameOf(s)) // it may be absent
+		_ = os.Remove(l.nameOf(s)) // The file may be missing already.
 	}
 	_ = os.Remove(l.file)
 	l.loaded = false

@@ -49,7 +49,7 @@ func (s *Store) Prune(keep []string) bool {
 
 // unwanted returns the paths of a folder's entries that are not named after a kept revision.
 func (s *Store) unwanted(dir string) (paths []string) {
-	entries, _ := os.ReadDir(dir) // it may not exist
+	entries, _ := os.ReadDir(dir) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if !slices.Contains(s.kept, entry.Name()) {
 			paths = append(paths, filepath.Join(dir, entry.Name()))

@@ -141,7 +141,7 @@ func (s *Store) Prune(keep []string) {
 		return
 	}
 	s.pruned, s.kept = true, keep
-	entries, _ := os.ReadDir(s.Folder.Secrets()) // it may not exist
+	entries, _ := os.ReadDir(s.Folder.Secrets()) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if slices.Contains(keep, entry.Name()) {
 			continue

@@ -16,7 +16,7 @@ import (
 
 // Names returns the volumes on the disk, including those that only an earlier revision has.
 func Names(f folder.Folder) (names []string) {
-	entries, _ := os.ReadDir(f.Volumes()) // it may not exist
+	entries, _ := os.ReadDir(f.Volumes()) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if !strings.HasPrefix(entry.Name(), ".") && entry.Name() != "lost+found" && !entry.Type().IsRegular() {
 			names = append(names, entry.Name())
@@ -89,7 +89,7 @@ func SetAside(f folder.Folder, all bool) (paths []string) {
 			paths = append(paths, dir)
 		}
 	}
-	entries, _ := os.ReadDir(f.SetAside()) // it may not exist
+	entries, _ := os.ReadDir(f.SetAside()) // A missing folder counts as empty.
 	for _, entry := range entries {
 		paths = append(paths, f.SetAside(entry.Name()))
 	}

@@ -170,7 +170,7 @@ func moveParts(from, to string) error {
 
 // Leftovers returns the folders that rollouts other than active have fetched. Nothing has served from them.
 func Leftovers(f folder.Folder, active string) (paths []string) {
-	entries, _ := os.ReadDir(f.Restoring()) // it may not exist
+	entries, _ := os.ReadDir(f.Restoring()) // A missing folder counts as empty.
 	for _, entry := range entries {
 		if entry.Name() != active {
 			paths = append(paths, f.Restoring(entry.Name()))

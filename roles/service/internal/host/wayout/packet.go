@@ -12,7 +12,7 @@ import (
 const probePort = 443
 
 const (
-	headerSize  = 20 // headerSize is that of IPv4 and of TCP, without options.
+	headerSize  = 20 // headerSize is the size of an IPv4 header and of a TCP header, without options.
 	protocolTCP = 6
 	versionIPv4 = 0x45 // versionIPv4 is the first byte of a header without options.
 
