@@ -42,8 +42,13 @@ type recipeTeam struct {
 	bucket string
 }
 
-func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
+// putBinaryInPath is for the recipes' scripts.
+func putBinaryInPath(t *testing.T) {
 	t.Setenv("PATH", filepath.Dir(scenario.Binary(t))+":"+os.Getenv("PATH"))
+}
+
+func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
+	putBinaryInPath(t)
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // as the keeper's unit does
 	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
 	m.bucket = "s3:" + m.newBucket()
@@ -167,8 +172,42 @@ func TestRecipesCopyProductionWithoutTouchingIt(t *testing.T) {
 		for _, script := range []string{"staging/refill.sh", "staging/remove.sh"} {
 			require.Contains(t, m.fails(script), "db/staging exists in this fleet, and is not a copy of db/production; nothing was changed")
 		}
-		m.sh("forgeyard env delete db/staging --yes; staging/refill.sh")
-		require.Equal(t, "2\n200", m.sh(signedIn))
 		require.Equal(t, before, m.productionState())
+
+		t.Log("the volumes of the removed copies have been deleted, and Redis has got a backup")
+		m.sh("forgeyard env delete db/staging --yes; rm -r " + m.Hosts()[0].Dir() + "/environments/*/staging/volumes\n" +
+			`sed -i -E 's/^# (backup:|  )/\1/; s|s3:https://s3.example.org/backups|` + m.bucket + `|' redis/environment.yaml
+			redis/install.sh backup.env; staging/refill.sh`)
+		require.Equal(t, "2\n200", m.sh(signedIn))
+		require.Equal(t, "job", m.redis(staging, "lrange queue 0 -1"))
+	}, runtimes.Podman)
+}
+
+// The application keeps its database in a volume, as with SQLite. The runtime only provides a network of the test's own.
+func TestCopyOfAVolumeIsMigratedAndFollowsItsOriginal(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
+		putBinaryInPath(t)
+		m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, HTTPPort: 8080, HTTPSPort: 8443}, "")}
+		m.sh("forgeyard env home shop/production host-2 --yes")
+		m.setBackup("s3:"+m.newBucket()+"/shop", "")
+		m.write("service.yaml", "run: exec busybox httpd -f -p 127.0.0.1:$PORT -h data\nvolumes: {data: data}\nhealth: {steady: 100ms}\ndrain: 1s\n"+
+			"before: echo $FORGEYARD_VERSION $FORGEYARD_ENVIRONMENT >>data/index.html")
+		m.sh(`printf '\ndomains: [shop.localhost]\ntls: none\n' >>production.yaml
+			forgeyard ship shop/production --settings production.yaml --commit none --version 1
+			forgeyard env backup shop/production --init --secrets backup.env
+			forgeyard ship shop/production --commit none --version 2
+			forgeyard recipe staging shop/staging --from production.yaml --domain staging.localhost`)
+		requireCopyOn := func(h *fleet.Host) {
+			m.sh("staging/refill.sh")
+			visit := "curl -s -w %{http_code} -H Host:staging.localhost " + h.Address.String() + ":8080 "
+			require.Regexp(t, "401$", m.sh(visit))
+			require.Equal(t, "1 shop/production\n2 shop/staging\n200", m.sh(visit+"-u any:$(cat staging/secrets/shop-staging.password)"))
+		}
+		requireCopyOn(m.Hosts()[1])
+
+		require.NoError(t, m.Hosts()[1].Kill())
+		m.await("the host is absent", func() bool { return strings.Contains(m.run("host", "list"), "absent") })
+		m.sh("forgeyard host remove host-2; forgeyard env restore shop/production --to host-1 --yes")
+		requireCopyOn(m.Hosts()[0])
 	}, runtimes.Podman)
 }

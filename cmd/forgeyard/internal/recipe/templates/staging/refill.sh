@@ -101,14 +101,17 @@ check_secrets() {
 	fail "nothing was started or stopped; repeat this script afterwards"
 }
 
-# choose_home puts a copy on the host of its original, if it could run on several.
+home_of() { forgeyard env status "$1" -o yaml | section data | sed -n 's/^home: //p'; }
+
+# choose_home puts a copy on the host of its original, if it could run on several or its own host is gone.
+# Naming a copy's own host again lets it start after its volumes have been deleted or lost.
 choose_home() {
-	local status home
-	status=$(forgeyard env status "$1" -o yaml)
-	home=$(forgeyard env status "${original_of[$1]}" -o yaml | section data | sed -n 's/^home: //p')
-	if [ -n "$home" ] && ! grep -q '^  home:' <<<"$status" && [ "$(section hosts <<<"$status" | grep -c '^- ')" -gt 1 ]; then
-		quietly forgeyard env home "$1" "$home" --yes
-	fi
+	local copy=$1 hosts home
+	hosts=$(forgeyard env status "$copy" -o yaml | section hosts | awk '/^- name: / { name = $3 } /^  present: / { print name, $2 }')
+	home=$(home_of "$copy")
+	[ -n "$home" ] || [ "$(wc -l <<<"$hosts")" -gt 1 ] || return 0
+	grep -qxF "$home true" <<<"$hosts" || home=$(home_of "${original_of[$copy]}")
+	[ -z "$home" ] || quietly forgeyard env home "$copy" "$home" --yes
 }
 
 # fill starts a copy. A backup may be older than the last migration, which only a deployment runs.
