@@ -30,6 +30,10 @@ func (m *migrationLog) show(ctx context.Context, r model.Rollout) {
 		return
 	}
 	if m.cursors == nil {
+		// In the log, a migration cannot be told from a running service of the same version.
+		if slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool { return h.Version == r.Version }) {
+			return
+		}
 		m.cursors = map[string]string{}
 	}
 	query := model.LogQuery{Since: r.Phases[i].At}

@@ -84,5 +84,13 @@ variables=$(forgeyard env var list $application -o name)
 if [ -n "$(live_version $application)" ] && ! grep -qx REDIS_HOST <<<"$variables"; then
 	forgeyard env deploy $application --wait-for-watch
 fi
-forgeyard env var set $application --stored-secret REDIS_URL
 [ -z "$reminder" ] || echo "$reminder"
+
+# With the URL and no way to Redis, the application would fail its visitors. A host notices a new rule within some seconds.
+for _ in {1..10}; do
+	status=$(forgeyard env status $application -o json)
+	blocked=$(grep -o -m 1 'a firewall may be in the way: uses\.redis [^"]*' <<<"$status") || break
+	sleep 1
+done
+[ -z "$blocked" ] || fail "$blocked; then repeat this script, which has not passed REDIS_URL to $application yet"
+forgeyard env var set $application --stored-secret REDIS_URL
