@@ -8,10 +8,10 @@ hosts: {{list .Labels}}
 # Only the fleet's own machines and their containers reach this port.
 listen: private:{{.Port}}
 
-{{$off := "# "}}{{if .Repository}}{{$off = ""}}# Each night, restic copies its files into this repository.
+{{$off := "# "}}{{if .Repository}}{{$off = ""}}# Each hour, restic copies its dump into this repository.
 {{- else}}# Redis has no backup. To add one, fill in these lines, and run install.sh with a file that has the three secrets.{{end}}
 {{$off}}backup:
 {{$off}}  repository: {{printf "%q" (or .Repository "s3:https://s3.example.org/backups/redis")}}
-{{$off}}  cron: "20 3 * * *"
-{{$off}}  keep: {last: 10, daily: 30}
+{{$off}}  cron: "20 * * * *"
+{{$off}}  keep: {last: 10, hourly: 24, daily: 30}
 {{$off}}  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
