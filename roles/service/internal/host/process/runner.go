@@ -100,7 +100,12 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
 	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
 	if purpose == Before { // A migration is the first command of a deployment that needs the database.
-		c.Blocked = func(problem string) { blocked = problem }
+		c.Blocked = func(problem string) {
+			if problem != "" && problem != blocked { // The command may hang for minutes before it gives up.
+				r.Output.Note(output.Source(rev.Version, ""), problem)
+			}
+			blocked = problem
+		}
 	}
 	err := r.Run(ctx, rev, c, last)
 	if ctx.Err() != nil {
