@@ -25,7 +25,7 @@ WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BI
 BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools
+.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -78,6 +78,12 @@ programs: git tutorial
 nightlytools:
 	@.ci/ensure-program lintian lintian + rpm rpm + ruby ruby + python3 python3 + node nodejs + javac default-jdk-headless + php php-cli
 
+labtools:
+	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
+		+ qemu-system-x86_64 qemu-system-x86 + qemu-system-aarch64 qemu-system-arm + mmdebstrap mmdebstrap + depmod kmod
+	@.ci/ensure-conda gitea gitea
+	@.ci/ensure-conda minio minio-server
+
 test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
 
@@ -114,11 +120,7 @@ nightly: ## every test except those of hosttest and chaos: test, e2e, lint, race
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard
 
-hosttest: build postgres ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
-	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
-		+ qemu-system-x86_64 qemu-system-x86 + qemu-system-aarch64 qemu-system-arm + mmdebstrap mmdebstrap + depmod kmod
-	@.ci/ensure-conda gitea gitea
-	@.ci/ensure-conda minio minio-server
+hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)
 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
@@ -134,7 +136,7 @@ lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API aga
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
 	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/suites/manual
 
-bench: build postgres programs ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
+bench: build postgres programs labtools ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)
 	@.ci/ensure-conda rclone rclone
 	@.ci/ensure-conda caddy caddy

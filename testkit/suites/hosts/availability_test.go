@@ -50,7 +50,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.useNode()
 	m.closeFirewall(11)
 	m.install()
-	m.run(m.guide("Back up") + "echo MAIL_KEY=for-tests >drill.env")
+	m.run(m.guide("Back up"))
 	m.drill()
 	m.run(m.manual("ci", "A token for the job", "sh"))
 
@@ -121,6 +121,7 @@ cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 
 
 func (m *threeMachines) startWithThree() {
 	m.writeFiles("server")
+	m.runAppRecipe()
 	m.writeFiles("availability")
 	if m.managed {
 		m.run("sed -i '/# Patroni$/d' production.yaml")
@@ -144,8 +145,7 @@ func newThreeMachines(l *lab) *threeMachines {
 		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
 		"grep AWS_", useLabAuthority+"grep AWS_",
 		hasRollout, hasRollout,
-		"{absent: 1}", fmt.Sprintf("{absent: 1, watch: %s}", labWatch),
-		"{name: shop/drill, ", "{name: shop/drill, rollout: {watch: 0s}, ",
+		"{absent: 1,", fmt.Sprintf("{absent: 1, watch: %s,", labWatch),
 	)
 	s.withoutVolume = true
 	s.root(outside, "systemctl stop etcd postgresql; cp /srv/www/cgi-bin/{hook,tick}")

@@ -27,7 +27,7 @@ import (
 const operator = 2
 
 type lab struct {
-	t     *testing.T
+	t     testing.TB
 	dir   string
 	env   []string
 	shell int // the host of the operator's shell
@@ -50,7 +50,7 @@ func newLab(t *testing.T, packages ...string) *lab {
 }
 
 // newBareLab makes a lab that has only the host of the operator's shell.
-func newBareLab(t *testing.T, shell int, packages ...string) *lab {
+func newBareLab(t testing.TB, shell int, packages ...string) *lab {
 	l := newEmptyLab(t, shell, packages...)
 	l.boot(shell)
 	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
@@ -58,7 +58,7 @@ func newBareLab(t *testing.T, shell int, packages ...string) *lab {
 }
 
 // newEmptyLab makes a lab in which no host has booted yet.
-func newEmptyLab(t *testing.T, shell int, packages ...string) *lab {
+func newEmptyLab(t testing.TB, shell int, packages ...string) *lab {
 	require.Zero(t, os.Geteuid(), "the hosts are made of namespaces and mounts, which needs root")
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
@@ -78,7 +78,7 @@ func newEmptyLab(t *testing.T, shell int, packages ...string) *lab {
 func (l *lab) at(host int) *lab { return &lab{l.t, l.dir, l.env, host} }
 
 // debian returns a folder with Debian 13 and further packages. It is made once, and kept in the user's cache.
-func debian(t *testing.T, packages ...string) string {
+func debian(t testing.TB, packages ...string) string {
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	build := func(dir string, args ...string) string {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -92,6 +93,22 @@ func (l *lab) runAdvice(text string) {
 	for _, command := range commands {
 		l.run(command[1])
 	}
+}
+
+// runPastFirewall repeats a script after it has added the firewall rules that the script's failure prints.
+func (l *lab) runPastFirewall(script string) string {
+	l.t.Helper()
+	for range 2 {
+		out, err := l.try(script)
+		if err == nil {
+			return out
+		}
+		_, advice, found := strings.Cut(out, "a firewall may be in the way")
+		require.True(l.t, found, "only a firewall may stop the script")
+		advice, _, _ = strings.Cut(advice, "\n")
+		l.runAdvice(advice)
+	}
+	return l.run(script)
 }
 
 // awaitWarning returns an environment's warning, once its status shows the given words.

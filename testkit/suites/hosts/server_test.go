@@ -1,5 +1,5 @@
 // This file follows the guides "One server in production" and "Deploy from your own CI": from a server in use to HTTPS,
-// through two losses of that server, and on to a second host.
+// through two losses of that server and its first month, and on to a second host.
 
 //go:build hosts
 
@@ -21,6 +21,7 @@ import (
 
 const (
 	serverName = "server.example.org"
+	savedFiles = "/srv/share/saved.tar"
 	visit      = "curl -sSf -m 20 --cacert /srv/share/visitors.crt https://shop.example.org"
 	// buildShop stands for a job's docker build. The image answers /up with the given word.
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
@@ -55,7 +56,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.firstHourWithMistakes()
 	s.addDatabaseAndAlarms()
 	s.refuses("forgeyard env backup shop/production --init --secrets - <<<RESTIC_PASSWORD=alone", "has no value for AWS_ACCESS_KEY_ID")
-	s.run(s.guide("Back up") + "sudo install -m 644 shop.recovery /srv/share")
+	s.backUp()
 	s.repeatGuide()
 	s.drill()
 	s.removePackage()
@@ -81,12 +82,10 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.destroyUnderWrites()
 	s.replaceServer(3, serverName)
 	recovery := s.guide("When the server is lost")
-	require.LessOrEqual(t, strings.Count(recovery, "\n"), 4)
-	steps := strings.SplitN(recovery, "\n", 3)
-	restoreFleet, restoreData := steps[0]+"\n"+steps[1], steps[2]
-	s.run(restoreFleet)
-	s.requireHomesWait()
-	s.run(restoreData)
+	steps := commandsOf(recovery)
+	require.Len(t, steps, 2)
+	s.run(steps[0])
+	s.restoreDespiteKills(steps[1])
 	s.requireApplication("second", certificate)
 	require.Equal(t, refusal, s.outside.refuses(colleagueAsks, "FY-AUTH"))
 	s.run("forgeyard env rollback shop/production --wait")
@@ -102,7 +101,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
 	s.root(s.shell, "sed -i 's/^10.0.0.4 new.example.org/203.0.113.4 new.example.org\\n10.0.0.4/' /etc/hosts") // It is behind NAT.
-	restored := s.run(restoreFleet + " --replace " + serverName + "=" + s.name)
+	restored := s.run(strings.Replace(recovery, "--data", "--replace "+serverName+"="+s.name, 1))
 	printed := regexp.MustCompile(`(?m)forgeyard env restore .*$`).FindAllString(restored, -1)
 	require.Len(t, printed, 2)
 	s.requireHomesWait()
@@ -110,6 +109,8 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireApplication("third", certificate)
 	s.renameConsole(restored)
 	s.requireWatched()
+
+	s.firstMonth(5)
 	s.addSecondHost()
 
 	s.uninstall()
@@ -117,8 +118,12 @@ func TestOneServerByTheGuide(t *testing.T) {
 
 // uninstall also runs the printed commands that remove what is left on the server.
 func (s *oneServer) uninstall() {
-	said := s.run("forgeyard fleet remove --all --yes")
-	for _, advice := range regexp.MustCompile(`(?m)`+s.name+`: kept .*: (grep -qx .*)$`).FindAllStringSubmatch(said, -1) {
+	s.cleanUp(s.name, s.run("forgeyard fleet remove --all --yes"))
+}
+
+// cleanUp follows what an uninstallation has said about a machine.
+func (s *oneServer) cleanUp(machine, said string) {
+	for _, advice := range regexp.MustCompile(`(?m)`+machine+`: kept .*: (grep -qx .*)$`).FindAllStringSubmatch(said, -1) {
 		s.run(advice[1])
 	}
 	require.NotContains(s.t, s.root(s.shell, "ls /var/lib"), "forgeyard-host")
@@ -203,16 +208,21 @@ systemctl stop ssh; cat /srv/share/pebble.crt >>/etc/ssl/certs/ca-certificates.c
 ! command -v pg_isready || until pg_isready -q; do sleep .2; done`)
 }
 
-// writeFiles writes the files that a page shows, each of which begins with its name in a comment. For the page server, it also
-// runs the application's recipe.
+// writeFiles writes the files that a page shows, each of which begins with its name in a comment.
 func (s *oneServer) writeFiles(page string) {
 	for _, file := range regexp.MustCompile("(?s)```\\w+\n(# (\\w+\\.\\w+)\\s.*?)```").FindAllStringSubmatch(s.page(page), -1) {
 		s.run("cat >" + file[2] + " <<'E'\n" + s.inLab.Replace(file[1]) + "E")
 	}
-	if page == "server" {
-		s.run(commandsOf(s.guide("Deploy"))[0])
-		s.run("cat >production.yaml <<'E'\n" + s.inLab.Replace(s.run("cat production.yaml")) + "E")
+}
+
+// runAppRecipe writes the application's files, and shortens their watch.
+func (s *oneServer) runAppRecipe() {
+	s.run(commandsOf(s.guide("Deploy"))[0])
+	settings := s.inLab.Replace(s.run("cat production.yaml"))
+	if strings.Contains(settings, "\nrollout: {backup_first") {
+		settings = strings.NewReplacer("rollout: {watch: 2s}\n", "", "rollout: {backup_first", "rollout: {watch: 2s, backup_first").Replace(settings)
 	}
+	s.run("cat >production.yaml <<'E'\n" + settings + "E")
 }
 
 // install follows the guide up to its section "Back up".
@@ -234,7 +244,9 @@ func (s *oneServer) addDatabaseAndAlarms() {
 	s.run(database[0] + `cp /srv/share/shop.tar .; cp /srv/share/postgres.tar postgres
 sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml
 echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
-` + database[1] + createTable + s.guide("Deploy"))
+` + database[1] + createTable)
+	s.runAppRecipe()
+	s.run(s.guide("Deploy"))
 	s.admitToDatabase("shop/production")
 	s.outside.await(visit + "/up")
 	require.Equal(s.t, "stored\n", s.outside.run(visit+"/cgi-bin/order?1"))
@@ -244,21 +256,31 @@ echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 
 // drill checks that the copy has production's data, and that a write to the copy stays there.
 func (s *oneServer) drill() {
-	s.run(s.guide("Drill"))
-	if s.withoutVolume {
-		s.run("forgeyard ship shop/drill")
+	commands := commandsOf(s.guide("Drill"))
+	s.run(strings.Join(commands[:len(commands)-1], ""))
+	refill := commands[len(commands)-1]
+	if s.withNode {
+		s.refuses(refill, "lacks: MAIL_KEY")
+		s.run("echo MAIL_KEY=for-tests >drill/secrets/shop-drill.env")
 	}
+	s.runPastFirewall(refill)
 	s.admitToDatabase("shop/drill")
-	copied := strings.Fields(s.run("curl -sSf 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders"))
+	const visitCopy = `curl -sSf -u "tester:$(cat drill/secrets/shop-drill.password)" 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders`
+	copied := strings.Fields(s.run(visitCopy))
 	if s.withoutVolume { // the page of orders lists only those with an upload
 		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
 	}
 	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
 	require.Equal(s.t, "0\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM orders WHERE id = 2' 2>/dev/null"))
 	s.run(s.guide("End the drill"))
-	if s.foreign != "" { // A stopped service drains after its host has confirmed.
-		s.await("! sudo docker ps | grep drill")
+	if s.foreign != "" {
+		require.NotContains(s.t, s.root(s.shell, "docker ps"), "drill")
 	}
+}
+
+// backUp also saves what a team keeps in Git and in its password manager.
+func (s *oneServer) backUp() {
+	s.run(s.guide("Back up") + "tar -c --exclude secrets --exclude '*.tar' *.yaml postgres backup.env shop.recovery | sudo install -m 644 /dev/stdin " + savedFiles)
 }
 
 // destroyUnderWrites first backs up the data, so that its newest snapshots are unknown to the fleet's last backup.
@@ -273,7 +295,7 @@ func (s *oneServer) destroyUnderWrites() {
 	visitors.stop()
 }
 
-// replaceServer prepares a new server, which gets the package and the first server's recovery file.
+// replaceServer prepares a new server, which gets the package and the saved files.
 func (s *oneServer) replaceServer(host int, name string) {
 	s.lab, s.name = s.at(host), name
 	s.rent(host, dockerServer)
@@ -281,7 +303,25 @@ func (s *oneServer) replaceServer(host int, name string) {
 	s.foreign = s.foreignStart()
 	s.bringPackage()
 	s.prepare()
-	s.run("install -m 600 /srv/share/shop.recovery .")
+	s.run("tar -xf " + savedFiles)
+}
+
+// restoreDespiteKills kills a restore with --data at each of its steps. It stores a row as soon as the database is back,
+// and no later attempt may replace that.
+func (s *oneServer) restoreDespiteKills(command string) {
+	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
+	for _, step := range []string{
+		"loading the database", s.name + ": installing", "db/production: restoring", "db/production: healthy", "shop/production: restoring",
+	} {
+		s.run(fmt.Sprintf(`%s >log 2>&1 &
+until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
+		if step == "db/production: healthy" {
+			s.run(psql + "'INSERT INTO orders VALUES (3)'")
+		}
+	}
+	require.Contains(s.t, s.run(command), "healthy: db/production, shop/production")
+	require.Equal(s.t, "3\n", s.run(psql+"'SELECT id FROM orders WHERE id = 3' 2>/dev/null"))
+	s.refuses(command, "the fleet is alive")
 }
 
 // requireHomesWait checks that nothing runs on empty volumes or backs them up, and that the status names the next step.

@@ -13,16 +13,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// keepOrdering takes the first order's number. It sends each order to the host in the file target.
+// keepOrdering takes the first order's number, and a script that places the order $n at the host $1. That script sets outcome
+// to "stored", or to "closed" for the maintenance page. Each order goes to the host in the file target.
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
-  set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) stored=false
+  set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) outcome=failed
   {
-    if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then stored=true; fi
-    echo $n $1 $began $(date +%%s%%3N) $stored >>orders
+    %s
+    echo $n $1 $began $(date +%%s%%3N) $outcome >>orders
   } &
   [ -e overlap ] || wait; sleep .2
 done; wait; touch stopped) >/dev/null 2>&1 &`
+
+const orderFromScripts = `if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then outcome=stored; fi`
 
 type visitors struct{ outside *lab }
 
@@ -31,12 +34,17 @@ type order struct {
 	host         int
 	began, ended time.Time
 	stored       bool
+	closed       bool // closed is set if the visitor got the maintenance page.
 }
 
 func (s *oneServer) startVisitors(firstID int) visitors {
+	return s.startVisitorsWith(firstID, orderFromScripts)
+}
+
+func (s *oneServer) startVisitorsWith(firstID int, placeOrder string) visitors {
 	v := visitors{s.outside}
 	v.sendTo(s.shell)
-	v.outside.run(fmt.Sprintf(keepOrdering, firstID))
+	v.outside.run(fmt.Sprintf(keepOrdering, firstID, placeOrder))
 	v.awaitMore()
 	return v
 }
@@ -51,7 +59,7 @@ func (v visitors) overlap() { v.outside.run("touch overlap") }
 
 // awaitMore returns all orders, once the next four in a row have been stored.
 func (v visitors) awaitMore() []order {
-	v.outside.await(fmt.Sprintf("test $(tail -n +%d orders | tail -n 4 | grep -c true) = 4", len(v.orders())+2))
+	v.outside.await(fmt.Sprintf("test $(tail -n +%d orders | tail -n 4 | grep -c stored) = 4", len(v.orders())+2))
 	return v.orders()
 }
 
@@ -64,8 +72,10 @@ func (v visitors) orders() (all []order) {
 	for line := range strings.Lines(v.outside.root(outside, "cat ~installer/orders")) {
 		var o order
 		var began, ended int64
-		_, err := fmt.Sscan(line, &o.id, &o.host, &began, &ended, &o.stored)
+		var outcome string
+		_, err := fmt.Sscan(line, &o.id, &o.host, &began, &ended, &outcome)
 		require.NoError(v.outside.t, err, line)
+		o.stored, o.closed = outcome == "stored", outcome == "closed"
 		o.began, o.ended = time.UnixMilli(began), time.UnixMilli(ended)
 		all = append(all, o)
 	}

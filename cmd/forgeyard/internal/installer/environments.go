@@ -61,7 +61,7 @@ func persist[T any](ctx context.Context, request func(context.Context) (T, error
 	return answer, err
 }
 
-// await reads until done reports true or fails. It shows each new status that done returns.
+// await polls until the function done returns true or an error. It prints each new status text that this function returns.
 func await[T any](ctx context.Context, note func(string, ...any), read func(context.Context) (T, error), done func(T) (bool, string, error)) (T, error) {
 	for began, shown := time.Now(), ""; ; {
 		value, err := persist(ctx, read)
@@ -91,8 +91,8 @@ func (s environments) reader(name string) func(context.Context) (service.Environ
 	return func(ctx context.Context) (service.Environment, error) { return s.api.Environment(ctx, name) }
 }
 
-// awaitHosts waits until reached accepts an environment. It fails once a host has been in trouble for too long, or after limit
-// unless that is 0.
+// awaitHosts polls an environment until the function reached returns true. It fails if a host stays absent or reports a problem
+// for a minute. It also fails after the time limit, unless that is 0.
 func (s environments) awaitHosts(ctx context.Context, name string, limit time.Duration, reached func(service.Environment) bool) (service.Environment, error) {
 	began, lastSound := time.Now(), time.Now()
 	return await(ctx, s.note, s.reader(name), func(e service.Environment) (bool, string, error) {

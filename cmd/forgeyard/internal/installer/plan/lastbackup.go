@@ -146,7 +146,7 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	return p
 }
 
-// RetirementFacts describe a machine that is to be uninstalled without its name.
+// RetirementFacts describe the machine on which forgeyard fleet remove --here runs.
 type RetirementFacts struct {
 	Host       string
 	Only       bool // Only is set if it is the fleet's only machine.
