@@ -21,8 +21,8 @@ type Identity struct {
 // View is an immutable copy of the committed state, together with what this node knows about how current it is.
 type View struct {
 	fsm.View
-	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic time at which
-	// this node sent the message whose reply proved that, or zero if there has been no such reply.
+	// Confirmed is the latest time at which this view is known to have been current. It is the monotonic send time of the last
+	// message whose reply proved that the view was current, or zero if there has been no such reply.
 	Confirmed time.Time
 	// KnownLeader is the current Raft leader, which may be this node. It is zero if no leader is known.
 	KnownLeader fsm.NodeID
@@ -150,8 +150,8 @@ const (
 	// PingInterval is how often a follower that owns a role confirms its view with the leader. A follower without a
 	// role does so twice per ConfirmationBound.
 	PingInterval = 100 * time.Millisecond
-	// OwnerSilence is how long the leader waits for a ping from a role's owner before it vacates that owner's roles.
+	// OwnerSilence is how long the leader waits for a ping from a role's owner before it takes away that owner's roles.
 	OwnerSilence = time.Second
-	// InactiveBound is how long a granted role may take to become active before the leader vacates it.
+	// InactiveBound is how long a granted role may take to become active before the leader takes it away from its owner.
 	InactiveBound = 15 * time.Second
 )

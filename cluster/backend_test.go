@@ -1,4 +1,4 @@
-// This file tests how views and guards treat the age of a confirmation.
+// This file tests how views and guards behave as time passes since a quorum last confirmed the view.
 
 package cluster
 

@@ -48,7 +48,7 @@ func TestRevokingAGuardTracesItsThreeStepsInOrder(t *testing.T) {
 	require.LessOrEqual(t, events[1].Mono, events[2].Mono)
 }
 
-// This test does not depend on the trace: it reads the cell from inside the cancellation.
+// This test checks the order without using the trace: it reads the guard's state at the moment when its context is cancelled.
 func TestGuardIsMarkedRevokedBeforeItsContextIsCancelled(t *testing.T) {
 	cell := activeCell()
 	cancel := cell.cancel

@@ -17,12 +17,12 @@
 //  6. If the view still assigns the revoked epoch to this process, the epoch is spent, and the Service proposes a new
 //     epoch or releases the role. The proposal is sent at once, but the next guard waits until the old work has ended.
 //
-// A guard is revoked on the goroutine that notices the cause, because a mailbox or a channel could be stalled at that
-// very moment. Work that outlasts the stop timeout ends the process, because a loop that ignores its context may hold
-// anything. The restarted process is a new incarnation, and owns nothing.
+// A guard is revoked on the goroutine that notices the cause, because a mailbox or a channel could be stalled at that very moment.
+// If the role's work does not stop within the timeout, the process exits, because a loop that ignores its context may still hold
+// locks or other resources. The restarted process is a new incarnation, and owns nothing.
 //
-// Timers only end authority early. Safety rests on the fence, which also stops an owner that was paused between its
-// check and its write.
+// Timers only make an owner stop early. Safety depends on the fence in PostgreSQL, which also
+// stops an owner that was paused between its check and its write.
 //
 // # Why three state machines follow a role
 //

@@ -20,7 +20,7 @@ type GuardState int32
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2 // the database has accepted this epoch, so it may write; ErrFenced means the opposite
+	GuardFenced  GuardState = 2 // the database has accepted this epoch, so it may write (unlike ErrFenced, which is a refused write)
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )
@@ -78,7 +78,7 @@ type guardCell struct {
 	bound     func() time.Duration // returns how long a confirmed view may be trusted; at least ConfirmationBound
 	now       func() time.Time
 	lost      func(c *guardCell, cause error) // reports a failed check or write; the guard is revoked before it returns
-	traced    atomic.Bool                     // whether a failed check has been traced; only the first one is
+	traced    atomic.Bool                     // whether a failed check has been traced; only the first failure is traced
 	refused   func(c *guardCell, err error)   // traces a failed check
 }
 

@@ -14,7 +14,7 @@ type lifecycle struct {
 	instance     grant          // the grant of the role instance in this process, or zero if there is none
 	phase        GuardState     // the instance's state; GuardRevoked while it is stopping
 	taken        bool           // whether the actor system knows of the instance, and so must report TreeEnded
-	highestEpoch fsm.Epoch      // the highest epoch that got a guard or was declined here; no epoch up to it gets a guard again
+	highestEpoch fsm.Epoch      // the highest epoch that this process has used or declined; no epoch up to it gets a guard again
 	pending      pendingCommand // the command that renews or releases view.epoch if this process may no longer use that epoch
 	proposal     proposalState  // the proposal of the pending command
 	exitOrdered  bool           // whether the process has already been told to exit because the instance hangs
@@ -86,7 +86,7 @@ const (
 	outRevoke                     // mark the guard inactive, cancel its context and invalidate its epoch
 	outPoison                     // ask for the instance to be stopped
 	outArmStop                    // schedule evOverdue after the stop timeout
-	outSpent                      // trace that the epoch is still assigned here but may no longer be used
+	outSpent                      // record in the trace that the epoch is still assigned to this process but may no longer be used
 	outPropose                    // propose the pending command
 	outArmRetry                   // schedule evRetry after the backoff
 	outExit                       // log an error and exit the process
@@ -104,7 +104,7 @@ type cause uint8
 
 const (
 	causeMoved       cause = iota + 1 // the view assigned the role to another owner or epoch
-	causeRegenerated                  // the cluster was recovered into another generation
+	causeRegenerated                  // disaster recovery has raised the cluster's generation
 	causeUnconfirmed
 	causeFenced // the database refused the epoch
 	causeUnknown
@@ -161,7 +161,7 @@ type transition struct {
 // apply makes the changes that are specific to the event. The caller must then call settle, which applies the rules
 // that are common to all events.
 func (m *transition) apply(e event) {
-	mine := m.live() && e.epoch == m.instance.epoch // the event concerns the guard that is in use
+	mine := m.live() && e.epoch == m.instance.epoch // whether the event concerns the guard that is in use
 	switch e.kind {
 	case evTaken, evRaised, evActive, evFailed:
 		m.taken = m.taken || mine

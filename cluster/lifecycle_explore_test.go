@@ -21,7 +21,7 @@ type world struct {
 	s         lifecycle
 	committed grant
 	guard     fsm.Epoch // the epoch whose guard may be used now
-	minted    fsm.Epoch // the last epoch that was minted
+	minted    fsm.Epoch // the last epoch for which a guard was created
 	desired   fsm.Epoch // the instance that the actor system is asked to run
 	tree      fsm.Epoch // the instance that the actor system is running
 	dying     bool      // whether that instance has been told to stop
@@ -338,7 +338,8 @@ func (x explorer) explore() (*space, error) {
 	return sp, nil
 }
 
-// stuck returns an error if there is a state from which the cooperative kinds of edge can never reach a settled state.
+// stuck returns an error if some state cannot reach a settled state through the given
+// kinds of edge, which stand for a cooperative environment.
 func (sp *space) stuck(cooperative ...edgeKind) error {
 	reached := make([]bool, len(sp.worlds))
 	var queue []int
@@ -368,9 +369,9 @@ func (sp *space) stuck(cooperative ...edgeKind) error {
 
 // check explores the lifecycle, and returns the number of states and the first violation.
 //
-// It proves that exactly one command is committed for a spent epoch. There is at least one, because no state is stuck
-// even if the leader never helps. There is at most one, because every proposal names the spent epoch and committing it
-// supersedes that epoch.
+// It proves that exactly one command is committed to renew or release an epoch that may no longer be used (a spent
+// epoch). There is at least one, because no state is stuck even if the leader never helps. There is at most one,
+// because every proposal names the spent epoch and committing it supersedes that epoch.
 func (x explorer) check() (int, error) {
 	sp, err := x.explore()
 	if err == nil {

@@ -289,7 +289,7 @@ func (t *trees) live(g cluster.RoleGuard) {
 	t.rec.Trace(trace.Event{Kind: trace.LoopEnd, Role: g.Role(), Epoch: g.Epoch()})
 }
 
-// stick makes instances ignore requests to stop until release is called.
+// stick makes role instances ignore requests to stop, until the returned function is called.
 func (t *trees) stick() {
 	hold := make(chan struct{})
 	t.hold.Store(&hold)

@@ -45,7 +45,7 @@ func newRoleState(s *Service, role fsm.Role, runnable []fsm.Role) *roleState {
 	return rs
 }
 
-// feed passes an event to the role's lifecycle. Failures that are reported through a guard go to lost instead.
+// feed passes an event to the role's lifecycle. Failures that are reported through a guard go to the method lost instead.
 func (s *roleState) feed(e event) { s.handle(e, nil, nil) }
 
 // lost handles a failure that was reported through a guard. The guard is revoked by the time lost returns.
@@ -74,8 +74,8 @@ func (s *roleState) handle(e event, from *guardCell, why error) {
 	}
 }
 
-// advance runs one step of the lifecycle and executes its outputs. It reports in moved whether a different instance
-// should now run. If the process must exit, it returns the reason in exit.
+// advance runs one step of the lifecycle and executes its outputs. The result moved reports whether a different
+// role instance should now run. If the process must exit, the result exit holds the reason.
 func (s *roleState) advance(e event, from *guardCell, why error) (exit string, moved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

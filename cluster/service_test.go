@@ -1,5 +1,5 @@
-// This file tests the Service against a real local backend in virtual time: the stop order, spent epochs and network
-// partitions.
+// This file tests the Service against a real local backend in virtual time: the order of the
+// steps that stop a role, the renewal of epochs, and network partitions.
 
 package cluster_test
 
@@ -20,8 +20,8 @@ import (
 
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
-// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its instance stops.
-// Exactly one command is committed for each spent epoch.
+// Whatever the cause, a guard is marked inactive, cancelled and invalidated in that order, and then its
+// instance stops. Exactly one command is committed to renew or release each revoked epoch.
 func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -109,7 +109,8 @@ func (r *rig) cutFor(d time.Duration) {
 	r.engine.cut.Store(false)
 }
 
-// starved advances the clock past ConfirmationBound, and checks that the guard notices before any timer fires.
+// starved simulates a process pause: it advances the clock past ConfirmationBound, and
+// checks that the guard fails its check before any timer fires.
 func starved(r *rig, g cluster.RoleGuard) {
 	r.engine.frozen = time.Now()
 	r.engine.cut.Store(true)
@@ -293,7 +294,7 @@ func TestServicePollsForRoleChangesWhenNotificationsAreLost(t *testing.T) {
 	})
 }
 
-// The leader then learns of it immediately, and does not have to wait for a timeout.
+// Releasing the role tells the leader immediately, so that it does not have to wait for a timeout.
 func TestRoleThatThisProcessCannotRunIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })

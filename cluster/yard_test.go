@@ -163,7 +163,7 @@ func (p *process) View() cluster.View {
 	return cluster.View{View: v}
 }
 
-// Confirmed keeps a backend's contract: it returns a time at which the newest delivered view was current.
+// Confirmed returns a time at which the newest delivered view was current, as a real backend must.
 func (p *process) Confirmed() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

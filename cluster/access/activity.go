@@ -13,9 +13,9 @@ type Activity uint8
 
 // The activities.
 const (
-	Write      Activity = iota + 1 // any business write: a run, a source, a release
+	Write      Activity = iota + 1 // any write of users' data, such as a run, a source archive or a release
 	Promotion                      // moving a release channel
-	Deployment                     // changing the code of the fleet
+	Deployment                     // deploying policy modules or the daemon's binary
 )
 
 // BlockedBy reports whether the maintenance state forbids the activity.

@@ -6,9 +6,9 @@ import "context"
 
 // AuditNote is the handler's part of an audit record.
 type AuditNote struct {
-	Target string // what was acted on; the request's path when empty
+	Target string // the object of the action; defaults to the request's path
 	Detail string // the state before and after the change, and the caller's reason
-	Skip   bool   // nothing was attempted, as in a dry run
+	Skip   bool   // write no audit record, for example after a dry run
 }
 
 type auditKey struct{}
@@ -25,7 +25,7 @@ func Describe(ctx context.Context, target, detail string) {
 	}
 }
 
-// SkipAudit leaves the request out of the audit log: it was a dry run, or its own transaction has written the record.
+// SkipAudit leaves the request out of the audit log. Use it for a dry run, or if the handler's transaction has already written the record.
 func SkipAudit(ctx context.Context) {
 	if note, ok := ctx.Value(auditKey{}).(*AuditNote); ok {
 		note.Skip = true

@@ -20,7 +20,7 @@ const (
 	BySession     Means = "session"     // a console session; its Name is the String of the caller who signed in
 
 	ByServiceToken Means = "service" // a service token
-	ByLogin        Means = "user"    // the token of a forgeyard login, for a person whom the provider has confirmed
+	ByLogin        Means = "user"    // a token from "forgeyard login", for a person who has signed in at the identity provider
 )
 
 // Caller identifies who makes a request. The zero Caller has no permissions.

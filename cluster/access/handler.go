@@ -21,7 +21,7 @@ func (h HandlerFunc) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// JSON adapts a handler that returns the status and the document of its answer.
+// JSON turns a function that returns an HTTP status and a value into a handler that writes the value as JSON.
 func JSON[T any](handle func(http.ResponseWriter, *http.Request) (int, T, error)) HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		status, doc, err := handle(w, r)

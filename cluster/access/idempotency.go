@@ -8,10 +8,10 @@ import (
 	"unicode/utf8"
 )
 
-// IdempotencyHeader carries the key.
+// IdempotencyHeader is the HTTP header that carries the idempotency key.
 const IdempotencyHeader = "Idempotency-Key"
 
-// maxIdempotencyKey is in bytes.
+// maxIdempotencyKey is the maximum length of an idempotency key in bytes.
 const maxIdempotencyKey = 128
 
 // IdempotencyKey returns the request's key; "" if it has none. The error is an ErrBadRequest.

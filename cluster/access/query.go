@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// QueryInt returns a parameter that must be a number from 1 to most, or fallback if it is absent. The error is an
-// ErrBadRequest.
+// QueryInt returns a query parameter as a number, or fallback if it is absent. The argument most
+// is the maximum, and the minimum is 1. The error is an ErrBadRequest.
 func QueryInt(query url.Values, name string, fallback, most int) (int, error) {
 	text := query.Get(name)
 	if text == "" {

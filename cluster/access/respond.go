@@ -23,7 +23,7 @@ const MaxBody = 1 << 20
 
 // Problem describes a refused or failed request. It appears in the response under the key "error".
 type Problem struct {
-	Code           string `json:"code"` // stable; `forgeyard explain CODE`
+	Code           string `json:"code"` // a stable error code, which `forgeyard explain CODE` describes
 	Kind           string `json:"kind"` // one of the nine kinds of cluster.Error, or "Request"
 	Message        string `json:"message"`
 	Hint           string `json:"hint,omitempty"`
@@ -48,7 +48,7 @@ type Fault struct {
 
 func (f *Fault) Error() string { return f.Code + ": " + f.Message }
 
-// Is matches by code.
+// Is reports whether the target is a Fault with the same code.
 func (f *Fault) Is(target error) bool {
 	t, ok := target.(*Fault)
 	return ok && t.Code == f.Code
@@ -168,7 +168,7 @@ func statusOf(e *cluster.Error) int {
 		if e.OutcomeUnknown {
 			return http.StatusBadGateway
 		}
-		return http.StatusServiceUnavailable // PostgreSQL or the leader was not reached: nothing happened
+		return http.StatusServiceUnavailable // PostgreSQL or the leader was unreachable, so the request had no effect.
 	}
 	return http.StatusInternalServerError
 }
@@ -188,7 +188,7 @@ func retryAfter(status int, p Problem) int {
 // boundedBody marks a body that LimitBody has already limited.
 type boundedBody struct{ io.ReadCloser }
 
-// LimitBody limits a request's body to most bytes, for all of its readers.
+// LimitBody limits a request's body to the given number of bytes, for all of its readers.
 func LimitBody(w http.ResponseWriter, r *http.Request, most int64) {
 	r.Body = boundedBody{http.MaxBytesReader(w, r.Body, most)}
 }

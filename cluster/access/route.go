@@ -12,7 +12,7 @@ import (
 // Permission is what a caller must hold to use a route. No permission implies another.
 type Permission string
 
-// The permissions of coordination and of the job plane.
+// These permissions cover the cluster, and its runs, jobs and agents.
 const (
 	Public             Permission = "" // only for the few routes on the server's list of public routes
 	ClusterRead        Permission = "cluster.read"
@@ -59,8 +59,8 @@ const (
 
 // The permissions of stored secrets. Neither shows a value.
 const (
-	SecretRead   Permission = "secret.read"   // names and versions
-	SecretManage Permission = "secret.manage" // set and remove
+	SecretRead   Permission = "secret.read"   // list the secrets' names and versions
+	SecretManage Permission = "secret.manage" // set and remove secrets
 )
 
 // Permissions lists Forgeyard's own permissions.
@@ -70,13 +70,13 @@ func Permissions() []Permission {
 		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, EnvExec, SecretRead, SecretManage}
 }
 
-// Known reports whether p is one of Forgeyard's own.
+// Known reports whether p is one of Forgeyard's built-in permissions.
 func (p Permission) Known() bool { return slices.Contains(Permissions(), p) }
 
 var customPermission = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
 
-// Custom reports whether p has the form of an embedder's permission: AREA.VERB, in an area that is not Forgeyard's.
-// The area "secret" is open to both, because embedders could use it before Forgeyard did.
+// Custom reports whether p has the form of a permission that a program embedding Forgeyard may define: AREA.VERB, in an area that
+// Forgeyard does not use. The area "secret" is allowed too, because such programs could use it before Forgeyard did.
 func (p Permission) Custom() bool {
 	area, _, _ := strings.Cut(string(p), ".")
 	inArea := func(own Permission) bool { return strings.HasPrefix(string(own), area+".") }
@@ -100,14 +100,15 @@ type Route struct {
 	Permission Permission
 	Handler    http.Handler
 
-	// Scope admits callers whose permission is limited to the name that the request concerns. If it is nil, they are
-	// rejected.
+	// Scope admits callers who have the permission only for certain names, such as one repository, if the
+	// request concerns such a name. If Scope is nil, those callers are rejected.
 	Scope *Scope
 
-	// Upload is the largest body in bytes of a route that does not take JSON. Zero means a JSON route under the
-	// server's body limit. An upload may take any time as long as bytes keep coming.
+	// Upload is the maximum body size in bytes of a route that takes an upload instead of JSON. Zero means a JSON route, to
+	// which the server's body limit applies. An upload does not time out as long as data keeps arriving.
 	Upload int64
-	// Unparsed marks an upload whose handler only stores the body. Small ones need little memory, so more may run at a time.
+	// Unparsed marks an upload whose handler stores the body without parsing it. Small uploads of this
+	// kind need little memory, so the server allows more of them at a time.
 	Unparsed bool
 	// LargeBody raises the server's body limit, in bytes, for a route that is not an upload. The usual request
 	// deadlines still apply.
@@ -123,7 +124,7 @@ type Route struct {
 	// Activity is the kind of work that the route starts. The server refuses the request in the maintenance states that
 	// forbid it.
 	Activity Activity
-	// Audit is the action under which the server records every request of a known caller, such as "cluster.drain".
+	// Audit is the name, such as "cluster.drain", under which the server writes each authenticated request to the audit log.
 	Audit string
 	// StepUp requires the administration socket or an admin certificate in addition to the permission.
 	StepUp bool

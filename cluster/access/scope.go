@@ -24,16 +24,17 @@ func (p Permission) Split() (plain Permission, scope string) {
 	return Permission(before), scope
 }
 
-// ofProjects reports whether the names under a plain permission are PROJECT/CHANNEL or PROJECT/ENVIRONMENT.
+// ofProjects reports whether this permission's scopes have the form PROJECT/CHANNEL or PROJECT/ENVIRONMENT.
 func (p Permission) ofProjects() bool {
 	return strings.HasPrefix(string(p), "release.") || strings.HasPrefix(string(p), "env.")
 }
 
-// ofSecrets reports whether the names under a plain permission are repo/REPOSITORY and env/PROJECT/ENVIRONMENT. A
-// repository may have the name of an environment.
+// ofSecrets reports whether this permission's scopes have the form repo/REPOSITORY or env/PROJECT/ENVIRONMENT. The
+// prefixes are needed because a repository and an environment may have the same name.
 func (p Permission) ofSecrets() bool { return p == SecretRead || p == SecretManage }
 
-// Limitable reports whether a plain permission may have a scope: those of repositories, releases, environments and secrets.
+// Limitable reports whether a permission may be limited to a scope. That is true for the
+// permissions of repositories, releases, environments and secrets.
 func (p Permission) Limitable() bool {
 	return p.Known() && (p.ofProjects() || p == RepoManage || p.ofSecrets() || strings.HasPrefix(string(p), "build."))
 }
@@ -70,7 +71,7 @@ func Project(project string) string { return project + "/" }
 // Scopes are the names and prefixes for which a caller holds a permission.
 type Scopes struct {
 	Names    []string
-	Prefixes []string // "" for a plain permission
+	Prefixes []string // "" stands for a permission without a scope
 }
 
 // Cover reports whether name matches one of the names or prefixes.
@@ -99,10 +100,10 @@ func (c Caller) Scopes(p Permission) (s Scopes) {
 	return s
 }
 
-// MayOn reports whether the caller holds a permission for a name, plain or limited.
+// MayOn reports whether the caller has a permission for the given name, either without a scope or with a scope that covers the name.
 func (c Caller) MayOn(p Permission, name string) bool { return c.Scopes(p).Cover(name) }
 
-// MaySomewhere reports whether the caller holds a permission for any name.
+// MaySomewhere reports whether the caller has a permission for at least one name.
 func (c Caller) MaySomewhere(p Permission) bool {
 	s := c.Scopes(p)
 	return len(s.Names)+len(s.Prefixes) > 0
@@ -119,24 +120,26 @@ func (c Caller) Demand(p Permission, name string) error {
 	return ErrDenied.Because("%s lacks the permission %s for %.200q", c, p, name)
 }
 
-// Scope opens a route to callers whose permission is limited. A route without one requires the plain permission.
+// Scope lets callers use a route although they have its permission only for certain
+// names. A route without a Scope requires the unlimited permission.
 type Scope struct {
-	// Of says what the scope must cover, such as "repository".
+	// Of is the kind of name that the caller's scope must cover, such as "repository".
 	Of string
-	// Name finds that name in a request. It is nil for a route that names nothing: then any scope will do, and the
-	// handler must leave out what the caller's Scopes do not cover.
+	// Name extracts from a request the name that the caller's scope must cover. It is nil if the route concerns no single name. Then
+	// any scope is accepted, and the handler must omit everything that the caller's Scopes do not cover.
 	Name func(http.ResponseWriter, *http.Request) (string, error)
 }
 
-// AnyScope is the Scope of a list that its handler filters, or of a route that touches nothing with a name.
+// AnyScope accepts a caller with any scope. It is for routes whose handler filters a list by scope, or that access no named object.
 func AnyScope() *Scope { return &Scope{Of: "any"} }
 
-// ScopeIn is the Scope of a route that has the name in its path or query.
+// ScopeIn returns the Scope of a route whose path or query names the object, such as a repository, that the caller needs permission for.
 func ScopeIn(of string, name func(*http.Request) string) *Scope {
 	return &Scope{Of: of, Name: func(_ http.ResponseWriter, r *http.Request) (string, error) { return name(r), nil }}
 }
 
-// ScopeInBody is the Scope of a route that has the name in its body. T must be the type that the handler reads.
+// ScopeInBody returns the Scope of a route whose JSON body names the object that the caller
+// needs permission for. T must be the type that the handler decodes.
 func ScopeInBody[T any](of string, name func(T) string) *Scope {
 	return &Scope{Of: of, Name: func(w http.ResponseWriter, r *http.Request) (string, error) {
 		if _, bounded := r.Body.(boundedBody); !bounded {

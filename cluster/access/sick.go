@@ -8,7 +8,8 @@ import "net/http"
 // with ErrSick, and serves all others.
 const AlternativeHeader = "Forgeyard-Has-Alternative"
 
-// ErrSick (FY-API-014): the daemon has done nothing with the request, because another daemon would serve it faster.
+// ErrSick (FY-API-014) means that this daemon is slow and has declined the request
+// without acting on it, so the client should try another daemon.
 var ErrSick = &Fault{
 	Status: http.StatusServiceUnavailable, Code: "FY-API-014", Message: "this daemon is much slower than the others",
 	Hint: "ask another daemon, or name only this one with --endpoint; forgeyard cluster doctor shows the cause",

@@ -9,12 +9,12 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Activate raises the feature version to the latest. Older builds cannot run in
-// the cluster afterwards. membership.ErrFeature names the members that hold it back.
+// Activate raises the feature version to the latest. Older builds cannot run in the cluster
+// afterwards. membership.ErrFeature names the members whose builds are too old.
 func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
-	// A member that has just been upgraded is ready a moment before the view shows its new build.
+	// Wait briefly, because a member that has just been upgraded reports ready a moment before the view shows its new build.
 	o.awaitView(ctx, func(v fsm.View) bool { return supported(v) == nil })
-	// Checked here too, because a leader of an older build does not know the call.
+	// Check here as well as on the leader, because a leader that runs an older build does not support the activation call.
 	if err := supported(o.cfg.Backend.View().View); err != nil {
 		return Activation{}, err
 	}
@@ -28,7 +28,7 @@ func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activatio
 	return a, err
 }
 
-// supported checks every member, not only the voters: a learner applies the log too.
+// supported returns an error unless every member supports the latest feature version. Learners count too, because they also apply the log.
 func supported(v fsm.View) error {
 	if len(v.Unsupporting(fsm.LatestFeature())) == 0 {
 		return nil

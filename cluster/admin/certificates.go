@@ -17,7 +17,7 @@ import (
 
 const (
 	methodCertificates = "certificates"
-	// maxRevokedAtOnce keeps a request within the limits of the control family.
+	// maxRevokedAtOnce limits the certificates in one request, so that it fits the size limit of calls between nodes.
 	maxRevokedAtOnce = 200
 )
 
@@ -68,7 +68,7 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 		return n
 	}
 	for _, c := range o.cfg.Agents() {
-		subject, _ := pki.SubjectOf(c) // it was verified at the handshake
+		subject, _ := pki.SubjectOf(c) // The TLS handshake has already verified the certificate.
 		n.Agents = append(n.Agents, AgentCertificate{
 			Name: subject.ID, Host: subject.Kind == pki.KindHost, Serial: pki.SerialOf(c),
 			Expires: fsm.UnixMilli(c.NotAfter.UnixMilli()), Issuer: id.IssuerOf(c),
@@ -77,8 +77,8 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 	return n
 }
 
-// Revoke makes every member refuse the certificates and close their connections.
-// A member's current certificate is revoked only if that member could be stopped.
+// Revoke makes every member refuse the certificates and close their connections. A member's current
+// certificate is revoked only if the cluster can safely lose that member.
 func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, error) {
 	if n := len(req.Certificates); n == 0 || n > maxRevokedAtOnce {
 		return Revoked{}, access.ErrBadRequest.Because("certificates: name 1 to %d", maxRevokedAtOnce)

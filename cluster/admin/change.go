@@ -32,7 +32,7 @@ func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, 
 	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
-// checkRequest refuses a change that has not begun yet, when the verdict forbids it or the membership has changed.
+// checkRequest refuses a new change if the safety check forbids it, or if the membership has changed since the dry run.
 func checkRequest(r Request, c Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
 		return ErrConflict.Because("the fleet changed after this command checked it")
@@ -40,8 +40,8 @@ func checkRequest(r Request, c Change) error {
 	return c.Verdict.Err()
 }
 
-// run plans a change, carries it out for the member that the plan found, and waits for the roles. Naming the member by
-// id keeps a retry on the same one. If vacates is true, the member must be left without a role.
+// run plans a change, applies it to the member that the plan found, and waits for the roles to move. It names the member by id,
+// so that a retry affects the same member. If vacates is true, the member must end up without any role.
 func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -96,7 +96,7 @@ func handedOver(v cluster.View, c Change) bool {
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
 }
 
-// doneUnderOlderLeader completes a change that has made an older build the leader.
+// doneUnderOlderLeader builds the result of a change after which the new leader runs an older build, which does not support the call.
 func (o *Operator) doneUnderOlderLeader(c Change) Change {
 	v := o.cfg.Backend.View()
 	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
@@ -110,7 +110,7 @@ func inactive(p Placement, roles []fsm.Role) []fsm.Role {
 	})
 }
 
-// settleRequest says what a change waits for.
+// settleRequest describes the moves of roles that a membership change waits for.
 type settleRequest struct {
 	Vacate fsm.NodeID // the node that must neither lead nor run a role; zero for none
 	Roles  []fsm.Role // the roles that should become active again

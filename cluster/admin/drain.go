@@ -97,7 +97,7 @@ func (o *Operator) beginDrain(ctx context.Context, v fsm.View, up membership.Rea
 	ctx = context.WithoutCancel(ctx)
 	if err = o.transferTo(ctx, target); err != nil && m.State == fsm.Active {
 		if undo := o.setState(ctx, m, fsm.Active); undo != nil {
-			return undo // no longer the leader: the caller repeats the drain on the next one
+			return undo // This node no longer leads, so the caller repeats the drain on the next leader.
 		}
 	}
 	return err

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// dutyInterval is the longest pause between two rounds, and the shortest after a failure.
+// dutyInterval is the longest pause between two runs of the leader's background tasks. After a failure it is also the shortest pause.
 const dutyInterval = time.Second
 
 // Run performs the leader's background tasks whenever this node leads, until ctx is cancelled.
@@ -32,7 +32,7 @@ func (o *Operator) Run(ctx context.Context) error {
 		if err == nil {
 			failure = ""
 		} else {
-			wake = nil // a rejected command changes the view too, and would wake this loop at once
+			wake = nil // Ignore view changes for now: a rejected command changes the view too, and would cause an immediate retry.
 			if err.Error() != failure && ctx.Err() == nil {
 				o.cfg.Logger.Warn("a task of the leader failed and will be retried", "error", err)
 			}
@@ -55,7 +55,7 @@ func (o *Operator) duties(ctx context.Context) error {
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
 	default:
-		return nil // A command is running.
+		return nil // An operator's command is in progress, so skip this round.
 	}
 	v := o.cfg.Backend.View().View
 	err := o.expireMaintenance(ctx, v)
@@ -80,8 +80,8 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	return o.transferTo(ctx, target)
 }
 
-// handOverIfImpaired transfers leadership away from a node that is sick or cannot write to its disk. Such a node still
-// runs its roles, so it stays leader unless enough voters can store the votes for a successor.
+// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. Such a
+// node still runs its roles, so it stays leader unless enough voters can store the votes for a successor.
 func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
 	condition := o.cfg.Backend.View().Condition
 	why := cmp.Or(condition.DiskFault, condition.SicknessOf(o.self()))
@@ -103,7 +103,7 @@ func (o *Operator) finishRemovals(ctx context.Context, v fsm.View) (err error) {
 			err = errors.Join(err, o.expel(ctx, m))
 		}
 	}
-	// A joiner may have been given the log while it was being removed.
+	// A joining node may have been added to Raft's configuration while it was being removed.
 	for _, n := range o.cfg.Raft.Suffrage().Nonvoters {
 		if v.Tombstoned(n) {
 			err = errors.Join(err, o.cfg.Raft.RemoveServer(ctx, n))

@@ -19,7 +19,7 @@ const maxMaintenance = 366 * 24 * time.Hour
 
 // maintenanceOrder is a validated request that is forwarded to the leader.
 type maintenanceOrder struct {
-	ID       fsm.RequestID // makes a retry on the next leader harmless
+	ID       fsm.RequestID // the request id, which makes a retry on the next leader idempotent
 	State    fsm.Maintenance
 	Reason   string
 	By       string
@@ -28,7 +28,7 @@ type maintenanceOrder struct {
 	Expected *fsm.Epoch
 }
 
-// Maintenance returns the state as this node last applied it.
+// Maintenance returns the cluster's maintenance state from this node's local view.
 func (o *Operator) Maintenance() Maintenance {
 	v := o.cfg.Backend.View()
 	m := describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)
@@ -47,8 +47,8 @@ func timeOf(t fsm.UnixMilli) time.Time {
 	return time.UnixMilli(int64(t)).UTC().Truncate(time.Second)
 }
 
-// SetMaintenance changes the state; by names the operator. It returns once this node has applied the change, so its
-// caller's next request sees the new state.
+// SetMaintenance changes the maintenance state. The argument by is the operator's name. It returns once this
+// node has applied the change, so its caller's next request sees the new state.
 func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
 	order, err := orderOf(req, by)
 	if err != nil {
@@ -59,7 +59,7 @@ func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, b
 	c, err := o.maintain.Do(ctx, order)
 	c.APIVersion, c.Kind, c.DryRun = apiVersion, "MaintenanceChange", req.DryRun
 	for _, t := range []*time.Time{&c.Before.Since, &c.Before.Until, &c.After.Since, &c.After.Until} {
-		*t = t.UTC() // CBOR decodes into the local zone
+		*t = t.UTC() // CBOR decodes times in the local time zone.
 	}
 	if err == nil && !req.DryRun {
 		o.awaitView(ctx, func(v fsm.View) bool { return v.MaintenanceEpoch >= c.After.Epoch })
@@ -119,7 +119,7 @@ func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maint
 	return c, err
 }
 
-// expireMaintenance runs on the leader, whose wall clock decides.
+// expireMaintenance ends a maintenance state whose time is up. It runs on the leader, and uses the leader's wall clock.
 func (o *Operator) expireMaintenance(ctx context.Context, v fsm.View) error {
 	if until := v.MaintenanceNote.Until; until == 0 || o.now() < until {
 		return nil

@@ -42,9 +42,9 @@ type Config struct {
 	Identity *pki.Identity
 	// Agents returns the certificates of the agents connected to this node; may be nil.
 	Agents func() []*x509.Certificate
-	// AwaitRequests waits for this node's requests in flight, and returns how many outlast ctx; may be nil.
+	// AwaitRequests waits for this node's API requests in flight, and returns how many are still running when ctx is done. It may be nil.
 	AwaitRequests func(ctx context.Context) (unfinished int)
-	// Audit records what the leader does by itself. The server records the commands.
+	// Audit records the actions that the leader takes on its own. Operators' commands are recorded by the API server.
 	Audit  cluster.Audit
 	Logger *slog.Logger
 	Now    func() time.Time
@@ -56,7 +56,7 @@ type Config struct {
 type Operator struct {
 	cfg    Config
 	scopes *exclusive.Operations // used for TrustRootRotation only
-	turn   chan struct{}         // the leader checks and commits one change at a time
+	turn   chan struct{}         // a lock that makes the leader check and commit one change at a time
 
 	drain, undrain, remove, transfer *membership.LeaderCall[Request, Change]
 
@@ -90,8 +90,8 @@ func New(cfg Config) *Operator {
 	return o
 }
 
-// exclusively returns a leader call that excludes all other commands and starts from a linearizable view, so that no
-// safety check overlooks another operator's change.
+// exclusively returns a call that runs on the leader while no other command does. It starts from a
+// linearizable view, so that its safety check sees every earlier change by other operators.
 func exclusively[Req, Resp any](o *Operator, method string, serve func(context.Context, fsm.View, Req) (Resp, error)) *membership.LeaderCall[Req, Resp] {
 	return membership.NewLeaderCall(o.cfg.Backend, o.cfg.Control, method, func(ctx context.Context, req Req) (resp Resp, err error) {
 		select {
@@ -129,7 +129,7 @@ func (o *Operator) setState(ctx context.Context, m fsm.Member, state fsm.MemberS
 	return o.propose(ctx, fsm.UpdateMember{Node: m.Node, ExpectedIncarnation: m.Incarnation, State: state})
 }
 
-// reachable probes the members. On the leader, one that lags far behind does not count.
+// reachable probes the members and returns those that answer. On the leader, it leaves out members whose log is far behind.
 func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachable {
 	const maxLag = 256 // log entries; a member further behind could not help to commit soon
 	up := membership.Probe(ctx, o.cfg.Control, v, o.self())
@@ -155,7 +155,8 @@ func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }
 
-// CheckStop returns the verdict of CanStop as an error. It is for roles, which do not know about voters.
+// CheckStop returns an error if CanStop does not allow stopping the member. It is meant
+// for the code of roles, which knows nothing about Raft voters.
 func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
 	verdict, err := o.CanStop(ctx, node.String())
 	if err != nil {
@@ -164,7 +165,7 @@ func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
 	return verdict.Err()
 }
 
-// nameOf is a member's name; empty for no member.
+// nameOf returns a member's name, or "" if there is no such member.
 func nameOf(v fsm.View, n fsm.NodeID) string {
 	if m, known := v.Member(n); known {
 		return membership.Name(m)

@@ -16,7 +16,7 @@ import (
 // Remove takes a member out of the cluster permanently. req.Confirm must repeat its name or id.
 func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
 	c, err := o.run(ctx, "Removal", req, false, o.remove.Do)
-	// A node that removes itself is cut off before the leader's answer arrives.
+	// A node that removes itself is disconnected before the leader's answer arrives, so that error means success.
 	if c.Node == o.self() && (membership.RefusedAsRemoved(err) || errors.Is(err, membership.ErrNotMember)) {
 		return c, nil
 	}
@@ -49,7 +49,7 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return c, o.expel(ctx, m)
 	}
 	if m.State == fsm.Draining && req.ExpectedConfig+1 == v.Config {
-		req.ExpectedConfig = 0 // the one change since the plan is this command's own drain, on the previous leader
+		req.ExpectedConfig = 0 // Skip the check for concurrent changes: the only one was this command's own drain, on the previous leader.
 	}
 	if err := checkRequest(req, c); err != nil {
 		return c, err
@@ -76,7 +76,7 @@ func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.R
 		return cluster.ErrNotLeader // the caller repeats the command on the new leader
 	}
 	if up[m.Node] {
-		// A role that no other node can run is vacated by the removal itself.
+		// Wait for the member's roles to move. If no other node can run a role, the removal itself takes it from the member.
 		if _, err := o.serveSettle(ctx, settleRequest{Vacate: m.Node}); err != nil && !errors.Is(err, ErrUnfinished) {
 			return err
 		}
@@ -88,8 +88,8 @@ func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.R
 func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
 	step, cancel := context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
-	if m.State != fsm.Joining { // such a member has never voted
-		// The guard reads the committed view again, because m may be older than the drain that led here.
+	if m.State != fsm.Joining { // A member that is still joining has never voted.
+		// The maintenance guard reads the committed view again, because m may have been read before the member was drained.
 		_, err := cluster.AwaitMaintenanceGuard(step, o.cfg.Backend, o.cfg.Now, cluster.RemoveVoter, m.Node)
 		if o.cfg.Backend.View().Tombstoned(m.Node) {
 			return nil

@@ -1,4 +1,5 @@
-// This file checks the fleet before each step of a rotation of the certificate authority, and commits the step under the TrustRootRotation scope.
+// This file checks the fleet before each step of a rotation of the certificate authority. It
+// commits each step while holding the cluster-wide TrustRootRotation lock.
 
 package admin
 
@@ -45,7 +46,7 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	}
 	op, held := o.scopes.Current(fsm.TrustRootRotation)
 	if !held {
-		// A step is one command, so an abandoned scope leaves nothing half done to inspect.
+		// Each step is a single Raft command, so a process that died while holding the lock has left nothing half done.
 		_, abandoned := exclusive.StateOf(v, fsm.TrustRootRotation)
 		if op, err = o.scopes.Begin(ctx, exclusive.Request{Scope: fsm.TrustRootRotation, Abandoned: abandoned.Epoch}); err != nil {
 			return out, err
@@ -59,15 +60,16 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	if err == nil {
 		err = o.propose(ctx, fsm.RotateAuthority{Epoch: guard.Epoch(), Rotation: req.Rotation, Retire: req.Retire, Now: expiredBefore})
 	}
-	// Release the scope even if the caller has disconnected, because no other process can while this one runs.
+	// Release the cluster-wide lock even if the caller has disconnected, because no other process can release it while this one is alive.
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), cluster.DefaultRequestTimeout)
 	defer cancel()
 	return out, errors.Join(err, op.Complete(release))
 }
 
-// pruneRevokedBefore returns the time before which the entries of a full list of revocations count as expired. Retiring an
-// authority needs an entry, and makes those of its certificates unnecessary; none of them expires later than the authority.
-// Entries do not name their issuer, so those of the new authority may be dropped too, and the operator must agree.
+// pruneRevokedBefore makes room in a full revocation list. It returns a time, and entries that expire before that time are
+// dropped. Retiring a certificate authority needs one entry. It also makes the entries for that authority's certificates
+// unnecessary, and none of those expires later than the authority. However, entries do not name their issuer, so revocations
+// under the new authority may be dropped too. The operator must therefore agree.
 func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
 	hasRoom := len(list) < fsm.MaxRevoked || slices.ContainsFunc(list, func(r fsm.Revocation) bool { return r.Expires < now })
 	if req.Retire == 0 || hasRoom {

@@ -53,7 +53,8 @@ func (o *Operator) Routes() []access.Route {
 	}
 }
 
-// post serves one command. note describes it for the audit record; resp is incomplete after an error.
+// post returns the POST route of one command. The function note describes the command for the
+// audit record; after an error, its argument resp is incomplete.
 func post[Req, Resp any](do func(context.Context, Req) (Resp, error), note func(Req, Resp) access.AuditNote) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req Req

@@ -16,7 +16,7 @@ import (
 // TransferLeader hands leadership, and with it the roles, to the named voter, or to the best one. It returns ErrTarget
 // if that node cannot lead.
 func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, error) {
-	led := false // the target led before this command
+	led := false // whether the target was already the leader before this command
 	return o.run(ctx, "LeaderTransfer", req, false, func(ctx context.Context, req Request) (Change, error) {
 		c, err := o.transfer.Do(ctx, req)
 		switch {
@@ -30,7 +30,7 @@ func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, err
 		case c.Already:
 			return c, nil
 		}
-		// The library only knows that the old leader stepped down. A dry run on the new leader shows which node won.
+		// The Raft library reports only that the old leader stepped down. Repeat the request as a dry run on the new leader, to learn which node won.
 		req.DryRun = true
 		if c, err = o.transfer.Do(ctx, req); err == nil && !c.Already {
 			err = ErrTransfer.Because("%s won the election instead of %s", c.Before.Leader, c.Name)
@@ -44,7 +44,8 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 	target, err := o.pickTarget(v, up)
 	if req.Node != "" {
 		if target, err = membership.Resolve(v, req.Node); err == nil && target.Node != o.self() {
-			sickness := o.cfg.Backend.View().Condition.SicknessOf(target.Node) // A sick target would hand leadership back at once.
+			// A target that is much slower than the others would give up leadership again at once.
+			sickness := o.cfg.Backend.View().Condition.SicknessOf(target.Node)
 			if why := cmp.Or(o.ineligible(target, up), sickness); why != "" {
 				err = ErrTarget.Because("%s cannot lead: %s", membership.Name(target), why)
 			}

@@ -49,22 +49,23 @@ type Cluster struct {
 	Seeds     []string `ron:"seeds" doc:"UDP addresses of other nodes, for discovery only"`
 	TLS       TLS      `ron:"tls"`
 	Timers    Timers   `ron:"timers"`
-	// EarlyElection must be the same on all nodes to be of use: a majority must see that the leader is gone.
+	// EarlyElection elects a new leader as soon as the old leader's process dies. Enable
+	// it on all nodes, because a majority must detect the death.
 	EarlyElection bool `ron:"early_election" doc:"elect at once when a majority sees that the leader's process is gone, instead of waiting for the timers"`
 	// Snapshots limits how far the Raft log grows between two snapshots.
 	Snapshots Snapshots `ron:"snapshots"`
 	Limits    Limits    `ron:"limits"`
 }
 
-// TLS refers to this node's certificate; key material itself is refused.
+// TLS holds references to this node's certificate files. Inline key material is refused.
 type TLS struct {
 	Cert SecretRef `ron:"cert" doc:"certificate: File(\"…\")"`
 	Key  SecretRef `ron:"key" doc:"private key: File(\"…\")"`
 	CA   SecretRef `ron:"ca" doc:"certificate of the cluster's authority: File(\"…\")"`
 }
 
-// Timers are the Raft timers. Multiplier scales all three at once; MaxRTT is the
-// slowest round trip between voters that they must leave margin for.
+// Timers are the Raft timeouts. Multiplier scales all three at once. MaxRTT is the longest
+// round trip between voters that the timeouts must allow for.
 type Timers struct {
 	Multiplier float64       `ron:"multiplier" doc:"scales all three timers at once, 0.2 to 20"`
 	Heartbeat  time.Duration `ron:"heartbeat" doc:"how long a follower waits for the leader before it suspects it"`
@@ -122,7 +123,7 @@ type Tokens struct {
 	Keys []string `ron:"keys" doc:"public keys of token signers: files, or directories of *.pub files"`
 }
 
-// Admin is the local administration socket, which works without quorum and without PostgreSQL.
+// Admin configures the local administration socket, which works without a quorum and without PostgreSQL.
 type Admin struct {
 	Socket string `ron:"socket" doc:"path of the administration socket, at most 100 bytes"`
 }
@@ -141,7 +142,7 @@ type Postgres struct {
 // OnLoss is what the fleet does with a database that lacks acknowledged commits: Refuse or Continue.
 type OnLoss string
 
-// Continue recovers such a database without an operator; finished jobs may then run again.
+// Continue makes the fleet recover a database that has lost commits without waiting for an operator. Finished jobs may then run again.
 const Continue OnLoss = "Continue"
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -161,12 +162,13 @@ type CAS struct {
 type Retention struct {
 	Runs   time.Duration `ron:"runs" doc:"how long a finished run is kept, with its logs and outputs"`
 	Events time.Duration `ron:"events" doc:"how long events can be read again"`
-	// Releases is 0 unless it is set, because a release may be the only copy of what a team has shipped.
+	// Releases is how long releases are kept. The default, 0, keeps them forever, because a
+	// release may be the only copy of what a team has shipped.
 	Releases time.Duration `ron:"releases" doc:"how long a release is kept that no channel, environment or rollback needs; 0s keeps all"`
 }
 
-// Secrets has the keys under which stored secrets are encrypted. The default is a file that may be absent, so a fleet
-// gets its first key without a setting that released daemons would refuse.
+// Secrets configures the keys with which stored secrets are encrypted. The default is a key file that need not exist. A fleet
+// can therefore get its first key without a new setting, which daemons of older releases would refuse.
 type Secrets struct {
 	Keys []SecretRef `ron:"keys" doc:"files with one key on each line, the same on every daemon; the first key encrypts"`
 }
@@ -204,7 +206,7 @@ func Default() Config {
 	}
 }
 
-// derive fills the settings whose defaults follow from others.
+// derive fills in the settings whose defaults depend on other settings.
 func (c *Config) derive() {
 	c.DataDir, c.Admin.Socket = userinput.Path(c.DataDir), userinput.Path(c.Admin.Socket)
 	for i, path := range c.API.Tokens.Keys {
@@ -238,7 +240,7 @@ func (c *Config) derive() {
 	}
 }
 
-// Mode is how the daemon coordinates.
+// Mode says whether the daemon runs alone or as a member of a Raft cluster.
 type Mode uint8
 
 // Standalone coordinates inside one process, Distributed through Raft.
@@ -279,7 +281,7 @@ func (l *Level) UnmarshalText(b []byte) error {
 	return oneOf((*string)(l), string(b), "Debug", "Info", "Warn", "Error")
 }
 
-// Audience is who may read something: Permission (those who hold one) or Public.
+// Audience says who may read something: only callers with the required permission (Permission), or everyone (Public).
 type Audience string
 
 // Everyone is the audience that needs no permission.

@@ -258,7 +258,8 @@ func TestSecretReferencesAreResolved(t *testing.T) {
 func TestNoSharedSecretKey(t *testing.T) {
 	for _, s := range Settings() {
 		typ := reflect.TypeFor[Config]().FieldByIndex(s.index).Type
-		if typ == reflect.TypeFor[SecretRef]() || typ == reflect.TypeFor[DSN]() || typ == reflect.TypeFor[[]SecretRef]() || s.Path == "api.tokens.keys" { // public keys
+		// Public keys are not secret.
+		if typ == reflect.TypeFor[SecretRef]() || typ == reflect.TypeFor[DSN]() || typ == reflect.TypeFor[[]SecretRef]() || s.Path == "api.tokens.keys" {
 			continue
 		}
 		for _, word := range []string{"secret", "token", "password", "psk", "shared", "gossip", "encrypt"} {

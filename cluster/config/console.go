@@ -17,7 +17,7 @@ type Console struct {
 	Addresses []string `ron:"addresses" doc:"IP addresses and CIDR ranges that may use that name; everybody when empty"`
 }
 
-// URL returns the address of the name, or "" if there is none.
+// URL returns the console's public URL, or "" if no name is configured.
 func (c Console) URL() string {
 	if c.Name == "" {
 		return ""
@@ -37,7 +37,7 @@ func (c Console) Ranges() (ranges []netip.Prefix, err error) {
 	return ranges, userinput.CheckPrefixLengths(ranges)
 }
 
-// consoleName matches the names for which an authority issues certificates. Their last label begins with a letter.
+// consoleName matches the DNS names for which a certificate authority issues certificates. Their last label begins with a letter.
 var consoleName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 func (c *checker) console() {

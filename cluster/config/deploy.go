@@ -28,7 +28,7 @@ type Deploy struct {
 	StepTimeout       time.Duration `ron:"step_timeout" doc:"how long one step of a rolling deployment may take, such as waiting for a node to become ready"`
 }
 
-// phasesPerToken is how many phase timeouts a token must outlive: all phases and a rollback.
+// phasesPerToken is the minimum lifetime of a deployment's token, in phase timeouts. It covers all phases and a rollback.
 const phasesPerToken = 8
 
 func defaultDeploy() Deploy {
@@ -38,7 +38,7 @@ func defaultDeploy() Deploy {
 	}
 }
 
-// HookKeys refers to the secret of each hook, by its name without "hook.".
+// HookKeys maps the name of each hook module, without the prefix "hook.", to a reference to its secret.
 type HookKeys map[string]SecretRef
 
 // String returns the map in RON syntax.
@@ -64,7 +64,7 @@ var deployAliases = map[string]string{
 	"deploy.boot_retry_max":      "OPENAGENTS_FORGE_BOOT_RETRY_MAX_MS",
 }
 
-// applyAliases runs after the file and before the FORGEYARD_ variables, which win.
+// applyAliases applies the OPENAGENTS_ variables. They override the configuration file, and the FORGEYARD_ variables override them.
 func (l *Loaded) applyAliases(environ []string) error {
 	env := map[string]string{}
 	for _, entry := range environ {

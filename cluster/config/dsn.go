@@ -36,7 +36,7 @@ func (p Postgres) Settings() map[string]DSN {
 	return map[string]DSN{"postgres.owner": p.Owner, "postgres.app": p.App, "postgres.direct": p.Direct}
 }
 
-// postgres checks the strings that are written inline. Those in files are checked when they are read.
+// postgres validates the connection strings that are written inline. Those in separate files are validated when they are read.
 func (c *checker) postgres() {
 	all := c.l.Postgres.Settings()
 	for _, path := range []string{"postgres.owner", "postgres.app", "postgres.direct"} {

@@ -14,10 +14,10 @@ const (
 	CodeUnreadable   = "FY-CONFIG-001" // the file cannot be read
 	CodeSyntax       = "FY-CONFIG-002" // not RON, or a field or value of the wrong shape
 	CodeInvalid      = "FY-CONFIG-003" // a value that is out of bounds or contradicts another
-	CodeNotLoopback  = "FY-CONFIG-004" // the API on an address others can reach
+	CodeNotLoopback  = "FY-CONFIG-004" // the API listens on a non-loopback address without TLS
 	CodeInlineSecret = "FY-CONFIG-005" // key material instead of a reference
 	CodeIdentity     = "FY-CONFIG-006" // the data directory belongs to another node or cluster
-	CodeUnknownEnv   = "FY-CONFIG-007" // a FORGEYARD_ variable that sets nothing
+	CodeUnknownEnv   = "FY-CONFIG-007" // a FORGEYARD_ variable that matches no setting
 )
 
 // Error is one problem in a configuration. Err gives its location and description. For a value from a file, the text
@@ -59,7 +59,7 @@ func refuse(code string, v ron.Value, message string) error {
 	return &Error{Code: code, Err: v.Errorf("%s", message)}
 }
 
-// syntax gives a decoder's error its code.
+// syntax converts an error of the RON decoder into a configuration error with a code.
 func syntax(err error) error {
 	var own *Error
 	if errors.As(err, &own) {

@@ -23,15 +23,15 @@ type NodeState struct {
 
 const (
 	nodeStateFile = "node.json"
-	nodeStateMax  = 4096 // bytes
+	nodeStateMax  = 4096 // the maximum size of the identity file, in bytes
 )
 
 // IdentityDir is the directory of certificates and the node's identity.
 func (c Config) IdentityDir() string { return filepath.Join(c.DataDir, "identity") }
 
-// Persist binds a data directory to a node at its first start, and returns the stored identity at later starts. If
-// mustMatch is true, want is the identity in the node's certificate. Otherwise it holds new ids for a standalone
-// daemon, which are used only if none are stored yet.
+// Persist binds a data directory to a node at its first start, and returns the stored identity at later starts.
+// If mustMatch is true, the argument want is the identity in the node's certificate. Otherwise it holds new ids
+// for a standalone daemon, which are used only if none are stored yet.
 //
 // A directory that is bound to another node or cluster is refused (FY-CONFIG-006). The only way to replace an identity
 // is to enrol again with an empty data directory.
@@ -54,7 +54,7 @@ func Persist(dir string, want NodeState, mustMatch bool) (NodeState, error) {
 	return have, nil
 }
 
-// CheckIdentity reports whether a daemon with the certificate of want could start on the directory. It changes nothing.
+// CheckIdentity reports whether a daemon with the given identity could start on the data directory. It changes nothing.
 func CheckIdentity(dir string, want NodeState) error {
 	have, _, err := readNodeState(filepath.Join(dir, nodeStateFile))
 	switch {

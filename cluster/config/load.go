@@ -1,5 +1,5 @@
-// This file loads the configuration, and remembers where each value came from. A flag wins over a FORGEYARD_ variable, that over the
-// file, and that over the default.
+// This file loads the configuration, and remembers where each value came from. The order of
+// precedence is flags, FORGEYARD_ variables, the file, and the defaults.
 
 package config
 
@@ -33,7 +33,7 @@ const (
 type Origin struct {
 	Layer Layer
 	Place string
-	value ron.Value // kept so that later errors can point at it; zero unless it comes from the file
+	value ron.Value // the value's place in the file, for later error messages; zero if it came from elsewhere
 }
 
 func (o Origin) String() string {
@@ -43,7 +43,7 @@ func (o Origin) String() string {
 	return o.Place
 }
 
-// Options says where to look. The zero Options reads nothing but defaults.
+// Options says where Load looks for settings. With the zero Options, it returns the defaults.
 type Options struct {
 	File    string            // from --config; if empty, the file is searched for
 	Environ []string          // as os.Environ gives it
@@ -62,7 +62,8 @@ type Loaded struct {
 	Warnings []string
 }
 
-// Load finds, reads, merges and validates. Its errors are *Error and Errors.
+// Load finds and reads the configuration file, applies the environment and the flags,
+// and validates the result. Its errors are *Error and Errors.
 func Load(o Options) (*Loaded, error) {
 	env := environment(o.Environ)
 	l := &Loaded{Config: Default(), Origins: map[string]Origin{}}

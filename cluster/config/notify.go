@@ -34,15 +34,15 @@ type Receiver struct {
 	Kind    ReceiverKind `ron:"kind" choices:"Slack,Webhook"`
 	Name    string       `ron:"name"`
 	URL     string       `ron:"url"`
-	URLFrom SecretRef    `ron:"url_from"` // replaces URL, because a chat's URL is its credential
+	URLFrom SecretRef    `ron:"url_from"` // an alternative to URL that keeps it secret, because a chat webhook's URL is a credential
 	Secret  SecretRef    `ron:"secret"`   // only for Webhook
 	// Without a filter the receiver gets everything. Otherwise it gets what matches at least one filter.
 	Repositories []string `ron:"repositories"`
 	Projects     []string `ron:"projects"`
-	Fleet        bool     `ron:"fleet"` // matches the findings about the fleet itself
+	Fleet        bool     `ron:"fleet"` // a filter that matches alerts about the fleet's own health
 }
 
-// WantsFleet reports whether the receiver gets the findings about the fleet itself.
+// WantsFleet reports whether the receiver gets alerts about the fleet's own health.
 func (r Receiver) WantsFleet() bool { return r.Fleet || len(r.Repositories)+len(r.Projects) == 0 }
 
 // UnmarshalRON reads one receiver and checks it, so that an error points at it.

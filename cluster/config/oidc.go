@@ -39,7 +39,7 @@ func (o OIDC) WithDefaults() OIDC {
 	return o
 }
 
-// Groups has the permissions of each group of the provider.
+// Groups maps each of the identity provider's groups to its permissions.
 type Groups map[string][]string
 
 // EveryPermission grants a group all permissions.
@@ -79,7 +79,7 @@ func (c *checker) oidc() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Groups)) {
 		for _, text := range o.Groups[name] {
-			// Only the daemon knows which permissions its modules have.
+			// Accept any custom permission here, because only the running daemon knows which ones its modules define.
 			if p := access.Permission(text); text != EveryPermission && !p.Custom() && p.Check(nil) != nil {
 				c.invalid("api.oidc.groups", "", "group %q: %v", name, p.Check(nil))
 			}

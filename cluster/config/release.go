@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Release is where promotions may publish. An API caller can name a publisher, but never a path or a URL.
+// Release configures the destinations to which promotions may publish. An API caller can
+// choose a publisher by name, but never give a path or a URL.
 type Release struct {
 	Publishers []Publisher `ron:"publishers" doc:"Directory(name, path), S3(name, url) or Webhook(name, url, secret); the same on every daemon"`
 }
@@ -36,12 +37,12 @@ func (k *PublisherKind) UnmarshalText(b []byte) error {
 type Publisher struct {
 	Kind      PublisherKind `ron:"kind" choices:"Directory,S3,Webhook"`
 	Name      string        `ron:"name"`
-	Path      string        `ron:"path"`       // Directory
-	URL       string        `ron:"url"`        // S3, Webhook
-	AccessKey SecretRef     `ron:"access_key"` // S3, optional
-	SecretKey SecretRef     `ron:"secret_key"` // S3, with access_key
-	Secret    SecretRef     `ron:"secret"`     // Webhook
-	StatusURL string        `ron:"status_url"` // Webhook, optional
+	Path      string        `ron:"path"`       // only for Directory
+	URL       string        `ron:"url"`        // for S3 and Webhook
+	AccessKey SecretRef     `ron:"access_key"` // optional, for S3
+	SecretKey SecretRef     `ron:"secret_key"` // for S3, together with access_key
+	Secret    SecretRef     `ron:"secret"`     // only for Webhook
+	StatusURL string        `ron:"status_url"` // optional, for Webhook
 }
 
 // UnmarshalRON reads one publisher and checks it, so that an error points at it.
@@ -146,8 +147,8 @@ var (
 	urlPart  = regexp.MustCompile(`[?&][\w-]+=[^&]*|[^/?&]+`) // a parameter, or a segment of the path
 )
 
-// hideTokens hides the values of a URL's parameters, and the segments of its path that are longer than a word such
-// as "api" or "hook". Receivers put tokens in both places, and nothing marks them.
+// hideTokens hides the values of a URL's parameters, and the segments of its path that are longer than a word such as "api" or
+// "hook". Receivers put tokens in both places, and a token cannot be recognised in any other way.
 func hideTokens(text string) string {
 	start := urlStart.FindString(text)
 	return start + urlPart.ReplaceAllStringFunc(text[len(start):], func(part string) string {

@@ -26,8 +26,8 @@ func Example() string {
 	return head + render(c, func(s Setting) string { return s.Doc })
 }
 
-// Show is the configuration in effect as a file that loads, passwords replaced.
-// With origins, each line ends with where its value came from.
+// Show returns the effective configuration as a loadable file, with passwords hidden. If
+// origins is true, each line ends with the source of its value.
 func (l *Loaded) Show(origins bool) string {
 	return render(l.Config, func(s Setting) string {
 		if !origins {

@@ -148,7 +148,8 @@ func (d *DSN) UnmarshalRON(v ron.Value) error {
 	return nil
 }
 
-// A value ends at a space, unless that is quoted or escaped.
+// keywordPassword matches a password in a keyword/value connection string. The value
+// ends at the first space that is neither quoted nor escaped.
 var keywordPassword = regexp.MustCompile(`(?is)(password|sslpassword|passfile)\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)+)`)
 
 // String returns the connection string in RON syntax, with passwords replaced.
@@ -177,7 +178,7 @@ func redact(dsn string) string {
 	}
 	u, err := url.Parse(dsn)
 	if err != nil || strings.Contains(dsn, "#") {
-		return hidden // Hide a URL that does not parse, or that has a "#", which the driver reads differently.
+		return hidden // Hide the whole URL if it does not parse, or if it has a "#", which the PostgreSQL driver parses differently from net/url.
 	}
 	if _, ok := u.User.Password(); ok {
 		u.User = url.UserPassword(u.User.Username(), hidden)

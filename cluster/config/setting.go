@@ -14,9 +14,9 @@ import (
 
 // Setting is one thing that can be configured.
 type Setting struct {
-	Path string // "cluster.listen"
-	Env  string // "FORGEYARD_CLUSTER_LISTEN"
-	Flag string // "cluster-listen"
+	Path string // the dotted path in the file, such as "cluster.listen"
+	Env  string // the environment variable, such as "FORGEYARD_CLUSTER_LISTEN"
+	Flag string // the flag, such as "cluster-listen"
 	Doc  string
 
 	index   []int

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Sources is where repositories may come from. An API caller can name a forge, but never a URL or a credential.
+// Sources configures the forges from which repositories may be fetched. An API caller can
+// choose a forge by name, but never give a URL or a credential.
 type Sources struct {
 	Forges []Forge `ron:"forges" doc:"GitHub(name, token), Gitea(name, url, token) or Git(name, url); the same on every daemon"`
 }
@@ -41,13 +42,13 @@ type Forge struct {
 	APIURL string        `ron:"api_url"` // GitHub, optional
 	User   string        `ron:"user"`    // Git over HTTP, optional: the name that goes with Token
 	Token  SecretRef     `ron:"token"`
-	AppID  int64         `ron:"app_id"`  // GitHub, with AppKey, in place of Token
+	AppID  int64         `ron:"app_id"`  // the id of a GitHub App; it is used with AppKey instead of Token
 	AppKey SecretRef     `ron:"app_key"` // the App's private key, in PEM
 	Secret SecretRef     `ron:"secret"`  // the webhook secret; without it the forge is only polled
 	Poll   time.Duration `ron:"poll"`    // defaults to one minute
 }
 
-// minPoll keeps a mistyped unit from flooding a forge.
+// minPoll is the shortest polling interval, so that a mistyped unit cannot flood a forge with requests.
 const minPoll = 100 * time.Millisecond
 
 // UnmarshalRON reads one forge and checks it, so that an error points at it.

@@ -19,9 +19,9 @@ import (
 
 // The limits of settings.
 const (
-	MaxLabel      = 64  // bytes of a node label or cluster name
-	MaxSeeds      = 64  // seed addresses
-	MaxSocketPath = 100 // bytes; the system's limit for unix sockets is 107
+	MaxLabel      = 64  // the maximum length in bytes of a node label or a cluster name
+	MaxSeeds      = 64  // the maximum number of seed addresses
+	MaxSocketPath = 100 // the maximum length in bytes of a socket's path; the system's limit is 107
 	RTTMargin     = 10  // the election timeout is at least this many round trips
 
 	// MinTimer and MaxTimer bound each Raft timer after scaling.
@@ -213,7 +213,7 @@ func badAddress(addr string, listening bool) string {
 	return ""
 }
 
-// api checks what api.* refers to; the key files themselves are read at the start.
+// api validates the api.* settings. It does not read the key files, which the daemon does at startup.
 func (c *checker) api() {
 	switch api := c.l.API; {
 	case api.Cert.IsZero() && api.Key.IsZero():
@@ -236,9 +236,10 @@ func (c *checker) api() {
 	}
 }
 
-const maxHost = 253 // bytes of a DNS name
+const maxHost = 253 // the maximum length of a DNS name
 
-// item is the path of one element of a list, or of the list when it did not come from a file.
+// item returns the setting path for an error in one element of a list. If the list did
+// not come from a file, it returns the path of the whole list.
 func (c *checker) item(list string, i int) string {
 	if path := fmt.Sprintf("%s[%d]", list, i); c.l.Origins[path].Layer != 0 {
 		return path

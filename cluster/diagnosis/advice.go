@@ -10,7 +10,7 @@ type AdvicePart struct {
 	Command bool
 }
 
-// A command begins a text or a clause, and ends with its clause.
+// These patterns find a command, which starts at the beginning of a text or a clause and extends to the end of that clause.
 var (
 	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run|with) )((?:forgeyard|systemctl) [a-z]|sudo (?:rm|du|journalctl|apt-get clean)\b)`)
 	commandEnd   = regexp.MustCompile(`[;,.:]\s| \(|\)|\n|\.?$`)

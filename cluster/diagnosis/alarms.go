@@ -1,4 +1,4 @@
-// This file contains the interface between doctor and the sender of notifications.
+// This file contains the interface between the health checks (forgeyard doctor) and the sender of notifications.
 
 package diagnosis
 
@@ -12,12 +12,12 @@ import (
 // finding.
 type Alarms struct {
 	Active []health.Finding
-	// Ended reports whether an earlier finding that is not in Active is known to have ended. A finding can also be missing
-	// because its node did not answer, or because another finding is its cause.
+	// Ended reports whether an earlier finding that is no longer in Active is known to be resolved. Its absence does not prove
+	// that: its node may not have answered, or it may be hidden behind another finding that is its cause.
 	Ended func(health.Finding) bool
 }
 
-// AlarmSource is a daemon's doctor. Both methods return within about two seconds.
+// AlarmSource runs a daemon's health checks. Both methods return within about two seconds.
 type AlarmSource interface {
 	// Alarms runs every check.
 	Alarms(context.Context) Alarms

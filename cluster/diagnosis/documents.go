@@ -1,4 +1,4 @@
-// Package diagnosis has the documents that explain a cluster's state: doctor's report, why, what-if and history.
+// Package diagnosis defines the API documents that explain a cluster's state, for the commands doctor, why, what-if and history.
 package diagnosis
 
 import (
@@ -18,7 +18,7 @@ type NodeFacts struct {
 	Name string     `json:"name"`
 
 	Clock  time.Time     `json:"clock"`
-	Skew   time.Duration `json:"skew_ns"` // least difference from the asking node's clock that the round trip allows
+	Skew   time.Duration `json:"skew_ns"` // the minimum offset from the asking node's clock, allowing for the round trip
 	Leader string        `json:"leader"`  // the leader that the node knows; "" if none
 	Term   uint64        `json:"term"`
 	Index  uint64        `json:"applied_index"`
@@ -26,17 +26,17 @@ type NodeFacts struct {
 	CannotReach map[string]string `json:"cannot_reach,omitempty"`
 
 	Machine        MachineFacts  `json:"machine"`
-	SnapshotEvery  uint64        `json:"snapshot_every"` // log entries
+	SnapshotEvery  uint64        `json:"snapshot_every"` // the number of log entries between snapshots
 	ConfigWarnings []string      `json:"config_warnings,omitempty"`
 	Unready        []Unready     `json:"unready,omitempty"`
 	Actors         []ActorFact   `json:"actors,omitempty"` // only those that are stuck or have failed
 	ContentError   string        `json:"content_error,omitempty"`
 	ContentLatency time.Duration `json:"content_latency_ns,omitempty"` // the latency of one request to a bucket, at the last probe
 	PostgresError  string        `json:"postgres_error,omitempty"`
-	// Connected has the expiry of the certificate of each agent and host that is connected to the node, by agent/NAME or host/NAME.
+	// Connected holds the certificate expiry of each agent and host that is connected to the node. The keys are agent/NAME and host/NAME.
 	Connected  map[string]time.Time `json:"connected,omitempty"`
 	StoreSpace Space                `json:"store_space,omitzero"` // absent unless the artifact store is a directory
-	// Findings are those of the node's modules, such as a deployment that could not be rolled back.
+	// Findings are the problems that the node's modules report, such as a deployment that could not be rolled back.
 	Findings []health.Finding `json:"findings,omitempty"`
 	// FindingsIncomplete reports that the modules' checks timed out, so that Findings may lack some.
 	FindingsIncomplete bool `json:"findings_incomplete,omitempty"`
@@ -64,7 +64,7 @@ type ActorFact struct {
 	Waiting     time.Duration `json:"waiting_ns"` // age of its oldest message
 	Restarts    int           `json:"restarts"`
 	LastFailure string        `json:"last_failure,omitempty"`
-	// Failures counts the failures in a row of a loop, a service or a worker. It is 0 unless that one keeps failing.
+	// Failures counts the failures in a row of a loop, a service or a worker. It is 0 unless the failures are persistent.
 	Failures int `json:"failures,omitempty"`
 	// StalledFor is how long a stalled loop or worker has made no progress.
 	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
@@ -82,22 +82,22 @@ type Change struct {
 	Actor      string    `json:"actor,omitempty"`
 }
 
-// History is GET /v1/cluster/history, oldest change first.
+// History is the response of GET /v1/cluster/history. It lists the oldest change first.
 type History struct {
 	health.Header
 	Changes []Change `json:"changes"`
-	// Incomplete says why only the present owners are shown.
+	// Incomplete is the reason why past changes are missing, so that only the roles' current owners are shown.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
-// Filter keeps the newest changes since a time whose subject begins with a prefix.
+// Filter keeps only the changes after the given time whose subject has the given prefix, and of those only the newest.
 func (h History) Filter(subject string, since time.Time, limit int) History {
 	h.Changes = slices.DeleteFunc(slices.Clone(h.Changes), func(c Change) bool { return !strings.HasPrefix(c.Subject, subject) || c.At.Before(since) })
 	h.Changes = h.Changes[max(0, len(h.Changes)-limit):]
 	return h
 }
 
-// MachineFacts is what Inspect found.
+// MachineFacts is the result of inspecting a daemon's machine: its certificate, its disk and its kernel settings.
 type MachineFacts struct {
 	CertExpires         time.Time `json:"cert_expires,omitzero"` // zero without a certificate
 	AuthorityExpires    time.Time `json:"authority_expires,omitzero"`
@@ -158,7 +158,7 @@ type Check struct {
 	Findings []health.Finding `json:"findings,omitempty"`
 }
 
-// Report is GET /v1/cluster/doctor.
+// Report is the response of GET /v1/cluster/doctor.
 type Report struct {
 	health.Header
 	Checks []Check     `json:"checks"`
@@ -193,7 +193,7 @@ func (r Report) Findings() []health.Finding {
 	return all
 }
 
-// Count is the number of checks with a result.
+// Count returns the number of checks that have the given result.
 func (r Report) Count(result Result) (n int) {
 	for _, c := range r.Checks {
 		if c.Result == result {
@@ -203,21 +203,21 @@ func (r Report) Count(result Result) (n int) {
 	return n
 }
 
-// Goroutines is GET /v1/cluster/goroutines.
+// Goroutines is the response of GET /v1/cluster/goroutines.
 type Goroutines struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Text       string `json:"text"`
 }
 
-// WhatIf is GET /v1/cluster/whatif.
+// WhatIf is the response of GET /v1/cluster/whatif.
 type WhatIf struct {
 	health.Header
 	Lose []string `json:"lose"`
-	// QuorumHolds is what Raft would do. Allowed is stricter: it also counts drained voters as gone.
+	// QuorumHolds reports whether Raft would still have a majority. Allowed is stricter, because it also counts drained voters as lost.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
-	// Effects is absent if the daemon is of a release before 0.8.0, which looks only at the quorum.
+	// Effects is absent if the daemon is older than 0.8.0, because those releases predict only whether Raft keeps its quorum.
 	Effects *Effects `json:"effects,omitempty"`
 }
 
@@ -254,8 +254,8 @@ type LinkState string
 const (
 	LinkOK      LinkState = "ok"
 	LinkBroken  LinkState = "broken"
-	LinkUnknown LinkState = "unknown" // it could not be read; the links after it still count
-	LinkWaiting LinkState = "waiting" // an earlier link is broken
+	LinkUnknown LinkState = "unknown" // the condition could not be checked; later conditions are still evaluated
+	LinkWaiting LinkState = "waiting" // an earlier condition in the chain is not met
 )
 
 // Link is one condition for a role to work.
@@ -265,11 +265,11 @@ type Link struct {
 	Detail string    `json:"detail"`
 }
 
-// Why is GET /v1/cluster/why.
+// Why is the response of GET /v1/cluster/why.
 type Why struct {
 	health.Header
 	Role     fsm.Role         `json:"role"`
 	Active   bool             `json:"active"`
 	Chain    []Link           `json:"chain"`
-	Findings []health.Finding `json:"findings"` // the causes of the broken link
+	Findings []health.Finding `json:"findings"` // the reasons why a condition is not met
 }

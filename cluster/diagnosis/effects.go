@@ -32,7 +32,7 @@ type EnvironmentEffect struct {
 	Obstacle string `json:"obstacle,omitempty"` // why a deployment to it would be refused
 }
 
-// Effects is the part of a WhatIf beyond the quorum.
+// Effects holds the predicted effects of losing machines on everything other than the Raft quorum.
 type Effects struct {
 	PostgreSQL   Effect              `json:"postgresql"`
 	Store        Effect              `json:"store"`
@@ -45,7 +45,7 @@ type Effects struct {
 // Replication describes PostgreSQL's servers as they are before the loss.
 type Replication struct {
 	Streaming    int      `json:"streaming"`         // Streaming is the number of standbys that follow the primary.
-	Missing      []string `json:"missing,omitempty"` // Missing lists the standbys of the connection string that do not.
+	Missing      []string `json:"missing,omitempty"` // Missing lists the standbys in the connection string that do not follow the primary.
 	LosesPrimary bool     `json:"loses_primary"`     // LosesPrimary reports that the primary is on one of the lost machines.
 }
 
@@ -54,11 +54,11 @@ type Placement struct {
 	Hosts map[string]string // the private address of each host by its name; "" if it has none
 	// Without returns the environments that the loss of the named hosts affects.
 	Without func(hosts []string) []EnvironmentEffect
-	// Disks lists the disks that the fleet announces when they are low.
+	// Disks lists the hosts' disks for which the fleet sends a notification when space runs low.
 	Disks []HostDisk
 }
 
-// HostDisk is a file system of a present host.
+// HostDisk is a file system of a host that is connected.
 type HostDisk struct {
 	Host       string
 	ID         string // see Space.ID; it is "" for a host of 0.9.0 or older

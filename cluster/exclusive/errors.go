@@ -6,10 +6,11 @@ import "github.com/forgeyard/forgeyard/cluster"
 
 // The errors of this package. The state machine also returns the first two.
 var (
-	// ErrHeld means that another operation holds the scope.
+	// ErrHeld means that another operation holds the scope, which is a cluster-wide lock.
 	ErrHeld = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-004", Message: "the exclusive scope is held",
 		Hint: "wait until the holder has completed, then try again"}
-	// ErrAbandoned means that no process has the authority to complete the operation that holds the scope.
+	// ErrAbandoned means that the scope is still locked by an operation that no process may
+	// complete any more, for example because its process has exited.
 	ErrAbandoned = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-CMD-010", Message: "the exclusive scope's operation was abandoned",
 		Hint: "take it over and inspect what it did; it is not known whether it finished"}
 	// ErrNeedsRole means that the scope requires a coordinator role that the caller does not own.

@@ -1,5 +1,5 @@
-// Package exclusive lets a process hold one of the five cluster-wide scopes. The process begins an operation under a
-// new epoch, checks before every step that it still has authority, and then completes the operation. See DESIGN.md.
+// Package exclusive lets a process hold one of five cluster-wide locks, which are called scopes. The process begins an operation under a new
+// epoch, checks before every step that it still has authority, and then completes the operation. See DESIGN.md.
 package exclusive
 
 import (
@@ -23,26 +23,25 @@ type Backend interface {
 // Request names the scope to acquire, and the caller's authority for it.
 type Request struct {
 	Scope fsm.Scope
-	// Guard is the guard of the scope's coordinator role, for ClusterMigration, ReleaseChannelPromotion and
-	// DeploymentGlobalSwitch. The operation loses its authority when the guard does. Other scopes ignore it.
+	// Guard proves that the caller owns the scope's coordinator role. ClusterMigration, ReleaseChannelPromotion and
+	// DeploymentGlobalSwitch require it, and other scopes ignore it. The operation loses its authority when the guard is revoked.
 	Guard cluster.RoleGuard
 	// Abandoned is the epoch of the abandoned operation to take over, as StateOf
 	// reports it; 0 when the scope must be free.
 	Abandoned fsm.Epoch
 }
 
-// Operations tracks the operations that this process has begun. All users in a process must share one Operations. Only
-// then is it certain that an operation which was committed to this process, but which Begin never returned, has had no
-// effects.
+// Operations tracks the operations that this process has begun. All users in a process must share one Operations. Otherwise it
+// could not know that an operation which Raft committed, but which Begin never returned, has had no effects.
 type Operations struct {
 	backend Backend
 	now     func() time.Time
 	scopes  map[fsm.Scope]*slot // one for each scope; the map never changes
 }
 
-// slot is this process's state for one scope. Sending to turn locks the other fields for writing.
+// slot is this process's state for one scope. The channel turn is a lock, which must be held to write the other fields.
 type slot struct {
-	turn    chan struct{}                // capacity 1
+	turn    chan struct{}                // a lock: a channel with capacity 1
 	current atomic.Pointer[Operation]    // the last operation begun by this process, or nil
 	pending *fsm.StartExclusiveOperation // a start command whose outcome is unknown
 	request fsm.RequestID                // the request id of pending, which makes a retry idempotent
@@ -133,7 +132,7 @@ func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, prede
 	case cluster.OutcomeUnknown(err):
 		return 0, 0, err
 	case err != nil && earlier:
-		// The replay window may have forgotten that an earlier attempt was accepted.
+		// An earlier attempt may have succeeded although this one was rejected, because the state machine remembers only recent request ids.
 		if x, ours := o.unreturned(s, r.Scope); ours {
 			commit.Epoch, err = x.Epoch, nil
 		}
@@ -142,7 +141,8 @@ func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, prede
 	return commit.Epoch, start.Abandoned, err
 }
 
-// unreturned is an operation that was committed to this process and never returned by Begin.
+// unreturned finds an operation that Raft has committed for this process, but that
+// Begin never returned, for example because the reply was lost.
 func (o *Operations) unreturned(s *slot, scope fsm.Scope) (fsm.ExclusiveLease, bool) {
 	v, self := o.backend.View(), o.backend.Self()
 	x, held := v.Held(scope)

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// node is a standalone node whose cluster has a second member, a process without an engine.
+// node is a standalone node whose cluster lists a second member. That member does not run, and the test proposes commands in its name.
 type node struct {
 	*local.Backend
 	other fsm.Member
@@ -54,7 +54,7 @@ func (n *node) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, err
 	return commit, err
 }
 
-// otherBegins has the other member hold the scope.
+// otherBegins makes the second member acquire the scope's lock.
 func (n *node) otherBegins(t *testing.T, s fsm.Scope) fsm.Epoch {
 	t.Helper()
 	return n.must(t, fsm.StartExclusiveOperation{Scope: s, Owner: n.other.Node, Incarnation: n.other.Incarnation}).Epoch
@@ -160,7 +160,7 @@ func TestTrustRotationScope(t *testing.T) { oneAtATime(t, fsm.TrustRootRotation)
 
 func TestGlobalGCScopeHasOneHolder(t *testing.T) { oneAtATime(t, fsm.GlobalGcCoordination) }
 
-// oneAtATime begins the scope from two members in turn, always with one held.
+// oneAtATime lets two members acquire the scope's lock in turn, and checks that only one can hold it at a time.
 func oneAtATime(t *testing.T, scope fsm.Scope) {
 	n := newNode(t)
 	ops := New(n, nil)
@@ -179,8 +179,7 @@ func oneAtATime(t *testing.T, scope fsm.Scope) {
 	}
 }
 
-// One migration at a time, held by the owner of
-// MigrationCoordinator, whose next owner takes it over.
+// Only one migration runs at a time. The owner of the MigrationCoordinator role holds its lock, and the role's next owner takes the lock over.
 func TestClusterMigrationScope(t *testing.T) {
 	n := newNode(t)
 	ops := New(n, nil)

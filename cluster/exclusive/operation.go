@@ -36,15 +36,15 @@ func newOperation(o *Operations, r Request, epoch, predecessor fsm.Epoch) *Opera
 // Scope returns the scope that the operation holds.
 func (op *Operation) Scope() fsm.Scope { return op.scope }
 
-// Epoch fences the operation's effects: it is above every epoch handed out before.
+// Epoch returns the operation's fencing token, which is higher than every epoch issued before it.
 func (op *Operation) Epoch() fsm.Epoch { return op.epoch }
 
 // Predecessor is the epoch of the abandoned operation that this one took over; 0 when none.
 func (op *Operation) Predecessor() fsm.Epoch { return op.predecessor }
 
-// Inspect runs look, which must find out from the database and external systems what the predecessor did, continue or
-// undo that, and record the result. The operation becomes usable only when look returns nil. Inspect may be called
-// again after an error. Without a predecessor it is unnecessary but harmless.
+// Inspect calls the function look, which must find out from the database and external systems what the abandoned predecessor
+// did, continue or undo that, and record the result. The operation becomes usable only when that function returns nil. Inspect
+// may be called again after an error. Without a predecessor it is unnecessary but harmless.
 func (op *Operation) Inspect(ctx context.Context, look func(context.Context) error) error {
 	if op.inspected.Load() {
 		return nil
@@ -92,7 +92,7 @@ func (op *Operation) authority() error {
 	return nil
 }
 
-// viewPoll is the polling interval that detects a confirmation, or a view change whose notification was lost.
+// viewPoll is how often the view is polled, to notice that a quorum has confirmed it or that it has changed without a notification.
 const viewPoll = 50 * time.Millisecond
 
 // await returns once this node's view gives the scope to the operation and is confirmed, or when that has become
@@ -114,7 +114,7 @@ func (op *Operation) await(ctx context.Context) {
 
 func (op *Operation) held() bool { return op.heldIn(op.operations.backend.View()) }
 
-// heldIn reports whether the operation is in progress, as far as the view tells.
+// heldIn reports whether the view shows this operation as the holder of its scope.
 func (op *Operation) heldIn(v cluster.View) bool {
 	if op.completed.Load() {
 		return false

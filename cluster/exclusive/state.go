@@ -11,7 +11,7 @@ type State string
 const (
 	Free    State = "Free"
 	Held    State = "Held"    // a living process has the authority to complete it
-	Unknown State = "Unknown" // abandoned; its effects are unknown until a successor has inspected it
+	Unknown State = "Unknown" // the holder has abandoned it, and its effects are unknown until a successor inspects them
 )
 
 // StateOf returns the state of a scope and the operation that holds it, if any.

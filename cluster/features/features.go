@@ -1,5 +1,5 @@
-// Package features declares which versions work together, and reports the skew of a cluster.
-// The rule is N/N-1: a build works with the release before it.
+// Package features declares which versions work together, and reports the version differences within
+// a cluster. The rule is N/N-1: a build works with the release before it.
 package features
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// PreviousRelease is the commit of the release N-1.
+// PreviousRelease is the Git commit of the previous release (N-1).
 const PreviousRelease = "7a1f4f1a"
 
 // Release returns the version number of the release that brought a feature version, such as "0.6.0".
@@ -40,7 +40,7 @@ const (
 	CodeInactive = "FY-FEATURE-011"
 )
 
-// Of describes the versions in a view.
+// Of builds the report of the members' versions from a view.
 func Of(v fsm.View) Report {
 	r := Report{
 		APIVersion: "forgeyard.dev/v1", Kind: "Versions", Active: v.Feature, Latest: fsm.LatestFeature(),
@@ -70,7 +70,7 @@ func Of(v fsm.View) Report {
 	return r
 }
 
-// Route serves the report of the current view.
+// Route returns the HTTP route that reports the members' versions.
 func Route(view func() fsm.View) access.Route {
 	return access.Route{
 		Doc:    &access.Doc{Summary: "The members' builds, and the supported mixes", Response: access.JSONOf[Report]()},

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// APIVersion and the kinds of the documents of this package.
+// These are the values of the fields apiVersion and kind in this package's documents.
 const (
 	APIVersion   = "forgeyard.dev/v1"
 	KindStatus   = "ClusterStatus"

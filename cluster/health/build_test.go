@@ -1,4 +1,4 @@
-// This file tests Build: golden documents for whole situations, tables for single verdicts.
+// This file tests Build. It compares whole status documents with golden files, and checks single health verdicts in table tests.
 
 package health
 
@@ -85,7 +85,7 @@ func fleet(n int, self uint64) Input {
 	return in
 }
 
-// cutOff makes the input look as if the node had been partitioned for d.
+// cutOff makes the input look as if a network partition had isolated the node for the duration d.
 func cutOff(in *Input, d time.Duration) {
 	in.View.Confirmed = now.Add(-d)
 	in.View.KnownLeader = fsm.NodeID{}

@@ -11,12 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// The thresholds of the finding about elections. A rolling restart of five voters stays below the warning.
+// These thresholds decide when frequent elections are reported as a problem. A rolling restart of five voters stays below the warning.
 const (
 	electionWindow = 5 * time.Minute
 	someElections  = 5
 	manyElections  = 10
-	// followedWithin is how recently this node must have known a leader for the terms since then to be recent too.
+	// followedWithin is how recently this node must have known a leader for new terms to count
+	// as recent elections. After a longer gap, their age is unknown.
 	followedWithin = 10 * time.Second
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Stamp is a (generation, epoch) as the database holds it; the generation is compared first.
+// Stamp is a generation and an epoch, as stored in the database. The generation is compared first.
 type Stamp struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`
@@ -32,14 +32,13 @@ type StoredEpochs struct {
 	Rows  Stamp `json:"rows"`  // the highest stamp on the rows that the role's owners wrote
 }
 
-// EpochReader reads the stored epochs in one round trip: for each role the row
-// of coordination.fence, and the maximum over the rows in use (for
-// SchedulerLeader: tick, active leases, open dispatches).
+// EpochReader reads the stored epochs in one round trip. For each role it reads the row in coordination.fence, and the highest epoch
+// on the rows in use. For SchedulerLeader those are the tick, the active leases and the open dispatches.
 type EpochReader interface {
 	HighestEpochs(ctx context.Context) (map[fsm.Role]StoredEpochs, error)
 }
 
-// EpochConflict is one place where the database is ahead.
+// EpochConflict describes a place where the database has a higher epoch than it should.
 type EpochConflict struct {
 	Role    fsm.Role
 	Code    string
@@ -67,5 +66,5 @@ func CheckEpochs(v fsm.View, stored map[fsm.Role]StoredEpochs) []EpochConflict {
 	return conflicts
 }
 
-// CodeRowsAboveFence is the code for rows whose stamp is higher than their fence.
+// CodeRowsAboveFence is the code for rows that were written under a higher epoch than their role's fence row holds.
 const CodeRowsAboveFence = "FY-DB-015"

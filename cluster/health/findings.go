@@ -38,8 +38,7 @@ type Finding struct {
 	Expires time.Time `json:"expires,omitzero"`
 	// Down says that an application is down, which people should read before anything else.
 	Down bool `json:"down,omitempty"`
-	// Affected is the number of subjects, such as repositories, that the finding sums up. An increase causes a new
-	// notification.
+	// Affected is the number of subjects, such as repositories, that this finding covers. An increase causes a new notification.
 	Affected int `json:"affected,omitempty"`
 }
 
@@ -76,7 +75,7 @@ func SortFindings(list []Finding) {
 	slices.SortStableFunc(list, func(a, b Finding) int { return b.Severity.Rank() - a.Severity.Rank() })
 }
 
-// symptoms lists each finding once, although several nodes may report it.
+// symptoms returns the findings without duplicates, because several nodes may report the same one.
 func (in Input) symptoms() (found []Finding) {
 	all := slices.Concat(in.Churn(), in.lengthenedTimers(), in.Found)
 	SortFindings(all)
@@ -136,7 +135,7 @@ func (s ClusterStatus) memberFindings() (found []Finding) {
 				Code: CodeUnreachable, Severity: SeverityWarning, Subject: m.Name, Summary: m.Name + " is unreachable", Evidence: m.Reason,
 				Fix: fmt.Sprintf("on %s: forgeyard cluster doctor --local; if it is lost for good: forgeyard cluster remove --force %s", m.Name, m.Name),
 			}
-			if s.Headline == NoQuorum { // a removal needs a quorum
+			if s.Headline == NoQuorum { // A member cannot be removed without a quorum.
 				f.Fix = fmt.Sprintf("on %s: forgeyard cluster doctor --local", m.Name)
 			}
 			if m.Role == fsm.Voter && m.State == fsm.Active {
@@ -192,7 +191,8 @@ func transitFix(m MemberRow) string {
 	return "start its daemon with the join token, or give up: forgeyard cluster remove --force " + m.Name
 }
 
-// roleFindings reports nothing if another finding is the cause: no quorum, or maintenance that stops every role.
+// roleFindings returns the problems of roles. It returns none if they have a cause that is
+// already reported: a lost quorum, or maintenance that stops every role.
 func (s ClusterStatus) roleFindings() (found []Finding) {
 	if s.Headline == NoQuorum || s.Headline == Unknown || s.Maintenance.State == fsm.FullMaintenance {
 		return nil

@@ -32,14 +32,14 @@ type Input struct {
 	LeaderSince time.Time
 	Now         time.Time
 	Elections   int // the elections that this node has seen in the last five minutes
-	// Found holds findings that a view cannot show, such as jobs that no agent can run. With a warning or a failure,
-	// the status is not HEALTHY.
+	// Found holds problems that cannot be derived from the view, such as jobs that no agent can
+	// run. If any is a warning or a failure, the status is not HEALTHY.
 	Found []Finding
-	// RoleNames are the names of embedders' roles.
+	// RoleNames holds the names of custom roles, which programs that embed Forgeyard define.
 	RoleNames map[fsm.Role]string
 	// LastBackup is when the fleet has last backed itself up; zero if that is unknown.
 	LastBackup time.Time
-	// Installed says that forgeyard init has made the fleet, so that its machines are changed with forgeyard fleet.
+	// Installed reports that "forgeyard init" created the fleet, so advice must use the "forgeyard fleet" commands to change its machines.
 	Installed bool
 }
 
@@ -82,7 +82,7 @@ type Probe struct {
 	RoundTrip time.Duration // the duration of the last attempt; 0 if it failed
 }
 
-// report returns the fresh report of a member's committed process.
+// report returns a member's health report if it is recent and comes from the member's current process.
 func (in Input) report(m fsm.Member) (cluster.HealthReport, bool) {
 	if m.Node == in.Self.Node {
 		return in.Own, m.Incarnation == in.Self.Incarnation
@@ -124,7 +124,7 @@ func (in Input) name(n fsm.NodeID) string {
 	return n.String()
 }
 
-// age is how long ago the view was confirmed; false when it never was.
+// age returns how long ago a quorum confirmed the view, or false if none ever has.
 func (in Input) age() (time.Duration, bool) {
 	if in.View.Confirmed.IsZero() {
 		return 0, false
@@ -138,7 +138,7 @@ func (in Input) current() bool {
 	return ok && age <= in.View.Condition.ConfirmationBound() && !in.View.KnownLeader.IsZero()
 }
 
-// unconfirmedSince reports whether the view's last confirmation was still valid at t, and so expired after t.
+// unconfirmedSince reports whether the view was still confirmed at time t, so that its confirmation expired only later.
 func (in Input) unconfirmedSince(t time.Time) bool {
 	return !in.View.Confirmed.IsZero() && t.Sub(in.View.Confirmed) <= in.View.Condition.ConfirmationBound()
 }

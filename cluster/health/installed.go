@@ -1,5 +1,5 @@
-// Advice for a fleet that forgeyard init created. The "forgeyard cluster" commands would change its members without
-// updating its folder.
+// This file rewrites advice for a fleet that "forgeyard init" created. There the "forgeyard cluster" commands
+// would change the members without updating the fleet's folder of configuration files.
 
 package health
 

@@ -12,7 +12,7 @@ import (
 // QuorumHealth is the state of consensus as this node sees it.
 type QuorumHealth string
 
-// The four values.
+// These are the values of QuorumHealth.
 const (
 	QuorumHealthy  QuorumHealth = "Healthy"  // a leader is known and every voter is in contact and caught up
 	QuorumDegraded QuorumHealth = "Degraded" // a majority is in contact, at least one voter is missing or lags
@@ -20,10 +20,10 @@ const (
 	QuorumUnknown  QuorumHealth = "Unknown"  // this node cannot tell
 )
 
-// Headline is the one-word verdict.
+// Headline summarises the cluster's health in one word.
 type Headline string
 
-// The four headlines.
+// These are the values of Headline.
 const (
 	Healthy  Headline = "HEALTHY"
 	Degraded Headline = "DEGRADED"
@@ -69,7 +69,7 @@ type Header struct {
 	Provenance
 }
 
-// ClusterStatus is GET /v1/cluster/status. Durations end in _ms; -1 means unknown.
+// ClusterStatus is the response of GET /v1/cluster/status. Durations end in _ms; -1 means unknown.
 type ClusterStatus struct {
 	Header
 	Headline Headline     `json:"headline"`
@@ -120,10 +120,10 @@ type PostgresStatus struct {
 	Missing  []string `json:"missing"`  // members that reported that they cannot write
 }
 
-// RoleCounts counts roles that some process runs.
+// RoleCounts counts the roles, leaving out those that no process can run.
 type RoleCounts struct {
 	Active   int `json:"active"`
-	Runnable int `json:"runnable"` // roles that some node registers, owns or owned
+	Runnable int `json:"runnable"` // the roles that some node can run, owns or has owned
 }
 
 // MaintenanceStatus is the committed maintenance state.
@@ -152,7 +152,7 @@ type MemberRow struct {
 	Build       string            `json:"build"`
 	Unfit       string            `json:"unfit,omitempty"`      // why it may neither lead nor own a role
 	DiskFault   string            `json:"disk_fault,omitempty"` // why it cannot store a vote
-	Sickness    string            `json:"sickness,omitempty"`   // the measurement by which it is much slower than the others
+	Sickness    string            `json:"sickness,omitempty"`   // the measurement that shows that the member is much slower than the others
 }
 
 // Fact is yes, no or unknown.
@@ -168,13 +168,13 @@ const (
 // RoleRow describes one role. Whether it is owned, fenced and active are three separate facts.
 type RoleRow struct {
 	Role        fsm.Role          `json:"role"`
-	RoleName    string            `json:"role_name,omitempty"` // the name of an embedder's role, if the responding daemon has its module
+	RoleName    string            `json:"role_name,omitempty"` // the name of a custom role, if the responding daemon has its module
 	Owner       fsm.NodeID        `json:"owner"`               // zero when vacant
 	OwnerName   string            `json:"owner_name"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Epoch       fsm.Epoch         `json:"epoch"`
 	Owned       Fact              `json:"owned"`  // the committed view names an owner
-	Fenced      Fact              `json:"fenced"` // the owner raised the database fence to this epoch, and may write
+	Fenced      Fact              `json:"fenced"` // the owner has recorded this epoch in the database's fence row, so it may write
 	Active      Fact              `json:"active"` // the owner's loops run
 	Why         string            `json:"why"`
 	LastRelease *fsm.Release      `json:"last_release"`
@@ -196,7 +196,7 @@ type BackoffRow struct {
 	LeftMS   int64      `json:"left_ms"`
 }
 
-// MemberList is GET /v1/cluster/members.
+// MemberList is the response of GET /v1/cluster/members.
 type MemberList struct {
 	Header
 	Headline Headline    `json:"headline"`
@@ -204,7 +204,7 @@ type MemberList struct {
 	Members  []MemberRow `json:"members"`
 }
 
-// RoleList is GET /v1/cluster/roles; roles that are not active come first.
+// RoleList is the response of GET /v1/cluster/roles. Roles that are not active come first.
 type RoleList struct {
 	Header
 	Headline Headline  `json:"headline"`

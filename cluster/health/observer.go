@@ -37,7 +37,7 @@ type Coordination interface {
 type Config struct {
 	Coordination Coordination
 	Own          func() cluster.HealthReport // returns this process's current report without blocking
-	// Backoff returns the planner's running delays while this node leads; may be nil.
+	// Backoff returns the nodes that are temporarily excluded from roles after a failure. Only the leader knows them. It may be nil.
 	Backoff func() []placement.Delay
 	// Ask fetches the facts from the leader when that is another node. It is nil on a standalone node.
 	Ask func(ctx context.Context, leader fsm.NodeID) (Facts, error)
@@ -46,8 +46,8 @@ type Config struct {
 	Election  time.Duration // election timeout; 0 means DefaultElection
 	Now       func() time.Time
 	Logger    *slog.Logger        // logs the loss of the quorum; may be nil
-	RoleNames map[fsm.Role]string // the names of embedders' roles
-	Installed bool                // see Input
+	RoleNames map[fsm.Role]string // the names of custom roles
+	Installed bool                // whether "forgeyard init" created the fleet; see Input.Installed
 }
 
 // Observer collects one node's observations of the cluster. It is safe for concurrent use.
@@ -160,8 +160,8 @@ func (o *Observer) probe(ctx context.Context, n fsm.NodeID) {
 	o.probes[n] = p
 }
 
-// NearestVoter returns the shortest round trip among the last probes of the other voters; 0 if none has answered.
-// If even that one is long, the cause lies with this node.
+// NearestVoter returns the shortest round trip among the last probes of the other voters; 0 if none has
+// answered. If even the shortest is long, this node's own network is slow.
 func (o *Observer) NearestVoter(v fsm.View) (nearest time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -177,7 +177,7 @@ func (o *Observer) NearestVoter(v fsm.View) (nearest time.Duration) {
 	return nearest
 }
 
-// Facts are what this node knows as the leader; From is zero when it does not lead.
+// Facts returns the information that only the leader has. Its field From is zero if this node does not lead.
 func (o *Observer) Facts() Facts {
 	c := o.cfg.Coordination
 	if _, leads := c.Leadership(); !leads {

@@ -1,4 +1,4 @@
-// This file tests the Observer in virtual time, and of the routes over it.
+// This file tests the Observer and its HTTP routes in virtual time.
 
 package health
 
@@ -63,10 +63,10 @@ func (s *stage) Peers() []cluster.Peer {
 	return []cluster.Peer{{Node: node(2), MatchIndex: 10, LastContact: s.seen}, {Node: node(3)}}
 }
 
-// pass lets virtual time pass.
+// pass advances virtual time.
 func pass(d time.Duration) { <-time.After(d) }
 
-// observed is node self of a fleet of three that node 1 leads.
+// observed returns the Observer of node number self, in a fleet of three that node 1 leads.
 func observed(self uint64, change func(c *Config)) (*stage, *Observer) {
 	in := fleet(3, self)
 	st := &stage{view: in.View, self: in.Self, leads: self == 1, seen: time.Now()}
@@ -110,7 +110,7 @@ func TestFollowerAsksTheLeader(t *testing.T) {
 		require.Len(t, o.Observe(t.Context()).Facts.Reports, 3)
 		require.Equal(t, node(1), asked)
 
-		// A leader that does not answer costs AskTimeout, no more.
+		// If the leader does not answer, Observe must wait no longer than AskTimeout.
 		answer = func(ctx context.Context) (Facts, error) {
 			<-ctx.Done()
 			return Facts{}, ctx.Err()

@@ -90,7 +90,7 @@ func (row *MemberRow) byProbe(in Input) {
 		row.ContactMS = in.Now.Sub(p.LastOK).Milliseconds()
 	}
 	if p.Err == "" && row.Node == in.View.Leader && !in.current() && in.unconfirmedSince(p.LastOK) {
-		// A leader that has just died still has a good probe, from before it fell silent.
+		// The last probe of a leader that has just died still shows success, so do not trust it.
 		row.Health, row.Reason = MemberUnknown, "it has stopped confirming this node's view"
 		return
 	}
@@ -198,7 +198,7 @@ func (row *RoleRow) owned(in Input, g fsm.RoleGrant) {
 	}
 }
 
-// registered reports whether some node that reports can run the role.
+// registered reports whether any node's health report says that it can run the role.
 func registered(in Input, role fsm.Role) bool {
 	for _, m := range in.View.Members {
 		if r, ok := in.report(m); ok && slices.Contains(r.RunnableRoles, role) {

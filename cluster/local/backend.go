@@ -28,7 +28,7 @@ type Config struct {
 	// Incarnation is generated.
 	Self cluster.Identity
 	Name string // the label of a new cluster; defaults to "standalone"
-	// Protocol is what this build supports. A new cluster activates the latest feature version if it is in range.
+	// Protocol is the range of feature versions that this build supports. A new cluster activates the latest one if it is in that range.
 	Protocol fsm.VersionRange
 	Logger   *slog.Logger     // if nil, nothing is logged
 	Now      func() time.Time // defaults to time.Now
@@ -100,8 +100,8 @@ func Open(cfg Config) (*Backend, error) {
 	return b, nil
 }
 
-// begin makes this process the leader and only voter. It creates the cluster, or replaces the previous process, which
-// thereby loses its roles.
+// begin makes this process the leader and the only voter. It either creates the cluster, or
+// registers this process in place of the previous one, whose roles end.
 func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
@@ -126,7 +126,7 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 		cmd = fsm.InitCluster{ClusterID: b.self.Cluster, Name: name, Founder: founder}
 	}
 	next, _, err := b.apply(state, fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
-	// A program written against an earlier release announces a lower version, and must get that one.
+	// A program that was written for an earlier release announces a lower feature version, so activate no higher one than that.
 	if latest := min(fsm.LatestFeature(), fsm.FeatureVersion(protocol.Max)); !v.Initialised() && latest >= fsm.Feature2 {
 		for f := fsm.FeatureVersion(1); f <= latest && err == nil; f++ {
 			next, _, err = b.apply(next, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ActivateFeature{Expected: f - 1, Feature: f}})
@@ -171,7 +171,7 @@ func (b *Backend) run(state *fsm.State) {
 	}
 }
 
-// apply applies one proposal to a copy and makes it durable before anybody sees it.
+// apply applies one proposal to a copy of the state, and writes the copy to disk before it becomes visible.
 func (b *Backend) apply(state *fsm.State, p fsm.Proposal) (*fsm.State, cluster.Commit, error) {
 	if failure := b.failed.Load(); failure != nil {
 		return nil, cluster.Commit{}, failure

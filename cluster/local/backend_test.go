@@ -33,7 +33,7 @@ func propose(t *testing.T, b *Backend, c fsm.Command) cluster.Commit {
 	return commit
 }
 
-// grant begins the leadership of the backend's term and assigns a role to it.
+// grant commits a leader epoch for the backend's term, and then assigns a role to the backend's process.
 func grant(t *testing.T, b *Backend, role fsm.Role) fsm.Epoch {
 	t.Helper()
 	self, v := b.Self(), b.View()

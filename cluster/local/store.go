@@ -104,7 +104,7 @@ func (s *store) save(state *fsm.State) error {
 	return s.mark()
 }
 
-// mark notes, once, that the directory holds a state.
+// mark records in the lock file that a state has been written, so that a deleted state is detected later.
 func (s *store) mark() error {
 	if s.marked {
 		return nil

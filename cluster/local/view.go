@@ -24,7 +24,7 @@ func (b *Backend) View() cluster.View {
 // Changes subscribes to notifications of view changes; see cluster.Backend.
 func (b *Backend) Changes() (hint <-chan struct{}, stop func()) { return b.hints.Subscribe() }
 
-// LinearizableView returns the committed view: nobody else can have committed anything.
+// LinearizableView returns the committed view, which is always current because there is no other node.
 func (b *Backend) LinearizableView(ctx context.Context) (cluster.View, error) {
 	if err := b.usable(ctx); err != nil {
 		return cluster.View{}, err
@@ -41,7 +41,7 @@ func (b *Backend) Confirmed() time.Time {
 	return b.now()
 }
 
-// Leadership is this process's own term; false once storage failed or the engine is closed.
+// Leadership returns this process's term. It reports false after a storage failure or Close.
 func (b *Backend) Leadership() (cluster.Leadership, bool) {
 	if b.isClosed() || b.failed.Load() != nil {
 		return cluster.Leadership{}, false

@@ -23,7 +23,7 @@ type Knowledge interface {
 	CommittedSuffrage() raftnode.Suffrage
 }
 
-// Admission decides, for each call and stream, which protocol families a peer may use:
+// Admission decides, for each call and stream, which families (groups of RPCs, such as raft or join) a peer may use:
 //
 //	before Bind                               nothing, "the node is starting"
 //	a removed node                            nothing, with the reason
@@ -43,7 +43,7 @@ type Admission struct {
 
 	mu             sync.Mutex
 	trusted        []fsm.NodeID
-	operatorTrusts fsm.NodeID // the node that an operator has trusted until trustEnds
+	operatorTrusts fsm.NodeID // an unknown peer that an operator has allowed to connect until trustEnds
 	trustEnds      time.Time
 }
 
@@ -72,7 +72,7 @@ func NewAdmission(self cluster.Identity, logger *slog.Logger, now func() time.Ti
 // not retry it.
 func (a *Admission) Bind(k Knowledge, c Control) { a.engine.Store(&engine{knowledge: k, control: c}) }
 
-// Trust admits the voters of a join reply until this node has its own view from the log.
+// Trust admits the voters that the reply to a join request lists. That lasts until this node has its own view from the Raft log.
 func (a *Admission) Trust(v fsm.View) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -87,7 +87,7 @@ func (a *Admission) Trust(v fsm.View) {
 // Close cancels the membership checks of unknown peers and waits for them.
 func (a *Admission) Close() { a.vouched.close() }
 
-// Admit is transport.Config.Admit of the nodes' socket.
+// Admit decides whether a peer may make a call. It is used as transport.Config.Admit on the socket for traffic between nodes.
 func (a *Admission) Admit(p transport.Peer, family transport.Family, method string) error {
 	node := p.Node()
 	if node.IsZero() {
@@ -118,8 +118,8 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	return transport.CodeNotMember.Because("node %s is not a member", node)
 }
 
-// RefusedAsRemoved reports whether a call failed because the peer knows this node as removed.
-// The same code without Remote means that this node cut off a removed peer.
+// RefusedAsRemoved reports whether a call failed because the peer knows this node as removed. If the error has
+// the same code but Remote is false, it was this node that disconnected a removed peer.
 func RefusedAsRemoved(err error) bool {
 	var refusal *transport.Error
 	return errors.As(err, &refusal) && refusal.Remote && refusal.Code == transport.CodeRemoved

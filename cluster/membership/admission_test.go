@@ -1,4 +1,4 @@
-// This file tests the admission policy, and of confirming the membership of an unknown peer.
+// This file tests the admission policy, and how the membership of an unknown peer is confirmed.
 
 package membership
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// knowledge is a fixed picture of the cluster.
+// knowledge is a fake Knowledge that returns a fixed view and Raft configuration.
 type knowledge struct {
 	view     fsm.View
 	suffrage raftnode.Suffrage
@@ -126,7 +126,7 @@ func TestJoinerTrustsTheVotersOfItsReply(t *testing.T) {
 	a.Trust(fsm.View{Members: []fsm.Member{{Node: voter, Role: fsm.Voter}, {Node: learner, Role: fsm.Learner}}})
 	require.NoError(t, admit(voter))
 	require.Error(t, admit(learner))
-	// The first committed configuration ends that trust.
+	// Once a configuration is committed, the voters from the join reply are no longer trusted.
 	k.view = fsm.View{ClusterID: c, Members: []fsm.Member{{Node: self, Role: fsm.Learner}}}
 	require.Error(t, admit(voter))
 }
@@ -204,7 +204,7 @@ func TestLaggingMemberFollowsALeaderItDoesNotKnow(t *testing.T) {
 func TestOfflineVoterBlocksFurtherMembershipChanges(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)
-		<-time.After(time.Second) // The leader permits the next change only once it knows that all three have stored the last.
+		<-time.After(time.Second) // Wait, because the leader permits a membership change only once all three voters have stored the previous one.
 		f.other().stop()
 		leader, m := f.leader(), f.add()
 		m.start(false)

@@ -24,7 +24,7 @@ var (
 	// ErrClusterExists means that a node tried to bootstrap although a seed already belongs to a cluster.
 	ErrClusterExists = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-JOIN-006", Message: "a seed already belongs to a cluster",
 		Hint: "join it instead: forgeyard cluster add on a member, then start with --join-token-file"}
-	// ErrNotFounded means that there is no cluster to join yet.
+	// ErrNotFounded means that there is no cluster to join, because none has been bootstrapped yet.
 	ErrNotFounded = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-JOIN-007", Message: "this node belongs to no cluster yet",
 		Hint: "bootstrap one node first"}
 	// ErrTokenStore means that the token could not be checked; joining needs PostgreSQL.

@@ -1,4 +1,4 @@
-// This file fuzzes join requests and tokens, which non-members can send, and of the replies that a joiner receives.
+// This file fuzzes join requests and tokens, which non-members can send, and the replies that a joining node receives.
 
 package membership
 

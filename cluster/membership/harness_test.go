@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 60 * time.Second // in virtual time
+const patience = 60 * time.Second // the timeout of every wait, in virtual time
 
 // memTokens is a cluster.TokenStore with the rules of the real one.
 type memTokens struct {
@@ -145,7 +145,7 @@ func newFleet(t *testing.T) *fleet {
 	}
 }
 
-// early returns a validity that starts before the clock of a synctest bubble does.
+// early returns a certificate validity period that begins before the start of synctest's virtual clock.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func (f *fleet) close() {
@@ -260,7 +260,7 @@ func (m *machine) join(token string, seeds ...*machine) error {
 	return j.Settle(ctx, m.admission.Trust, func() bool { _, ok := m.node.View().Member(m.id); return ok })
 }
 
-// invite makes a token for m through the node at.
+// invite asks the node given as at to create a join token for m.
 func (f *fleet) invite(at, m *machine) string {
 	f.t.Helper()
 	added, err := at.registrar.Add(f.t.Context(), AddRequest{Node: m.id, Name: m.name}, "the test")
@@ -268,7 +268,7 @@ func (f *fleet) invite(at, m *machine) string {
 	return added.Token
 }
 
-// active waits until the view of the node at shows m as Active.
+// active waits until the given node's view shows m as Active.
 func (f *fleet) active(at, m *machine) {
 	f.t.Helper()
 	f.eventually(func() bool { x, ok := at.node.View().Member(m.id); return ok && x.State == fsm.Active })
@@ -314,7 +314,7 @@ func (f *fleet) grow(voters int) {
 	}
 }
 
-// other is a running node that does not lead.
+// other returns a running node that is not the leader.
 func (f *fleet) other() *machine {
 	l := f.leader()
 	for _, m := range f.nodes {

@@ -24,13 +24,13 @@ const (
 // maxJoin limits the bytes of a join request, because non-members may send one.
 const maxJoin = 16 << 10
 
-// joinStep is what a joiner asks for.
+// joinStep is the step of the join protocol that a request belongs to.
 type joinStep uint8
 
 const (
-	stepLook   joinStep = 1 // does a cluster exist here?
-	stepRedeem joinStep = 2 // admit me: here is my token
-	stepListen joinStep = 3 // I am admitted and listen: send me the log
+	stepLook   joinStep = 1 // asks whether the node belongs to a cluster
+	stepRedeem joinStep = 2 // presents the join token and asks to be admitted
+	stepListen joinStep = 3 // reports that the admitted node is listening, and asks for the Raft log
 )
 
 type joinRequest struct {
@@ -42,7 +42,7 @@ type joinRequest struct {
 // joinReply carries the view, or redirects to the leader. The joiner dials the leader itself, so that the leader sees
 // the joiner's certificate and not that of a relaying node.
 type joinReply struct {
-	Leader   fsm.NodeID   `cbor:"1,keyasint,omitempty"` // zero when this node has answered
+	Leader   fsm.NodeID   `cbor:"1,keyasint,omitempty"` // the leader to ask instead; zero if this node has answered the request itself
 	Endpoint fsm.Endpoint `cbor:"2,keyasint,omitempty"`
 	View     fsm.View     `cbor:"3,keyasint"`
 }
@@ -81,8 +81,8 @@ func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []
 	return nil, raftnode.ErrMalformed.Because("unknown join step %d", req.Step)
 }
 
-// redeem admits the node as a Joining learner. Repeating it with the same
-// certificate is harmless until the node is Active.
+// redeem checks a join token and admits its node as a Joining learner. Repeating it with
+// the same certificate is harmless until the node is Active.
 func (r *Registrar) redeem(ctx context.Context, from transport.Peer, node fsm.NodeID, req joinRequest) (any, error) {
 	if !r.joins.allow(source(from)) {
 		return nil, ErrTooManyJoins.Because("more than %d attempts a minute from node %s, or %d in all", joinsPerSource, node, joinsInAll)
@@ -157,7 +157,7 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 	switch {
 	case !known:
 		return nil, ErrNotMember.Because("node %s has not joined", node)
-	case m.State != fsm.Joining && m.Role != fsm.Observer: // an observer never holds data
+	case m.State != fsm.Joining && m.Role != fsm.Observer: // An observer stores no Raft log, so it has none to lose.
 		return nil, ErrAlreadyMember.Because("node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
 	}
 	select {

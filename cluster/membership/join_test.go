@@ -172,7 +172,7 @@ func TestPromoteTooEarlyIsRefusedWithNumbers(t *testing.T) {
 	})
 }
 
-// A mistyped address costs nothing: the joiner stays outside the quorum and outside the log.
+// A node that advertises a wrong address must do no harm: it gets neither a vote nor the Raft log.
 func TestUnreachableJoinerChangesNoQuorum(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -228,7 +228,7 @@ func TestBootstrapBesideAClusterIsRefused(t *testing.T) {
 		o.start(false)
 		require.NoError(t, m.joiner(o).CheckNoCluster(t.Context()), "a node that belongs to no cluster is no obstacle")
 
-		// Any number of silent seeds cost one timeout together, and none if another seed answers.
+		// Seeds that do not answer must share a single timeout, and cause no delay at all if another seed answers.
 		j := m.joiner()
 		for i := range 4 {
 			j.Seeds = append(j.Seeds, fmt.Sprintf("10.0.9.%d:7443", i))
@@ -265,7 +265,7 @@ func TestAuditWriteHasATimeoutAndSurvivesCancellation(t *testing.T) {
 	})
 }
 
-// The leader dies between the committed promotion and the vote: the next one finishes it.
+// The leader dies after committing a promotion, but before Raft makes the member a voter. The next leader must finish the promotion.
 func TestCommittedPromotionIsFinishedByTheNextLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(3)

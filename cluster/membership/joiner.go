@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Joiner is a node on its way into the cluster.
+// Joiner performs the steps by which a new node joins the cluster.
 type Joiner struct {
 	Control Control
 	Seeds   []string   // addresses of members, any of them
@@ -41,10 +41,10 @@ func (j *Joiner) Join(ctx context.Context, token Token) (fsm.View, error) {
 	return j.repeat(ctx, joinRequest{Step: stepRedeem, Token: string(token), Member: j.Member}, func(fsm.View) bool { return true })
 }
 
-// Settle asks the leader for the log until joined reports that it has arrived. It also resumes the join of a node that
-// crashed after Join. admitted receives the view of every reply, so that a node restarted without its token learns
-// which members to trust. Settle returns JoinRejected if the leader knows this node as a member that has already had
-// the log, which means that its data is lost.
+// Settle asks the leader for the log until the function joined returns true. It also resumes the join of a node
+// that crashed after Join. The function admitted receives the view of every reply, so that a node restarted without
+// its token learns which members to trust. Settle returns JoinRejected if the leader knows this node as a member
+// that has already had the log, which means that its data is lost.
 func (j *Joiner) Settle(ctx context.Context, admitted func(fsm.View), joined func() bool) error {
 	_, err := j.repeat(ctx, joinRequest{Step: stepListen, Member: j.Member}, func(v fsm.View) bool {
 		admitted(v)
@@ -68,7 +68,7 @@ func (j *Joiner) CheckNoCluster(ctx context.Context) error {
 		asked.Go(func() {
 			if err := j.look(call, seed); err != nil {
 				found <- err
-				cancel() // one answer is enough
+				cancel() // One seed that belongs to a cluster settles the question, so cancel the other requests.
 			}
 		})
 	}
@@ -128,15 +128,14 @@ func (j *Joiner) repeat(ctx context.Context, req joinRequest, done func(fsm.View
 	}
 }
 
-// final reports whether asking the same seed again cannot help.
+// final reports whether an error is permanent, so that retrying the same seed is pointless.
 func final(err error) bool {
 	k := cluster.KindOf(err)
 	return k == cluster.JoinRejected || k == cluster.IncompatibleVersion
 }
 
-// verdict reports whether err is final for all seeds: the leader rejected the token or the id, or a member knows that
-// the id was removed. Any other final error concerns only one seed, which may belong to another cluster or run an
-// older build.
+// verdict reports whether err makes it pointless to ask any other seed: the leader rejected the token or the id, or a member knows that the id
+// was removed. Any other final error concerns only one seed, which may belong to another cluster or run an older build.
 func verdict(err error) bool {
 	var told *transport.WireError // returned by a handler, not by the transport
 	judged := errors.As(err, &told) && cluster.KindOf(err) == cluster.JoinRejected
@@ -168,7 +167,7 @@ func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) 
 	case hope == nil:
 		return fsm.View{}, refused
 	}
-	return fsm.View{}, errors.Join(hope, refused) // the retryable error comes first and decides the kind; the log shows both
+	return fsm.View{}, errors.Join(hope, refused) // The retryable error comes first, so that it determines the error's kind. The log shows both.
 }
 
 // ask sends req to addr and follows redirects. answered reports whether a node other than this one replied.

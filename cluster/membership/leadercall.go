@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// leaderWait is how long a call is retried while no leader serves it: a few elections.
+	// leaderWait is how long a call is retried while there is no leader to serve it. It is long enough for a few elections.
 	leaderWait = 4 * time.Second
 	// leaderPoll is the pause between attempts, and how often a call in flight checks who leads.
 	leaderPoll = 20 * time.Millisecond
@@ -37,9 +37,8 @@ type LeaderCall[Req, Resp any] struct {
 	serve   func(context.Context, Req) (Resp, error)
 }
 
-// NewLeaderCall registers serve under a method of the control family; control is
-// nil on a standalone node. Req and Resp travel as CBOR, and errors must be
-// *cluster.Error to keep their code. serve must be idempotent, because Do retries.
+// NewLeaderCall registers the function serve as an RPC between nodes. The argument control is nil on a standalone node. Req and Resp travel as
+// CBOR, and errors must be *cluster.Error to keep their code. The function must be idempotent, because Do retries.
 func NewLeaderCall[Req, Resp any](engine Leading, control Control, method string, serve func(context.Context, Req) (Resp, error)) *LeaderCall[Req, Resp] {
 	c := &LeaderCall[Req, Resp]{engine: engine, control: control, method: method, serve: serve}
 	if control != nil {
@@ -85,7 +84,7 @@ func (c *LeaderCall[Req, Resp]) attempt(ctx context.Context, req Req) (resp Resp
 	case leader.IsZero() || c.control == nil:
 		return resp, cluster.ErrNoQuorum.Because("no leader is known to this node")
 	case leader == c.engine.Self().Node:
-		return resp, cluster.ErrNotLeader // its barrier has not passed yet
+		return resp, cluster.ErrNotLeader // The new leader has not applied all earlier entries yet.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watch tasks.Children

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	joinsPerSource = 10 // per minute
+	joinsPerSource = 10 // the maximum number of join attempts per minute from one source
 	joinsInAll     = 120
 	joinWindow     = time.Minute
 	maxSources     = 1024

@@ -15,7 +15,7 @@ import (
 
 const (
 	methodObserve = "observe"
-	// observeInterval keeps an observer's view within cluster.ConfirmationBound.
+	// observeInterval is how often an observer fetches the view, so that it never gets older than cluster.ConfirmationBound.
 	observeInterval = 200 * time.Millisecond
 )
 
@@ -32,7 +32,8 @@ type observeReply struct {
 	Term   uint64        `cbor:"4,keyasint"`
 }
 
-// handleObserve also keeps the observer's member entry current, since an observer may not propose.
+// handleObserve answers an observer's request for the view. It also updates the observer's
+// member entry, because an observer may not propose commands.
 func (r *Registrar) handleObserve(ctx context.Context, from transport.Peer, body []byte) (any, error) {
 	var req observeRequest
 	if err := raftnode.DecodeRequest(body, &req); err != nil {
@@ -74,9 +75,9 @@ func (r *Registrar) handleObserve(ctx context.Context, from transport.Peer, body
 	return reply, nil
 }
 
-// Observe fetches the view from the leader and passes it to publish until ctx
-// ends. admitted is the view of the join reply. It returns an error when this
-// node was removed, is too old for the cluster, or another process took its identity.
+// Observe fetches the view from the leader and passes it to the function publish until ctx is done. The
+// argument admitted is the view from the join reply. It returns an error when this node was removed, is
+// too old for the cluster, or another process took its identity.
 func (j *Joiner) Observe(ctx context.Context, admitted fsm.View, now func() time.Time, publish func(cluster.View)) error {
 	view, req := cluster.View{View: admitted}, observeRequest{Member: j.Member}
 	ask := admitted.Leader

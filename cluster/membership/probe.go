@@ -10,9 +10,9 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Probe asks all members at once and returns those that answer within a second and can store a vote.
-// A restarted process counts once its incarnation is committed, which shows that
-// it takes part again. control may be nil when self is the only member.
+// Probe contacts all members concurrently, and returns those that answer within a second and whose disk can
+// store a Raft vote. A restarted member counts only once its new process id is committed, which shows that it
+// takes part again. control may be nil when self is the only member.
 func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Reachable {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
@@ -26,7 +26,7 @@ func Probe(ctx context.Context, control Control, v fsm.View, self fsm.NodeID) Re
 		calls.Go(func() {
 			var reply hereReply
 			err := control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
-			if err != nil && ctx.Err() == nil { // the connection may be one to a previous process
+			if err != nil && ctx.Err() == nil { // Try once more, because the first call may have used a connection to the member's previous process.
 				err = control.Call(ctx, m.Node, transport.FamilyControl, methodHere, nil, &reply)
 			}
 			answered[i] = err == nil && reply.Incarnation == m.Incarnation && reply.DiskFault == ""

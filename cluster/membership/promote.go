@@ -1,4 +1,4 @@
-// This file lets an operator promote a learner that has caught up to a voter.
+// This file lets an operator turn a learner into a voter once it has caught up with the log.
 
 package membership
 

@@ -13,9 +13,9 @@ import (
 
 // The limits that a learner must meet to become Active, and to be promoted.
 const (
-	// MaxLag is in log entries.
+	// MaxLag is how many log entries the learner may be behind the leader.
 	MaxLag = 16
-	// MaxSilence bounds the age of its last append answer and of its last health report.
+	// MaxSilence is the maximum age of the learner's last reply to an append, and of its last health report.
 	MaxSilence = 2 * time.Second
 )
 

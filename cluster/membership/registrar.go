@@ -35,7 +35,7 @@ type Engine interface {
 	AddVoter(ctx context.Context, node fsm.NodeID) error
 }
 
-// Control sends and serves calls of the control family. transport.Endpoint implements it.
+// Control sends and serves the RPCs between nodes that are not part of Raft itself. transport.Endpoint implements it.
 type Control interface {
 	Call(ctx context.Context, to fsm.NodeID, family transport.Family, method string, req, resp any) error
 	CallAddr(ctx context.Context, addr string, family transport.Family, method string, req, resp any) (transport.Peer, error)
@@ -115,9 +115,8 @@ func (r *Registrar) Close() {
 	r.done.Wait()
 }
 
-// Add makes a single-use token for one node id. It needs PostgreSQL but
-// not the leader: the token is checked against the committed members again when
-// it is redeemed.
+// Add creates a single-use join token for one node id. It needs PostgreSQL but not the leader: the
+// token is checked against the committed members again when it is redeemed.
 func (r *Registrar) Add(ctx context.Context, req AddRequest, actor string) (Added, error) {
 	added, err := r.add(ctx, req, actor)
 	r.audit(ctx, actor, "cluster.add", req.Node.String(), added.Name, err)

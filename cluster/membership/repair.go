@@ -16,8 +16,8 @@ import (
 
 // The repair loop's polling intervals. Notifications wake it sooner.
 const (
-	repairInterval = 250 * time.Millisecond // while a step is left to do
-	repairReload   = 2 * time.Second        // otherwise, in case a notification is lost
+	repairInterval = 250 * time.Millisecond // the interval while a membership change is unfinished
+	repairReload   = 2 * time.Second        // the interval at other times, in case a notification is lost
 )
 
 // repairRestartMax is the longest pause before the repair loop starts again after a panic.

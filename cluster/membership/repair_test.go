@@ -23,7 +23,7 @@ type lastRepair struct{ atomic.Value }
 func (l *lastRepair) Failed(err error) { l.Store(err.Error()) }
 func (l *lastRepair) Succeeded()       { l.Store("succeeded") }
 
-// halfPromoted is a leader with a committed voter that has no vote yet.
+// halfPromoted is a fake leader with a member whose promotion is committed, but which is not yet a voter in Raft's configuration.
 type halfPromoted struct {
 	Engine
 	node     fsm.NodeID

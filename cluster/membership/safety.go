@@ -51,8 +51,8 @@ func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	return out
 }
 
-// CanDrain says whether a member may be drained. A drain announces a stop, so it
-// is refused where the stop would be. Repeating a drain is allowed.
+// CanDrain says whether a member may be drained. A drained member may be stopped at any time, so a
+// drain is refused whenever a stop would be. Repeating a drain is allowed.
 func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.State = fsm.Draining })
@@ -175,7 +175,7 @@ func warnOfEvenCount(v *Verdict) {
 	}
 }
 
-// missing names the voters that are not available, as a parenthesis; "" when all are.
+// missing lists the unavailable voters in parentheses, for a message. It returns "" if all are available.
 func missing(v fsm.View, up Reachable, except ...fsm.NodeID) string {
 	var out []string
 	for _, m := range v.Members {

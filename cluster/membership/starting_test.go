@@ -17,8 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// The endpoint of a seed listens for a second before
-// there is an engine behind it.
+// For one second, the seed accepts connections although its Raft node has not started yet.
 func TestStartingSeedIsWaitedFor(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -37,7 +36,7 @@ func TestStartingSeedIsWaitedFor(t *testing.T) {
 	})
 }
 
-// The first seed stays without an engine, the second one leads.
+// The first seed never finishes starting, and the second one is the leader.
 func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -82,8 +81,8 @@ func TestStartingLeaderTakesProposalsLater(t *testing.T) {
 	})
 }
 
-// Whether a seed belongs to a cluster is known once its engine is open. A seed that never opens it costs the timeout,
-// and the node's own address causes no delay.
+// A seed can say whether it belongs to a cluster only after its Raft node has started. Bootstrap waits for
+// such a seed until the timeout, but does not wait for the node's own address.
 func TestBootstrapWaitsForAStartingSeed(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -116,7 +115,7 @@ type script struct {
 }
 
 type answer struct {
-	from fsm.NodeID // zero: there was no connection
+	from fsm.NodeID // the node that answered; zero if the connection failed
 	err  error
 }
 

@@ -16,12 +16,12 @@ type Presence string
 
 // The values of Presence. Only Silent allows a recovery.
 const (
-	Silent        Presence = "silent" // nothing, or nothing that holds this cluster's state
+	Silent        Presence = "silent" // nothing answers, or whatever answers does not hold this cluster's state
 	Running       Presence = "running"
 	RunningQuorum Presence = "running with a quorum"
 )
 
-// Survey probes the node at addr, until ctx is done at most. It changes nothing there, and works from a non-member.
+// Survey probes the node at addr, and gives up when ctx is done. It changes nothing on that node, and the caller need not be a member.
 func Survey(ctx context.Context, control Control, addr string) Presence {
 	var reply joinReply
 	_, err := control.CallAddr(ctx, addr, transport.FamilyControl, methodJoin, joinRequest{Step: stepLook}, &reply)

@@ -20,7 +20,7 @@ const (
 	MaxTokenTTL     = 24 * time.Hour
 )
 
-const tokenPrefix = "fyj_" // so that scanners of repositories and logs recognise a leaked one
+const tokenPrefix = "fyj_" // tokenPrefix lets secret scanners recognise a leaked join token.
 
 // observerSuffix marks the token of an observer. It is part of the hash, so a joiner cannot add or drop it.
 const observerSuffix = ".observer"

@@ -13,8 +13,8 @@ import (
 // trustDuration is long enough to receive the peer's log, after which the peer is a known member.
 const trustDuration = 10 * time.Minute
 
-// TrustPeer admits one unknown node on the Raft family of this process, for a
-// limited time. Its certificate is still verified, and a removed id is refused.
+// TrustPeer lets one unknown node send Raft messages to this process, for a limited time.
+// Its certificate is still verified, and a removed id is refused.
 func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {
 	out := Trusted{APIVersion: apiVersion, Kind: "Trust", Node: node}
 	if node.IsZero() {

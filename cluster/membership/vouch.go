@@ -18,10 +18,10 @@ const (
 	methodVouch = "vouch"
 
 	vouchTimeout = 2 * time.Second  // timeout of one round of requests
-	vouchLasts   = 30 * time.Second // validity of a confirmation; by then the log lists the member, or it is checked again
-	vouchPause   = time.Second      // between two rounds about one peer
+	vouchLasts   = 30 * time.Second // how long a confirmation is valid; after that the log lists the peer, or it is checked again
+	vouchPause   = time.Second      // the minimum pause between two checks of the same peer
 	vouchAlarm   = 30 * time.Second // log an error if a peer stays unconfirmed this long
-	maxUnknown   = 16               // most peers that are checked at a time
+	maxUnknown   = 16               // the maximum number of peers that are checked at a time
 )
 
 type vouchRequest struct {

@@ -16,18 +16,18 @@ type ActorInfo struct {
 	Kind       ActorKind          `json:"kind"`
 	State      string             `json:"state"` // running, stalled, stopping, or waiting to start again after a failure
 	Role       fsm.Role           `json:"role,omitzero"`
-	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // a role's epoch; the term of a coordination leader is in its path
+	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // the epoch of a role's actor; the leader's actor has its Raft term in its path instead
 	GuardState cluster.GuardState `json:"guard_state,omitzero"`
 	// MailboxDepth counts queued messages, without the one being handled.
 	MailboxDepth int64 `json:"mailbox_depth"`
 	// OldestMessageAge is the age of the oldest message queued or being handled, in nanoseconds.
 	OldestMessageAge time.Duration `json:"oldest_message_age_ns"`
 	Messages         uint64        `json:"messages"`
-	Restarts         int           `json:"restarts"` // the restarts of the entry or, for a role supervisor, of its role instances
+	Restarts         int           `json:"restarts"` // how often this actor was restarted or, for a role supervisor, its role instances
 	LastFailure      string        `json:"last_failure,omitempty"`
 	StartedAt        time.Time     `json:"started_at"`
 	LastScan         ActorScan     `json:"last_scan,omitzero"`
-	Key              string        `json:"key,omitempty"`      // what a worker works on
+	Key              string        `json:"key,omitempty"`      // the key of the item that a worker is processing
 	Failures         int           `json:"failures,omitempty"` // the consecutive failures of a loop, a service or a worker
 	// KeepsFailing says that there have been at least five failures in a row, over at least a minute, or fewer over half an hour.
 	KeepsFailing bool `json:"keeps_failing,omitempty"`
@@ -35,13 +35,13 @@ type ActorInfo struct {
 	StalledFor time.Duration `json:"stalled_for_ns,omitempty"`
 }
 
-// ActorScan is what a role's reconciliation found.
+// ActorScan holds the results of the reconciliation that a role runs when it starts.
 type ActorScan struct {
 	At     time.Time `json:"at"`
 	Result string    `json:"result"`
 }
 
-// Forest is the answer of GET /v1/cluster/actors.
+// Forest is the response of GET /v1/cluster/actors, and lists a daemon's actors.
 type Forest struct {
 	APIVersion  string            `json:"apiVersion"`
 	Kind        string            `json:"kind"`

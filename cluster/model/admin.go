@@ -1,6 +1,6 @@
 // Package model has the documents of the routes that administer a cluster.
 //
-// This file: changes of members, maintenance and certificates.
+// This file defines the documents for changing members, maintenance and certificates.
 package model
 
 import (
@@ -31,7 +31,7 @@ type Support struct {
 	Supports fsm.FeatureVersion `json:"supports"`
 }
 
-// Certificates is the state of trust in the fleet.
+// Certificates lists the certificates that the fleet uses and the authorities that it trusts.
 type Certificates struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
@@ -84,7 +84,7 @@ type Revoked struct {
 	DryRun     bool                `json:"dry_run"`
 	Revoked    []fsm.CertificateID `json:"revoked"`
 	Already    []fsm.CertificateID `json:"already,omitempty"`
-	InUseBy    []string            `json:"in_use_by,omitempty"` // members and connected agents that are cut off
+	InUseBy    []string            `json:"in_use_by,omitempty"` // the members and connected agents that use a revoked certificate, and so are disconnected
 }
 
 // MemberRequest names the member of a change.
@@ -95,8 +95,8 @@ type MemberRequest struct {
 	// the check.
 	ExpectedConfig fsm.ConfigVersion `json:"expected_config,omitempty"`
 	Reason         string            `json:"reason,omitempty"`  // for the audit record
-	Force          bool              `json:"force,omitempty"`   // remove: the voter is lost and cannot be drained
-	Confirm        string            `json:"confirm,omitempty"` // remove: the member's name or id, typed again
+	Force          bool              `json:"force,omitempty"`   // only for a removal: the voter is lost, so it cannot be drained first
+	Confirm        string            `json:"confirm,omitempty"` // only for a removal: the member's name or id, repeated as a confirmation
 }
 
 // Change says what a command did, or would do. A dry run reports a refusal in Verdict instead of as an error.
@@ -121,7 +121,7 @@ type Placement struct {
 	Roles  []Owner `json:"roles"`
 }
 
-// Owner is the grant of one role.
+// Owner names the node that owns one role.
 type Owner struct {
 	Role   fsm.Role  `json:"role"`
 	Node   string    `json:"node"` // empty when the role is vacant
@@ -129,7 +129,7 @@ type Owner struct {
 	Active bool      `json:"active"`
 }
 
-// Maintenance is the current state with its note. Before feature version 2 there is no note.
+// Maintenance is the cluster's current maintenance state, with the operator's note about it. Before feature version 2 there is no note.
 type Maintenance struct {
 	APIVersion string          `json:"apiVersion,omitempty"`
 	Kind       string          `json:"kind,omitempty"`
@@ -141,7 +141,7 @@ type Maintenance struct {
 	Until      time.Time       `json:"until,omitzero"`
 }
 
-// MaintenanceRequest asks for a state.
+// MaintenanceRequest asks to change the cluster's maintenance state.
 type MaintenanceRequest struct {
 	State  fsm.Maintenance `json:"state"`
 	Reason string          `json:"reason,omitempty"` // required for every state but Normal
@@ -160,8 +160,8 @@ type MaintenanceChange struct {
 	After      Maintenance `json:"after"`
 }
 
-// RotateRequest asks for one step. Without Retire the fleet confirms that every member
-// trusts the new authority. With it, the old authority is refused from then on.
+// RotateRequest asks for one step in replacing the certificate authority. If Retire is zero, the fleet confirms that
+// every member trusts the new authority. Otherwise the old authority is refused from then on.
 type RotateRequest struct {
 	Rotation fsm.Rotation  `json:"rotation"`
 	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires

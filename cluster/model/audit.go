@@ -8,19 +8,19 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// AuditList is GET /v1/cluster/audit, newest entry first.
+// AuditList is the response of GET /v1/cluster/audit. It lists the newest entry first.
 type AuditList struct {
 	APIVersion string       `json:"apiVersion"`
 	Kind       string       `json:"kind"`
 	Entries    []AuditEntry `json:"entries"`
-	Next       int64        `json:"next,omitzero"` // give it as "before" for the next page
-	// Incomplete says why only the entries that wait on this node are shown.
+	Next       int64        `json:"next,omitzero"` // pass this as the parameter "before" to get the next page
+	// Incomplete is the reason why the list has only the entries that this node has not yet written to PostgreSQL.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // AuditEntry is one administrative action.
 type AuditEntry struct {
-	Seq     int64     `json:"seq,omitzero"` // 0 while it waits in a node's local file
+	Seq     int64     `json:"seq,omitzero"` // 0 while the entry is only in a node's local file, and not yet in PostgreSQL
 	At      time.Time `json:"at"`
 	Actor   string    `json:"actor"`
 	Action  string    `json:"action"`

@@ -12,13 +12,13 @@ type FleetBackup struct {
 	KeepAll    bool            `json:"keep_all,omitempty"`
 	Snapshots  []FleetSnapshot `json:"snapshots,omitempty"`  // newest first, as of the last backup; at most 100
 	Problem    string          `json:"problem,omitempty"`    // why the last backup has failed
-	Fork       string          `json:"fork,omitempty"`       // describes the snapshots of other copies of the fleet
+	Fork       string          `json:"fork,omitempty"`       // describes backups in the same repository that other copies of this fleet have made
 	Unable     string          `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
-	RunningOn  string          `json:"running_on,omitempty"` // the daemon that is taking one now
-	// A request is complete when Served has reached the value of Requested in its response.
+	RunningOn  string          `json:"running_on,omitempty"` // the daemon that is taking a backup now
+	// Requested and Served count backup requests. A request is complete when Served has reached the value that Requested had in its response.
 	Requested int64 `json:"requested"`
 	Served    int64 `json:"served"`
-	// FolderKey and FolderDigest identify the copy of the folder that the daemons have.
+	// FolderKey and FolderDigest identify the daemons' encrypted copy of the folder that "forgeyard init" created.
 	FolderKey    string `json:"folder_key,omitempty"`
 	FolderDigest string `json:"folder_digest,omitempty"`
 }
@@ -33,26 +33,26 @@ type FleetSnapshot struct {
 
 // FleetBackupRequest asks for a backup now.
 type FleetBackupRequest struct {
-	Accept bool `json:"accept,omitempty"` // accept the current state as correct although it has raised a doubt
+	Accept bool `json:"accept,omitempty"` // treat the fleet's current state as correct, although a backup has flagged it as suspicious
 	Check  bool `json:"check,omitempty"`  // also verify all data in the repository
 }
 
 // FleetBackupSettings sets up the backup, or changes its repository or its credentials.
 type FleetBackupSettings struct {
 	Repository string            `json:"repository"`
-	Secrets    map[string]string `json:"secrets"` // restic's variables
+	Secrets    map[string]string `json:"secrets"` // the environment variables for restic, such as the repository's credentials
 	KeepAll    bool              `json:"keep_all,omitempty"`
 	Folder     FolderArchive     `json:"folder"`
 }
 
-// FolderArchive is the folder of forgeyard init, encrypted with a key that no daemon has.
+// FolderArchive is an archive of the folder that "forgeyard init" created. It is encrypted with a key that no daemon has.
 type FolderArchive struct {
 	Key     string `json:"key"`    // identifies the key
 	Digest  string `json:"digest"` // identifies the files
 	Content []byte `json:"content"`
 }
 
-// LostReleases lists the releases of which the artifact store lacks a file.
+// LostReleases lists the releases that have a file missing from the artifact store.
 type LostReleases struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`

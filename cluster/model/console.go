@@ -13,7 +13,7 @@ type ConsoleLinkRequest struct {
 	ReadOnly bool `json:"read_only,omitempty"`
 }
 
-// ConsoleLink is the answer: URL signs in whoever opens it, on any daemon, until Expires.
+// ConsoleLink is a sign-in link for the console. Anyone who opens URL before Expires is signed in, on any daemon.
 type ConsoleLink struct {
 	APIVersion  string              `json:"apiVersion"`
 	Kind        string              `json:"kind"`

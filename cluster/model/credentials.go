@@ -10,7 +10,7 @@ import (
 
 // ServiceTokenRequest asks for a service token.
 type ServiceTokenRequest struct {
-	Name        string              `json:"name"` // tokens that replace each other share it
+	Name        string              `json:"name"` // a token and its replacements have the same name
 	Permissions []access.Permission `json:"permissions"`
 	TTLSeconds  int64               `json:"ttl_seconds"` // from a minute to 366 days
 }
@@ -29,24 +29,24 @@ type ServiceToken struct {
 	Token       string              `json:"token,omitempty"` // the secret; only in the answer that creates it
 }
 
-// ServiceTokenList has the tokens by name, then by expiry.
+// ServiceTokenList lists the service tokens, sorted by name and then by expiry.
 type ServiceTokenList struct {
 	APIVersion string         `json:"apiVersion"`
 	Kind       string         `json:"kind"`
 	Tokens     []ServiceToken `json:"tokens"`
 }
 
-// LoginPage says where a browser signs the command line in.
+// LoginPage names the web page at which a user signs in for "forgeyard login".
 type LoginPage struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	URL        string `json:"url"` // takes the parameters challenge, and for a redirect to loopback, port
+	URL        string `json:"url"` // accepts the query parameter "challenge", and "port" for a redirect to loopback
 }
 
-// LoginRequest trades the code that the browser got for a token.
+// LoginRequest exchanges the one-time code that the browser received for a token.
 type LoginRequest struct {
 	Code     string `json:"code"`
-	Verifier string `json:"verifier"` // the challenge was its SHA-256, as in RFC 7636
+	Verifier string `json:"verifier"` // the secret whose SHA-256 was sent as the challenge (PKCE, RFC 7636)
 }
 
 // Login is a session of the command line.

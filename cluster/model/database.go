@@ -6,7 +6,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ChannelPointer is what the database expects a channel's pointers to say.
+// ChannelPointer is the version that, according to the database, each publisher of a release channel should currently point to.
 type ChannelPointer struct {
 	Project, Name string
 	Publishers    []string
@@ -14,10 +14,10 @@ type ChannelPointer struct {
 	Promotion     string   // the promotion that published Version
 	PublishedTo   []string // the publishers of that promotion; one that was added since has no pointer yet
 	Latest        string   // the newest promotion that has reached the publishers, whatever its outcome
-	Moving        bool     // a promotion may be moving the pointers now
+	Moving        bool     // a promotion is in progress, and may be updating the publishers now
 }
 
-// CommitStamp is the (generation, epoch) of a fence or of a row; the generation is compared first.
+// CommitStamp is the generation and epoch of a fence or of a row. The generation is compared first.
 type CommitStamp struct {
 	Generation fsm.Generation
 	Epoch      fsm.Epoch
@@ -36,7 +36,7 @@ type DatabaseInspection struct {
 	Generation       fsm.Generation `json:"generation"`
 	HighestFence     CommitStamp    `json:"-"`
 	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
-	// Problem says why the witness refuses the database, or why its events cannot be read; "" when neither holds.
+	// Problem says why the database appears to have lost commits, or why its events cannot be read. It is "" if neither is the case.
 	Problem string `json:"problem,omitempty"`
 	// UnfinishedJobs counts the jobs that are unfinished in this database. Those whose completion was lost would run
 	// again.

@@ -8,7 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// DatabaseRecovery says what differs and what a recovery does, or has done.
+// DatabaseRecovery describes how the database differs from what the cluster expects, and what a recovery will do or has done.
 type DatabaseRecovery struct {
 	APIVersion string             `json:"apiVersion"`
 	Kind       string             `json:"kind"`
@@ -16,7 +16,7 @@ type DatabaseRecovery struct {
 	Needed     bool               `json:"needed"`
 	Reason     string             `json:"reason,omitempty"`
 	Database   DatabaseInspection `json:"database"`
-	Store      StoreSurvey        `json:"store"` // taken only when a recovery is needed
+	Store      StoreSurvey        `json:"store"` // the state of the artifact store; it is examined only if a recovery is needed
 	From       fsm.Generation     `json:"from_generation"`
 	To         fsm.Generation     `json:"to_generation"`
 	Done       bool               `json:"done"`
@@ -30,7 +30,7 @@ type DatabaseRecoveryRequest struct {
 	StoreChoices
 }
 
-// Detail is the plan for the audit log.
+// Detail describes the recovery's plan for the audit log.
 func (p DatabaseRecovery) Detail() string {
 	return fmt.Sprintf("generation %d -> %d; %d unfinished jobs; %s%s", p.From, p.To, p.Database.UnfinishedJobs, p.Reason, p.Store.Detail())
 }

@@ -12,7 +12,7 @@ type SnapshotList struct {
 	Items      []StoredSnapshot `json:"items"`
 }
 
-// SnapshotExport is a coordination state. An exported file holds Content and nothing else.
+// SnapshotExport is an export of the cluster's replicated state. The exported file holds only Content.
 type SnapshotExport struct {
 	APIVersion string             `json:"apiVersion"`
 	Kind       string             `json:"kind"`

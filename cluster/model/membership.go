@@ -26,7 +26,7 @@ type Promoted struct {
 // AddRequest asks for a join token (POST /v1/cluster/add).
 type AddRequest struct {
 	Node fsm.NodeID `json:"node"`           // the id that `forgeyard pki issue node` printed
-	Name string     `json:"name,omitempty"` // a label for the answer
+	Name string     `json:"name,omitempty"` // a name for the node, which is only repeated in the response
 	TTL  string     `json:"ttl,omitempty"`  // a Go duration; defaults to DefaultTokenTTL
 	// Observer admits the node without a log or a vote.
 	Observer bool `json:"observer,omitempty"`
@@ -52,7 +52,7 @@ var ErrUnsafe = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-QUORU
 type Quorum struct {
 	Voters int `json:"voters"`
 	Needed int `json:"needed"`
-	// Reachable voters decide whether Raft commits now.
+	// Reachable is the number of voters that answer, which decides whether Raft can commit now.
 	Reachable int `json:"reachable"`
 	// Available voters are reachable and neither draining nor leaving. Safety
 	// checks count these, because a drained node may be stopped at any moment.

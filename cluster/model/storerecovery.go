@@ -8,7 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// StoreRecovery reports which site owns the artifact store, and whether this site has taken it over.
+// StoreRecovery reports which site (a database in one recovery generation) owns the
+// artifact store, and whether this site has taken the store over.
 type StoreRecovery struct {
 	APIVersion string        `json:"apiVersion"`
 	Kind       string        `json:"kind"`
@@ -16,7 +17,7 @@ type StoreRecovery struct {
 	Node       string        `json:"node"` // the node that examined the store
 	Site       StoreSite     `json:"site"` // this site
 	Store      StoreSurvey   `json:"store"`
-	Empty      bool          `json:"empty"` // the store has no marker
+	Empty      bool          `json:"empty"` // the store has no marker file that names its owner
 	Needed     bool          `json:"needed"`
 	Done       bool          `json:"done"`
 }
@@ -27,7 +28,7 @@ type StoreRecoveryRequest struct {
 	TakeStore bool   `json:"take_store,omitempty"` // take the store over even if another site uses it
 }
 
-// StoreSite is a database in one generation.
+// StoreSite identifies a user of the artifact store: one database in one recovery generation.
 type StoreSite struct {
 	System     int64          `json:"system_identifier,string"`
 	Database   string         `json:"database"`
@@ -44,10 +45,10 @@ type StoreChoices struct {
 	TakeStore  bool           `json:"take_store,omitempty"` // take the store over even if another site may use it
 }
 
-// StoreSurvey is what a Surveyor found.
+// StoreSurvey describes who owns and uses the artifact store, as found before a recovery.
 type StoreSurvey struct {
-	Site    StoreSite      `json:"site,omitzero"`       // the site that the store names
-	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site
+	Site    StoreSite      `json:"site,omitzero"`       // the owner that is recorded in the store
+	InUseBy string         `json:"in_use_by,omitempty"` // a daemon of another site that is using the store
 	Highest fsm.Generation `json:"highest_generation"`  // the highest generation found in the store and at the publishers
 	Notes   []string       `json:"notes,omitempty"`
 

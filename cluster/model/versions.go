@@ -10,7 +10,7 @@ import (
 // PairSupport says until when a pair of versions works together.
 type PairSupport string
 
-// The extents of support.
+// These are the values of PairSupport.
 const (
 	Always          PairSupport = "supported"
 	UntilActivation PairSupport = "until activation"
@@ -18,7 +18,7 @@ const (
 	OlderCommands   PairSupport = "the commands of N-1"
 )
 
-// VersionPair is one cell of the matrix.
+// VersionPair is one entry of the compatibility matrix.
 type VersionPair struct {
 	Part    string      `json:"part"`
 	With    string      `json:"with"`
@@ -30,7 +30,7 @@ type MemberVersion struct {
 	Name      string             `json:"name"`
 	Build     string             `json:"build"`
 	Supports  fsm.FeatureVersion `json:"supports"`
-	HoldsBack bool               `json:"holds_back"` // it keeps the latest feature version from being activated
+	HoldsBack bool               `json:"holds_back"` // the member's build is too old for the latest feature version to be activated
 }
 
 // Versions is the answer of GET /v1/cluster/versions.

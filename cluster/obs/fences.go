@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// FencedOperation is one fenced operation and its result. Kind and Outcome each have a fixed set of values.
+// FencedOperation is one database operation that was checked against a role's epoch, and
+// its result. Kind and Outcome each have a fixed set of values.
 type FencedOperation struct {
 	Kind       string // write, assert or raise
 	Role       fsm.Role
@@ -53,7 +54,7 @@ func NewFences(spans Spans, log *slog.Logger) *Fences {
 			Help: "Operations that were refused because their epoch may not write, by the guard or by the database.",
 		}, []string{"role"}),
 	}
-	for _, r := range fsm.BuiltinRoles() { // a counter that appears with its first event hides that event from increase()
+	for _, r := range fsm.BuiltinRoles() { // Create the counters at zero, because Prometheus's increase() misses a counter's first event otherwise.
 		f.rejected.WithLabelValues(r.String())
 		for _, operation := range []string{"write", "raise"} {
 			for _, outcome := range []string{"Applied", "NotApplied", "Lost", "Unknown"} {

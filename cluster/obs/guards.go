@@ -11,8 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Guards is a trace.Tracer that counts what the Service traces and passes it
-// on, and a prometheus.Collector.
+// Guards counts the Service's trace events and forwards them to another tracer. It implements trace.Tracer and prometheus.Collector.
 type Guards struct {
 	next       trace.Tracer
 	revoked    *prometheus.CounterVec

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Observer is what NewHealth reads of a health.Observer; neither call waits.
+// Observer is the part of a health.Observer that NewHealth uses. Neither method blocks.
 type Observer interface {
 	Local() health.Input
 	LeaderChanges() uint64
@@ -75,7 +75,7 @@ type actorCollector struct {
 	depth, restarts, failing *prometheus.Desc
 }
 
-// NewActors collects the mailboxes and restarts, summed by role.
+// NewActors returns a collector of the actors' mailbox depths and restarts, summed by role.
 func NewActors(read func() []ActorSample) prometheus.Collector {
 	return &actorCollector{
 		read:     read,
@@ -110,7 +110,7 @@ type findingsCollector struct {
 	swept    *prometheus.Desc
 }
 
-// NewFindings collects what the reconciler of this process found last.
+// NewFindings returns a collector of the problems that this process's reconciler found in its last run.
 func NewFindings(last func() (reconcile.Report, bool)) prometheus.Collector {
 	return &findingsCollector{
 		last:     last,

@@ -62,7 +62,7 @@ func (s scrape) counter(d *prometheus.Desc, v float64, labels ...string) {
 	s <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
 }
 
-// flag writes 1 or 0.
+// flag writes a boolean metric as 1 or 0.
 func (s scrape) flag(d *prometheus.Desc, on bool, labels ...string) {
 	v := 0.0
 	if on {
@@ -71,7 +71,7 @@ func (s scrape) flag(d *prometheus.Desc, on bool, labels ...string) {
 	s.gauge(d, v, labels...)
 }
 
-// stateset writes 1 for the state that holds and 0 for each other one.
+// stateset writes one series for each state: 1 for the current state, and 0 for the others.
 func stateset[T ~string](s scrape, d *prometheus.Desc, now T, all ...T) {
 	for _, state := range all {
 		s.flag(d, state == now, string(state))

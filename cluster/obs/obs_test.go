@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// gather reads collectors as a scrape does: name{label values} to value; a histogram gives its count.
+// gather scrapes the collectors and returns a map from name{label values} to value. For a histogram, the value is its count.
 func gather(t *testing.T, all ...prometheus.Collector) map[string]float64 {
 	t.Helper()
 	reg := prometheus.NewPedanticRegistry()
@@ -50,7 +50,7 @@ func gather(t *testing.T, all ...prometheus.Collector) map[string]float64 {
 			switch f.GetType().String() {
 			case "COUNTER":
 				if m.GetCounter().GetValue() == 0 && len(labels) > 0 {
-					continue // it exists before its first event
+					continue // Skip a series that was created at zero and has had no event yet.
 				}
 				out[name] = m.GetCounter().GetValue()
 			case "HISTOGRAM":
@@ -111,7 +111,7 @@ func TestFencedOperationIsCountedTracedAndLoggedOnce(t *testing.T) {
 	require.Contains(t, lines[1], "role=SchedulerLeader generation=2 epoch=17 outcome=Lost")
 }
 
-// node is a standalone node that leads, and whose observer sees what a test sets.
+// node is a standalone leader whose health observer returns values that the test sets.
 type node struct {
 	*local.Backend
 	service *cluster.Service

@@ -75,7 +75,7 @@ func (p *Proposals) note(ctx context.Context, c fsm.Command, began time.Time, co
 	}})
 }
 
-// label keeps kinds that a newer peer sent out of the labels.
+// label returns the metric label for a command's kind. Unknown kinds from a newer peer get no label of their own.
 func label(k cluster.Kind) string {
 	if name := k.String(); !strings.Contains(name, "(") {
 		return name

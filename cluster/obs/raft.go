@@ -28,7 +28,7 @@ type raftState string
 const (
 	stateNone         raftState = "none"         // no leader is known
 	stateFollower     raftState = "follower"     // another node leads
-	stateEstablishing raftState = "establishing" // this node leads, but its barrier has not passed
+	stateEstablishing raftState = "establishing" // this node was elected, but has not applied all earlier entries yet
 	stateLeader       raftState = "leader"
 )
 
@@ -113,8 +113,7 @@ type roleCollector struct {
 	active, epoch, scheduler *prometheus.Desc
 }
 
-// NewRoles collects which roles this process runs, by the Service's Status, and
-// the committed epoch of each.
+// NewRoles returns a collector that reports which roles this process runs, according to the Service's Status, and each role's committed epoch.
 func NewRoles(b Coordination, status func() []cluster.RoleStatus) prometheus.Collector {
 	return &roleCollector{
 		view: b.View, status: status,

@@ -19,16 +19,15 @@ const (
 	BackoffReset = 60 * time.Second // failures are forgotten this long after the back-off expires
 )
 
-// Backoff is the planner's memory within one leadership: after a role was given
-// up or vacated on a node, the node does not get it again for a time that
-// doubles with every failure, so a poison row cannot make a role ping-pong.
-// The zero value remembers nothing. A Backoff is immutable.
+// Backoff is the state that the planner keeps during one leadership. After a node has given up or lost a role, it does
+// not get that role again for a time that doubles with every failure. Otherwise a row that crashes every owner would make
+// the role bounce between nodes. The zero value is empty. A Backoff is immutable.
 type Backoff struct {
 	leadership fsm.Epoch // the state is discarded when the leadership changes
 	failures   map[place]failure
-	released   map[fsm.Role]fsm.Epoch // newest release that has been counted
+	released   map[fsm.Role]fsm.Epoch // the epoch at which each role was last released and counted as a failure
 	activity   map[fsm.Role]activity
-	noPostgres map[fsm.NodeID]time.Time // since when a node reports no writable PostgreSQL
+	noPostgres map[fsm.NodeID]time.Time // the time since which each node has reported that it cannot write to PostgreSQL
 	draining   time.Time                // since when the planning node is Draining; zero when it is not
 }
 
@@ -42,8 +41,8 @@ type failure struct {
 	until time.Time
 }
 
-// activity is when a role was last seen active with its owner, or first seen there. A renewed grant does not reset it,
-// so an owner that keeps renewing without becoming active loses the role like any other.
+// activity records when a role was last seen active on its owner or, failing that, when it was first seen assigned there. Renewing the
+// grant does not reset this time, so an owner that keeps renewing without becoming active still loses the role.
 type activity struct {
 	owner fsm.IncarnationID
 	last  time.Time

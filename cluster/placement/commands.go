@@ -1,4 +1,4 @@
-// This file contains the two commands of a plan, and the codes that say why a role was vacated.
+// This file builds the commands that assign a role and take it away, and defines the codes for why a role was taken away.
 
 package placement
 
@@ -9,8 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Why the coordination leader vacates a role. They are committed with the
-// release and shown by `forgeyard cluster roles`.
+// These codes say why the leader took a role from its owner. They are committed with the command, and `forgeyard cluster roles` shows them.
 const (
 	CodeOwnerSilent = "FY-ROLE-022" // no ping from the owner within cluster.OwnerSilence
 	CodeInactive    = "FY-ROLE-023" // not Active within cluster.InactiveBound
@@ -18,7 +17,7 @@ const (
 	CodeUnplaceable = "FY-ROLE-025" // no node can run the role after a change of leader
 	CodeMaintenance = "FY-ROLE-026" // the cluster is in FullMaintenance
 	CodeUnfit       = "FY-ROLE-028" // the owner reports that it is unfit
-	codeImpaired    = "FY-ROLE-029" // the owner is sick or cannot write to its disk, and another node is sound
+	codeImpaired    = "FY-ROLE-029" // the owner is much slower than the others or cannot write to its disk, and another node is healthy
 )
 
 func (p *planner) assign(g fsm.RoleGrant, to fsm.Member) fsm.Command {

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// shuffled is the same input with its reports in another order.
+// shuffled returns the same input with its reports in another order.
 func shuffled(t *rapid.T, in Input) Input {
 	in.Reports = rapid.Permutation(in.Reports).Draw(t, "reports")
 	return in
@@ -70,8 +70,7 @@ func TestFaultsOnIdleFollowersMoveNoRole(t *testing.T) {
 	})
 }
 
-// After one fault a role is assigned at most once,
-// unless it is given up again where it went.
+// After one fault, each role must be reassigned at most once, unless its new owner gives it up too.
 func TestOneFaultMovesEachRoleAtMostOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, rapid.IntRange(2, 5).Draw(t, "voters"))
@@ -108,14 +107,14 @@ func TestOneFaultMovesEachRoleAtMostOnce(t *testing.T) {
 type leadership struct {
 	self   fsm.NodeID
 	since  time.Time
-	view   fsm.View // the newest it has seen
+	view   fsm.View // the newest view that the node has seen
 	memory Backoff
 	plan   []fsm.Command // proposed, but not applied yet
 }
 
-// A leader that was paused, or cut off, plans on its old view while its successor does. In whatever
-// order their commands arrive, no command of a former leadership is accepted, no command written for one state is
-// accepted in another, and every accepted assignment is to a process that was healthy when the plan was made.
+// A leader that was paused or partitioned keeps planning on its old view while its successor plans too. In whatever order their
+// commands arrive, no command of a former leadership is accepted, no command written for one state is accepted in another, and
+// every accepted assignment is to a process that was healthy when the plan was made.
 func TestFormerLeadersCommandsAreRejected(t *testing.T) {
 	done := map[string]int{}
 	sample.Reaching(t, func(t *rapid.T) {

@@ -34,11 +34,11 @@ type Input struct {
 	Now          time.Time            // monotonic
 	LeadingSince time.Time            // when this leadership began
 	Backoff      Backoff              // the result of the previous plan; zero at first
-	Condition    cluster.Condition    // the condition as the planning node sees it
+	Condition    cluster.Condition    // the health of the disk, timers and daemons, as the planning node sees it
 }
 
-// Plan returns at most one command for each role, with exact expected epochs, and the Backoff for the next plan. It
-// does not modify its input. A plan that is overtaken by another commit is refused by Apply.
+// Plan returns at most one command for each role, each with the epoch that it expects to replace, and the Backoff for the next plan. It
+// does not modify its input. If another commit changes the role first, the state machine rejects the command.
 func Plan(in Input) (cmds []fsm.Command, next Backoff) {
 	if in.View.Leader != in.Self || in.View.LeaderEpoch.Epoch == 0 {
 		return nil, in.Backoff
@@ -71,10 +71,9 @@ func (in Input) roles() []fsm.Role {
 	return roles
 }
 
-// Settled reports whether only a new view or InactiveBound can change the plan. That is so when the planning node,
-// itself Active, holds every role that any node can run, and can write to PostgreSQL. Settled does not use Now. No
-// other state is settled, because owners on other nodes may fall silent, and a vacant role waits for reports and
-// back-offs.
+// Settled reports whether the plan will stay the same until the view changes or a role exceeds InactiveBound. That is so when the planning
+// node, itself Active, holds every role that any node can run, and can write to PostgreSQL. Settled does not use Now. No other state is
+// settled, because owners on other nodes may fall silent, and a vacant role waits for reports and back-offs.
 func Settled(in Input) bool {
 	self, _ := in.View.Member(in.Self)
 	wanted := map[fsm.Role]bool{}
@@ -155,7 +154,7 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	if d := p.Backoff.withoutPostgres(g.Owner, p.Now); d > PostgresGrace {
 		return p.vacate(g, CodeNoPostgres, "the owner had no writable PostgreSQL for %s and another node has one", d)
 	}
-	// An impaired leader transfers its leadership instead, which moves all roles in one step.
+	// A leader that is slow or has a failing disk transfers its leadership instead, which moves all roles in one step.
 	if why := p.impairment(g.Owner); why != "" && g.Owner != p.Self && p.impairment(other.Node) == "" {
 		return p.vacate(g, codeImpaired, "the owner is sick: %s", why)
 	}
@@ -201,7 +200,7 @@ func (p *planner) candidate(role fsm.Role, except fsm.NodeID) (fsm.Member, bool)
 // preference ranks the eligible members; the highest gets a role.
 func (p *planner) preference(node fsm.NodeID) int {
 	switch {
-	case p.reports[node].DiskFault != "": // it cannot even store the grant
+	case p.reports[node].DiskFault != "": // Its disk could not even store the log entry that grants the role.
 		return 0
 	case node == p.Condition.Sick:
 		return 1
@@ -211,7 +210,8 @@ func (p *planner) preference(node fsm.NodeID) int {
 	return 3
 }
 
-// impairment says why work should leave a node that could still run it; "" if there is no reason.
+// impairment returns the reason why roles should move away from a node that still works,
+// such as slowness or a disk fault. It returns "" if there is none.
 func (p *planner) impairment(node fsm.NodeID) string {
 	return cmp.Or(p.reports[node].DiskFault, p.Condition.SicknessOf(node))
 }
@@ -225,7 +225,7 @@ func (p *planner) eligible(m fsm.Member, role fsm.Role) bool {
 		!p.Backoff.blocks(role, m.Node, p.Now)
 }
 
-// report returns the newest report of a member's committed process.
+// report returns the newest health report from the member's current process, as the committed view names it.
 func (p *planner) report(m fsm.Member) (cluster.NodeReport, bool) {
 	r, ok := p.reports[m.Node]
 	return r, ok && r.Incarnation == m.Incarnation

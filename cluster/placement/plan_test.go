@@ -1,4 +1,4 @@
-// This file tests single plans: who may plan, what memory is kept, how the back-off grows.
+// This file tests single plans: which node may plan, what state is kept between plans, and how the backoff grows.
 
 package placement
 
@@ -70,8 +70,7 @@ func TestBackoffDoublesAndResets(t *testing.T) {
 	require.Equal(t, Delay{Role: fsm.SchedulerLeader, Node: s.order[0], Failures: 1, Until: s.now.Add(time.Second)}, delays[0])
 }
 
-// A role whose fence is above the
-// committed epoch gets no further epoch, on no node and under no later leader.
+// If the database has recorded a higher epoch for a role than Raft has committed, no leader may grant that role again to any node.
 func TestRoleIsNotGrantedWhileItsDatabaseFenceIsAhead(t *testing.T) {
 	s := newSim(t, 3)
 	s.elect(1)

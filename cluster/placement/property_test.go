@@ -1,4 +1,4 @@
-// This file tests with random faults that every plan is legal, exact, deterministic and stable.
+// This file checks, under random faults, that every plan is valid, names the right epochs, is deterministic and converges.
 
 package placement
 
@@ -46,7 +46,7 @@ func perturb(t *rapid.T, s *sim) {
 	}
 }
 
-// checkPlan plans once and checks the plan on its own.
+// checkPlan computes one plan and checks its commands without applying them.
 func checkPlan(t *rapid.T, s *sim) []fsm.Command {
 	in := s.input()
 	cmds, next := Plan(in)
@@ -79,8 +79,8 @@ func checkPlan(t *rapid.T, s *sim) []fsm.Command {
 	return cmds
 }
 
-// requireLasting checks that, with the same view, neither time nor other nodes' reports change a settled plan, unless
-// an owner fails to activate its role.
+// requireLasting checks that a plan that was reported as settled stays the same as time passes and other nodes report, as
+// long as the view does not change. The exception is an owner that fails to activate its role.
 func requireLasting(t *rapid.T, in Input) {
 	own := slices.DeleteFunc(slices.Clone(in.Reports), func(r cluster.NodeReport) bool { return r.Node != in.Self })
 	for _, reports := range [][]cluster.NodeReport{in.Reports, own} {
@@ -94,7 +94,7 @@ func requireLasting(t *rapid.T, in Input) {
 	}
 }
 
-// requireEligible restates the rule independently of the planner.
+// requireEligible checks that a role's new owner is eligible, without using the planner's own code.
 func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	m, ok := in.View.Member(c.Owner)
 	require.True(t, ok)
@@ -168,7 +168,7 @@ func TestEveryRoleIsPlacedInTheEnd(t *testing.T) {
 			require.False(t, v.Role(r).Vacant(), "%s is vacant:\n%s", r, s.history.String())
 			require.Greater(t, v.Role(r).Epoch, v.LeaderEpoch.Epoch)
 		}
-		// And then nothing moves any more.
+		// After that, no role may move again.
 		before := v.Epoch
 		s.runEvery(time.Second, 2*time.Minute)
 		require.Equal(t, before, s.state.View().Epoch)

@@ -1,4 +1,5 @@
-// This file simulates a small fleet, with nodes that report, a real state machine, and a planner whose commands are applied immediately.
+// This file simulates a small fleet, with nodes that send health reports, a real state
+// machine, and a planner whose commands are applied immediately.
 
 package placement
 
@@ -30,7 +31,7 @@ type simNode struct {
 	seen   bool // the leader has a report from it
 }
 
-// sim steps a fleet of voters; time is virtual and moves in steps of 100 ms.
+// sim simulates a fleet of voters. Its virtual time advances in steps of 100 ms.
 type sim struct {
 	t       require.TestingT
 	state   *fsm.State
@@ -139,7 +140,7 @@ func (s *sim) settle() {
 	require.Fail(s.t, "the plan does not settle at a fixed input", "%s", s.history.String())
 }
 
-// run lets time pass.
+// run advances virtual time.
 func (s *sim) run(d time.Duration) { s.runEvery(step, d) }
 
 func (s *sim) runEvery(tick, d time.Duration) {

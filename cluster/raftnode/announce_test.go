@@ -18,7 +18,7 @@ func TestRejectedMemberUpdateIsRetriedTooSlowlyToFillTheLog(t *testing.T) {
 		f.eventually(func() bool { return m.node.View().Feature == fsm.Feature3 })
 		m.close()
 
-		downgraded := m.start() // It supports only feature version 1.
+		downgraded := m.start() // The restarted process supports only feature version 1.
 		f.leader()
 		before := downgraded.LastIndex()
 		<-time.After(2 * time.Minute)

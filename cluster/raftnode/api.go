@@ -115,9 +115,9 @@ func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
 	return n.membership.removeServer(ctx, node)
 }
 
-// Settled returns nil if the configuration may change now, which requires that the previous change is known and that
-// every voter has stored it. Two changes in flight could create two majorities. Otherwise Settled returns a
-// MembershipConflict error that names a voter that has not stored the change, or has not replied to this leader yet.
+// Settled returns nil if Raft's list of members may change now, which requires that the previous change is known and that every
+// voter has stored it. Two changes in flight could create two majorities. Otherwise Settled returns a MembershipConflict error
+// that names a voter that has not stored the change, or has not replied to this leader yet.
 func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
 
 // SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.
@@ -126,7 +126,7 @@ func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.se
 // State returns a copy of the newest committed state. It is empty on an observer.
 func (n *Node) State() *fsm.State { return n.replica.machine.shared.Load().Clone() }
 
-// Opened returns the Raft position that the store had when this process opened it.
+// Opened returns the Raft term and log position that were on disk when this process opened the store.
 func (n *Node) Opened() Position {
 	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
 }

@@ -61,7 +61,7 @@ func votersOnLoopback(b *testing.B) *fleet {
 	return f
 }
 
-// proposeMany commits commands one after another, and calls each with every command's start time and index.
+// proposeMany commits commands one after another. It calls the function each with every command's start time and log index.
 func proposeMany(b *testing.B, n *Node, each func(began time.Time, index uint64)) {
 	for i := range 1000 {
 		command := fsm.SetMaintenance{ExpectedEpoch: n.View().MaintenanceEpoch, State: []fsm.Maintenance{fsm.ReadOnly, fsm.NoReleasePromotion}[i%2]}

@@ -38,7 +38,7 @@ func (p SnapshotPolicy) withDefaults() SnapshotPolicy {
 type logGrowth struct {
 	limit uint64
 	bytes atomic.Uint64
-	full  chan struct{} // holds a value once the limit is reached; capacity 1
+	full  chan struct{} // receives a value when the log has grown by the byte limit; its capacity is 1
 }
 
 func newLogGrowth(limit uint64) *logGrowth {

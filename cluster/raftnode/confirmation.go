@@ -18,7 +18,7 @@ type confirmation struct {
 	newest atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
-	waiting []answer // in order of arrival; at most pingsInFlight, and one for each index
+	waiting []answer // the queued answers in order of arrival; at most pingsInFlight, and at most one for each log index
 	applied uint64   // the highest index that was passed to appliedTo
 }
 
@@ -61,7 +61,7 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a.index <= c.applied {
-		c.raise(a.at) // The index was applied after the caller read it.
+		c.raise(a.at) // The log reached this index after the caller read the applied index, so the reply confirms the view now.
 		return
 	}
 	for i, w := range c.waiting {

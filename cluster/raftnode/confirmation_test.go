@@ -24,7 +24,7 @@ func TestLeadersReplyConfirmsTheViewOnlyOnceItsIndexIsApplied(t *testing.T) {
 	require.Equal(t, at(2), c.at())
 	c.appliedTo(14)
 	require.Equal(t, at(3), c.at())
-	// The confirmation never decreases, and the zero time proves nothing.
+	// The confirmed time must never move backwards, and the zero time must not count as a confirmation.
 	c.raise(at(1))
 	c.raise(time.Time{})
 	require.Equal(t, at(3), c.at())

@@ -40,7 +40,7 @@ type verdict int
 const (
 	refused verdict = iota
 	same            // all acknowledged data is present, and the state is unchanged
-	equal           // like same, and the node then ran until it had caught up with the others
+	equal           // the state is intact, and the node then ran until it had caught up with the others
 )
 
 // past is what a node had acknowledged before its files were damaged.
@@ -102,8 +102,8 @@ func (p past) forgotten(st *storage.Store) error {
 }
 
 // damageOne damages one of m's files and opens its store. The file is restored afterwards, whether or not the store was
-// refused. If it was accepted and rejoin is set, the node runs until it has caught up with the others. The argument was
-// holds what m had acknowledged, and is read first if it has no terms.
+// refused. If the store was accepted and rejoin is true, the node runs until it has caught up with the others. The
+// argument was holds what m had acknowledged, and is read first if it has no terms.
 func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern string, damage func(b []byte) ([]byte, string)) verdict {
 	f.t.Helper()
 	if was.terms == nil {
@@ -158,8 +158,8 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	return refused
 }
 
-// runDamage flips bits in and truncates each given class of file on one of three nodes. The node is started again after
-// only one in rejoins accepted cases, because that takes a hundred times as long as reading its files.
+// runDamage flips bits in, and truncates, each given class of file on one of three nodes. If the store is accepted, the node is restarted in only
+// one of every n cases, where n is the argument rejoins. A restart takes a hundred times as long as reading the files.
 func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// This file runs the disk faults at their full counts. The ordinary tests run only a few of each.
+// This file runs the disk fault tests with many repetitions. The ordinary tests run each fault only a few times.
 
 package raftnode
 
@@ -34,7 +34,7 @@ func chaosSeed(t *testing.T) uint64 {
 	return seed
 }
 
-// recordSuite starts a suite in the record of chaos runs. The test t must span the whole suite.
+// recordSuite adds a suite to the report of chaos runs. The test t must last as long as the whole suite.
 func recordSuite(t *testing.T) *record.Suite {
 	t.Helper()
 	return record.Begin(t, "disk")

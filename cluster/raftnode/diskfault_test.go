@@ -204,14 +204,14 @@ func hungLeader(t *testing.T, limit time.Duration) {
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 		require.Contains(t, <-leader.exits, ErrStoreStalled.Code)
 		f.leader(f.others(leader)...)
-		// The bound is the limit, two more checks by the watchdog, and one election.
+		// Allow for the stall limit, two more checks by the watchdog, and one election.
 		require.Less(t, time.Since(begin), limit+limit/10+3*fast.ElectionTimeout)
 		require.Greater(t, f.work(5*time.Second, f.others(leader)...), 30)
 		require.LessOrEqual(t, f.leader(f.others(leader)...).node.View().RaftTerm, term+3, "one election, whose vote may split")
 		l.equalOn(f, f.others(leader)...)
 		require.Equal(t, int64(1), disks[leader.id].hits.Load())
 		disks[leader.id].heal()
-		<-time.After(hang) // A write that hung forever would leak its goroutine.
+		<-time.After(hang) // Let the hung write finish, because its goroutine would leak otherwise.
 	}, func(c *Config) { c.StallLimit = limit })
 }
 
@@ -352,7 +352,7 @@ func TestFailedSnapshotInstallationIsRetriedWithBackoff(t *testing.T) {
 		m := f.others(leader)[0]
 		m.close()
 		short := leader.node.lib.raft.ReloadableConfig()
-		short.TrailingLogs = 16 // This is fewer entries than the follower lacks.
+		short.TrailingLogs = 16 // The leader keeps fewer entries than the follower lacks, so it must send a snapshot.
 		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 32, 4)
 		require.NoError(t, leader.node.lib.raft.Snapshot().Error())

@@ -28,8 +28,8 @@ func (p *diskProbe) result() vitals.Probe {
 	return vitals.Probe{}
 }
 
-// run probes the disk of r while the cluster has other members. The watchdog does not time these probes, because a
-// node with a hung disk still answers heartbeats, and the leader may need it for its majority.
+// run probes the disk of the replica r while the cluster has other members. The watchdog does not time these probes, because
+// a node with a hung disk still answers heartbeats, and the leader may need it for its majority.
 func (p *diskProbe) run(r *replica) {
 	tick := tasks.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -39,11 +39,11 @@ func (p *diskProbe) run(r *replica) {
 		if !alone {
 			p.running.start(began)
 			result.Err = r.cfg.ProbeDisk()
-			result.Took = max(time.Nanosecond, r.cfg.Now().Sub(began)) // 0 would mean that nothing was measured.
+			result.Took = max(time.Nanosecond, r.cfg.Now().Sub(began)) // Report at least 1 ns, because 0 would mean that nothing was measured.
 		}
 		lost := r.store.LostFile()
 		r.lostFile.Store(&lost)
-		if !alone { // The only member keeps working, because no other could take over.
+		if !alone { // A cluster's only member keeps working despite a disk fault, because no other node could take over.
 			result.LostFile = lost
 		}
 		p.last.Store(&result)

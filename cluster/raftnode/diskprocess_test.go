@@ -177,8 +177,8 @@ type diskCase struct {
 // creationOps is the largest number of operations of one kind that creating a store takes.
 const creationOps = 30
 
-// diskCases lists the faults. Where the node must keep running, a fault of the high-water mark skips eight syncs,
-// because the first ones may belong to a term change.
+// diskCases lists the disk faults to inject. In cases where the node must keep running, a fault in the high-water
+// mark's file starts only after eight syncs, because the first syncs may belong to a term change.
 var diskCases = map[string]diskCase{
 	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// earlyBound is the longest time from a crash to the next leader's barrier. It covers the age of the last append, the
-// required silence, the suspicion votes and one election.
+// earlyBound is the longest time from a crash until the next leader has applied all earlier entries. It covers the
+// age of the last append, the required silence, the suspicion votes and one election.
 const earlyBound = 350 * time.Millisecond
 
 func TestLeaderCrashTriggersAnElectionBeforeTheTimeout(t *testing.T) {
@@ -52,7 +52,7 @@ func TestHarmlessDisturbancesCauseNoElection(t *testing.T) {
 			fault func()
 		}{
 			{"the probe port is rejected", func() {
-				for range 4 { // Repeat, so that the last echo is recent each time.
+				for range 4 { // Repeat, so that the leader has recently answered a probe each time.
 					w.sim.Reject(w.ports[leader.id], true)
 					<-time.After(watched / 4)
 					w.sim.Reject(w.ports[leader.id], false)
@@ -106,8 +106,7 @@ func TestDeadLeaderCausesExactlyOneLeaderChange(t *testing.T) {
 	})
 }
 
-// requireOnlyVotersTestify checks that only voters take part in a suspicion vote, and that they are identified by their
-// certificates.
+// requireOnlyVotersTestify checks that only voters may ask whether the leader has died, and that they are identified by their certificates.
 func requireOnlyVotersTestify(t *testing.T, w *wires, leader, follower, learner *member) {
 	ask := func(as pki.Subject) error {
 		_, err := follower.node.election.handleTestify(t.Context(), transport.Peer{Subject: as}, []byte{0xa0})

@@ -59,9 +59,9 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// A candidate of a release before 0.9.0 times out before a slow disk has stored the vote, so it cannot win, yet each
-		// vote for it postpones this node's own campaign. Refuse for three heartbeat timeouts, within which that
-		// campaign begins.
+		// A candidate that runs a release before 0.9.0 times out before a slow disk has stored the vote, so it
+		// cannot win. Yet each vote for it postpones this node's own campaign. So refuse pre-votes for three
+		// heartbeat timeouts, by which time this node has started its own campaign.
 		return age < 3*current.timers.Heartbeat
 	}
 	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term

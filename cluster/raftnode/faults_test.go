@@ -229,7 +229,8 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 			}
 			return heir != nil
 		})
-		<-time.After(5 * leadershipPoll) // A leader that did not wait for its barrier would be established by now.
+		// Wait long enough that a leader which did not wait to apply the earlier entries would already report itself as leading.
+		<-time.After(5 * leadershipPoll)
 		_, leads := heir.Leadership()
 		require.False(t, leads, "it leads without its barrier")
 		require.Less(t, heir.View().Index, last)
@@ -324,7 +325,7 @@ func TestLeaderWithAHungDiskStopsLeading(t *testing.T) {
 		leader.start(gated(&g), func(c *Config) { c.StallLimit = 300 * time.Millisecond })
 		f.leader()
 		f.eventually(func() bool { return leader.node.lib.raft.LastIndex() >= f.leader().node.lib.raft.LastIndex() })
-		f.eventually(func() bool { // Transfer leadership until the gated node has it.
+		f.eventually(func() bool { // Transfer leadership until the node whose log writes can be blocked is the leader.
 			l := f.leader()
 			if l != leader {
 				_ = l.node.StepDown(t.Context(), "the test wants the other one")

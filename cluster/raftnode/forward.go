@@ -108,7 +108,7 @@ func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body 
 }
 
 // forwardable reports whether a process may send this command to the leader. It may forward only commands about
-// itself. The coordination leader's commands and administrative ones must originate on the leader.
+// itself. Role assignments and administrative commands must originate on the leader.
 func forwardable(c fsm.Command, who cluster.Identity) bool {
 	self := func(n fsm.NodeID, inc fsm.IncarnationID) bool { return n == who.Node && inc == who.Incarnation }
 	switch c := c.(type) {

@@ -69,7 +69,7 @@ func FuzzControlRequest(f *testing.F) {
 	})
 }
 
-// FuzzControlReply fuzzes a leader's replies. A reply must never confirm a time that is later than the ping.
+// FuzzControlReply fuzzes a leader's replies. No reply may mark the view as current at a time later than the ping was sent.
 func FuzzControlReply(f *testing.F) {
 	for name, v := range map[string]any{
 		"proposed": proposeReply{Result: fsm.Result{Epoch: 8, Config: 3}, Index: 10, Term: 2}, "replayed": proposeReply{Result: fsm.Result{Epoch: 8, NoOp: true}, Index: 10, Term: 2, Replay: true},

@@ -58,7 +58,7 @@ func TestLeaderWithAHungApplyTransfersLeadership(t *testing.T) {
 		begin := time.Now()
 		l.hang(t, leader.node, exclusive(leader))
 		next := f.leader(f.others(leader)...)
-		// The bound is the limit, two more checks by the watchdog, one poll, one transfer and one election.
+		// Allow for the stall limit, two more checks by the watchdog, one poll, one leadership transfer and one election.
 		require.Less(t, time.Since(begin), 330*time.Millisecond+leadershipPoll+3*fast.ElectionTimeout)
 		require.ErrorIs(t, leader.node.Failure(), ErrApplyStalled)
 		require.True(t, leader.node.Confirmed().IsZero())

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// hungMark blocks every write of the high-water mark once it is armed.
+// hungMark blocks every write of the high-water mark (the file that records the applied index) once it is armed.
 type hungMark struct {
 	on    atomic.Bool
 	hangs chan struct{} // receives a value when a write starts to hang; its capacity is 1
@@ -49,8 +49,8 @@ func maintenance(leader *member, to fsm.Maintenance) fsm.Command {
 	return fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: to}
 }
 
-// begin returns once a write of the node's mark hangs. Applying entries must not wait for that write. This is checked
-// directly and not with a timeout, because virtual time stops while a goroutine waits for a mutex.
+// begin returns once a write of the node's high-water mark hangs. Applying entries must not wait for that write. This is
+// checked directly and not with a timeout, because virtual time stops while a goroutine waits for a mutex.
 func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	t.Helper()
 	h.on.Store(true)
@@ -96,8 +96,8 @@ func TestNodeExitsWhenAHighWaterMarkWriteHangs(t *testing.T) {
 	})
 }
 
-// A node that is closed while its mark hangs must close in time, stop taking part in the cluster, and release its files
-// when the disk recovers.
+// A node that is closed while a write of its high-water mark hangs must close in time, stop
+// taking part in the cluster, and release its files when the disk recovers.
 func TestCloseReturnsWhileAHighWaterMarkWriteHangs(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()
@@ -130,8 +130,8 @@ func TestCloseReturnsWhileAHighWaterMarkWriteHangs(t *testing.T) {
 	})
 }
 
-// A node that restarts without a leader replays its log only up to the mark. It must therefore not act on a revocation
-// that the mark does not cover yet.
+// A node that restarts without a leader replays its log only up to the high-water mark on disk. So it must not act on
+// a token revocation before that mark covers it, or a restart could undo the revocation.
 func TestTokenRevocationIsOnDiskBeforeItBecomesVisible(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m, h := f.add(), newHungMark()

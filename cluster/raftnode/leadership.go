@@ -131,7 +131,7 @@ func (l *leadership) run() {
 		case <-l.changed:
 		case <-poll.C:
 		case <-unhealthy:
-			unhealthy = nil // A closed channel would wake the loop forever.
+			unhealthy = nil // Stop selecting on this channel, because once it is closed it would wake the loop forever.
 		}
 		if l.life.closed() {
 			return
@@ -166,7 +166,7 @@ func (l *leadership) advance(facts leadershipFacts) leadershipState {
 		return after
 	}
 	if after.phase == leading {
-		l.reports.Clear() // These health reports were received in an earlier term.
+		l.reports.Clear() // Discard the health reports that were received in an earlier term.
 	}
 	l.state.Store(&after)
 	if after.phase == leading {

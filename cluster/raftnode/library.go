@@ -275,8 +275,8 @@ func (l *library) snapshot(ctx context.Context) error {
 	return err
 }
 
-// drain refuses new calls and gives those in progress some time to finish. Call it before shutdown, after which the
-// library never resolves the futures that it has queued.
+// drain refuses new calls and gives those in progress some time to finish. Call it before shutdown,
+// because a stopped Raft library never answers the requests that it has queued.
 func (l *library) drain() { l.calls.WaitAtMost(drainBound) }
 
 // shutdown stops the library. It blocks for as long as the disk hangs.

@@ -77,7 +77,7 @@ func (l *lifecycle) exit(code int, e *cluster.Error) {
 	l.cfg.Exit(code, e.Error())
 }
 
-// observe replaces an observer's view.
+// observe replaces the view of a node that is an observer, and so has no Raft log of its own.
 func (l *lifecycle) observe(v cluster.View) {
 	old := l.observed.Swap(&v)
 	if old == nil || old.Index != v.Index || old.KnownLeader != v.KnownLeader {

@@ -127,7 +127,8 @@ func (s stableStore) Set(key, value []byte) error {
 func (s stableStore) SetUint64(key []byte, value uint64) error {
 	if was, err := s.GetUint64(key); was == value && (err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound)) {
 		if string(key) == storage.KeyCurrentTerm {
-			_ = s.high.RaiseTerm(value) // A crash may have left an older term in the high-water mark file. If this fails, watermarkLoop retries.
+			// Raise the term in the high-water mark file, where a crash may have left an older one. If this fails, watermarkLoop retries.
+			_ = s.high.RaiseTerm(value)
 		}
 		return nil
 	}

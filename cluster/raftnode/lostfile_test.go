@@ -24,7 +24,7 @@ func TestLostFileIsNoticed(t *testing.T) {
 		}
 		log, aside := filepath.Join(m.dir, "raft/raft.db"), filepath.Join(m.dir, "aside")
 		require.NoError(t, os.Rename(log, aside))
-		expect(log, false) // The only member keeps working.
+		expect(log, false) // A cluster's only member keeps working despite the lost file, because no other node could take over.
 		require.NoError(t, os.WriteFile(log, []byte("a copy"), 0o600))
 		expect(log, false)
 		require.NoError(t, os.Rename(aside, log))

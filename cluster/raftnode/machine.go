@@ -52,8 +52,8 @@ type applied struct {
 	err    error
 }
 
-// newMachine returns a machine whose first view is that of restored, which is known to be committed. Without it the
-// view would be out of date after a restart, because the library learns the commit index only from the next leader.
+// newMachine returns a machine whose first view shows the restored state, which is known to be committed. Otherwise the view would
+// be out of date after a restart, because the library learns the commit index only from the next leader.
 func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()
@@ -151,7 +151,7 @@ func (m *machine) configuredAt() uint64 {
 	return 0
 }
 
-// raise sets x to the value to if that is larger, and reports whether it did.
+// raise sets x to the given value if that is larger, and reports whether it did.
 func raise(x *atomic.Uint64, to uint64) bool {
 	for {
 		old := x.Load()

@@ -182,7 +182,7 @@ func TestViewSurvivesACrash(t *testing.T) {
 		var high storage.Mark
 		f.eventually(func() bool {
 			_, err := storage.ReadSealed(filepath.Join(m.cfg.IdentityDir, storage.MarkFile), &high)
-			// The mark can be ahead of the view, because it also counts configuration entries.
+			// The applied index on disk can be ahead of the view, because it also counts Raft's configuration entries.
 			return err == nil && high.Applied >= m.node.View().Index
 		})
 		crashed := filepath.Join(f.dir, "crashed")

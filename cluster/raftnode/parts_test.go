@@ -1,4 +1,4 @@
-// This file checks that the references between the parts of a node run one way.
+// This file checks that the components of a node have no cyclic references.
 
 package raftnode
 

@@ -33,9 +33,8 @@ type pingReply struct {
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
-// proof returns the time at which the reply shows the leader's view to have been current, given when the ping was sent.
-// A negative Age is ignored, so that time is never later than the ping, and no guard outlives this node's last contact
-// with the leader.
+// proof returns the latest time at which the leader's view was certainly current, given when the ping was sent. A negative Age is
+// ignored, so that time is never later than the ping, and no guard outlives this node's last contact with the leader.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
 }
@@ -77,7 +76,7 @@ func (c *contact) pingLoop() {
 				defer func() { <-slots }()
 				c.ping(leader)
 			})
-		default: // The link is down, and the earlier pings have not timed out yet.
+		default: // Skip this ping: too many earlier ones are still unanswered, because the link is down.
 		}
 	}
 }

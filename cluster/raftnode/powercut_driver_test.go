@@ -236,7 +236,7 @@ func (d *driver) commit() error {
 			if err != nil {
 				return err
 			}
-			_, _ = d.fsm.Apply(e.Index, e.Term, p) // A node also continues after a rejected command.
+			_, _ = d.fsm.Apply(e.Index, e.Term, p) // Ignore a rejected command, as a real node does.
 		}
 		d.st.High.RaiseApplied(d.applied)
 		return nil

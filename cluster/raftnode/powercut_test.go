@@ -136,7 +136,7 @@ func (p promise) keptVote(st *storage.Store) error {
 		candidate = string(v)
 	}
 	given := term == p.voteTerm && candidate == p.candidate
-	giving := p.open.Candidate != "" && term == p.open.Term // The vote has not been sent to the candidate yet.
+	giving := p.open.Candidate != "" && term == p.open.Term // A vote that was still being stored has not been sent to the candidate yet, so it may be lost.
 	if !given && !giving {
 		return fmt.Errorf("voted in term %d for %q, not in %d for %q", term, candidate, p.voteTerm, p.candidate)
 	}

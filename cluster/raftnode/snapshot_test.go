@@ -64,7 +64,7 @@ func TestLogSizeStaysBounded(t *testing.T) {
 		for range 32 {
 			proposers.Go(func() {
 				for range 100 {
-					// Each proposal is an entry, even if it is rejected.
+					// A rejected proposal still adds a log entry, which is all that this test needs.
 					_, _ = m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 				}
 			})
@@ -79,7 +79,7 @@ func TestLogSizeStaysBounded(t *testing.T) {
 }
 
 func TestSnapshotIsTakenWhenTheEntryOrByteLimitIsReached(t *testing.T) {
-	const many, each = 40, 100 // a number of entries, and a lower bound on the size of each in bytes
+	const many, each = 40, 100 // the number of entries, and the minimum size of each in bytes
 	for name, c := range map[string]struct {
 		policy SnapshotPolicy
 		taken  bool
@@ -168,7 +168,7 @@ func TestInstalledSnapshotCountsAsAppliedOnlyOnceRestored(t *testing.T) {
 		old := m.node.View().Index
 		m.close()
 		short := leader.node.lib.raft.ReloadableConfig()
-		short.TrailingLogs = 4 // This is fewer entries than the follower lacks.
+		short.TrailingLogs = 4 // The leader keeps fewer entries than the follower lacks, so it must send a snapshot.
 		require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 		fill(t, leader, 16, 4)
 		next := f.add()
@@ -195,7 +195,7 @@ func TestInstalledSnapshotCountsAsAppliedOnlyOnceRestored(t *testing.T) {
 		<-time.After(2 * cluster.ConfirmationBound)
 		passed, mark, confirmed, view := n.replica.machine.passed.Load(), n.replica.store.High.Load().Applied, n.Confirmed(), n.View().Index
 		let <- struct{}{}
-		<-held // The state machine is now blocked in the entry that announces its new incarnation.
+		<-held // The state machine is now blocked while it applies the entry that announces the restarted process.
 		restored := n.replica.machine.passed.Load()
 		close(free)
 		let <- struct{}{}

@@ -315,7 +315,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		damage  func(*testing.T, Config) // permanent damage that is done first
+		damage  func(*testing.T, Config) // permanent damage that is applied before the file is made unreadable
 		refuse  int                      // the snapshot of which one file is made unreadable
 		file    string
 		refused bool
@@ -348,7 +348,7 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 			}
 			path, aside := filepath.Join(cfg.Dir, storage.SnapshotsDir, taken[c.refuse].ID, c.file), filepath.Join(t.TempDir(), c.file)
 			require.NoError(t, os.Rename(path, aside))
-			require.NoError(t, os.Mkdir(path, 0o700)) // Reading a directory fails.
+			require.NoError(t, os.Mkdir(path, 0o700)) // Put a directory in the file's place, so that reading it fails.
 			if c.refused {
 				before := files(t, m.dir)
 				_, err := openStore(cfg)

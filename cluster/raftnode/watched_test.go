@@ -75,7 +75,7 @@ func TestNodeExitsWhenASnapshotInstallationHangs(t *testing.T) {
 				m := f.others(leader)[0]
 				m.close()
 				short := leader.node.lib.raft.ReloadableConfig()
-				short.TrailingLogs = 4 // This is fewer entries than the follower lacks.
+				short.TrailingLogs = 4 // The leader keeps fewer entries than the follower lacks, so it must send a snapshot.
 				require.NoError(t, leader.node.lib.raft.ReloadConfig(short))
 				fill(t, leader, 16, 4)
 				require.NoError(t, leader.node.lib.raft.Snapshot().Error())

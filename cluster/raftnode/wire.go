@@ -1,5 +1,5 @@
-// This file decodes requests and errors of the control family, for this package and for others that register handlers
-// in it.
+// This file decodes the requests and errors of non-Raft RPCs between nodes (the control
+// family). Other packages that register such RPCs use it too.
 
 package raftnode
 
@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// ErrMalformed means that this build cannot decode a request of the control family.
+// ErrMalformed means that this build cannot decode a request from another node.
 var ErrMalformed = &cluster.Error{Kind: cluster.IncompatibleVersion, Code: "FY-RAFT-010", Message: "the request cannot be read",
 	Hint: "upgrade the older build"}
 

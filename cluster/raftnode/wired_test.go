@@ -45,8 +45,7 @@ func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 		ca, err := pki.NewAuthority("", pki.AuthorityOptions{Validity: pki.Validity{NotBefore: time.Unix(0, 0)}})
 		require.NoError(t, err)
 		w := &wires{fleet: newFleet(t), sim: netsim.New(1), ca: ca, ports: map[fsm.NodeID]string{}, open: map[*member]wire{}}
-		// Clean up after a failure too. A bubble that ends with running goroutines panics, which aborts all other
-		// tests.
+		// Clean up after a failure too. A synctest bubble that ends with running goroutines panics, which aborts all other tests.
 		defer func() {
 			for _, m := range w.nodes {
 				w.kill(m)
@@ -160,7 +159,7 @@ func (w *wires) term() (highest uint64) {
 // election timeout.
 func (w *wires) awaitTimedElection(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
 	w.t.Helper()
-	const oldestAppend = 110 * time.Millisecond // the greatest age of the last append when a leader dies
+	const oldestAppend = 110 * time.Millisecond // the longest possible time between a leader's last append and its death
 	next, led = w.leader(among...), w.term()
 	require.Greater(w.t, led, term)
 	timers, splits := DefaultTimers(), time.Duration(led-term-1)

@@ -100,7 +100,7 @@ func (l *library) lastPosition() early.Position {
 	number := func(key string) uint64 {
 		v, err := strconv.ParseUint(stats[key], 10, 64)
 		if err != nil {
-			return 0 // Never claim a longer log than is known.
+			return 0 // Return 0, so that this node never claims a longer log than it is known to have.
 		}
 		return v
 	}

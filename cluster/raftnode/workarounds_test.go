@@ -55,11 +55,11 @@ func TestLastPositionComesFromTheLogOrAnInstalledSnapshot(t *testing.T) {
 	})
 }
 
-// Each kind of request that the library takes has the field by which answer gives it
-// an end: an update of the library that renamed it would bring back a wait for ever.
+// Every kind of future in the Raft library must have the field ShutdownCh, which wait sets by
+// reflection. If a library update renamed it, calls could block forever after shutdown.
 func TestEveryRaftFutureIsUnblockedByShutdown(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, f *fleet) {
-		n := f.others(f.leader())[0].node // This follower refuses most of them, and answers immediately.
+		n := f.others(f.leader())[0].node // A follower refuses most of these requests, so they return immediately.
 		for name, asked := range map[string]raft.Future{
 			"apply":         n.lib.raft.Apply(nil, time.Second),
 			"barrier":       n.lib.raft.Barrier(time.Second),

@@ -18,8 +18,7 @@ type Facts struct {
 	Epochs map[fsm.Role]health.StoredEpochs
 	// Locks are the granted advisory locks of role fences (class 0x46590001).
 	Locks []HeldLock
-	// StaleDispatches counts undelivered dispatches whose stamp is below the
-	// fence of SchedulerLeader.
+	// StaleDispatches counts the undelivered job dispatches that were written under an older epoch than the scheduler's current one.
 	StaleDispatches int
 	// Maintenance is what the database records of the maintenance state;
 	// nil when it records none.
@@ -43,7 +42,8 @@ type RecordedMaintenance struct {
 // one round trip.
 const LockGrace = 5 * time.Second
 
-// Compare runs every check once. stored is nil when the database did not answer; the view must have been read after it.
+// Compare runs every check once. The argument stored holds the database's facts, or is nil if the
+// database did not answer. The view must have been read after those facts.
 func Compare(v fsm.View, stored *Facts) []Finding {
 	found := checkView(v)
 	if stored != nil {
@@ -90,13 +90,13 @@ func checkDatabase(v fsm.View, f Facts) []Finding {
 	return found
 }
 
-// raised reports whether the role's fence has reached its committed epoch.
+// raised reports whether the role's fence row in the database has reached the epoch that Raft has committed.
 func (f Facts) raised(v fsm.View, r fsm.Role) bool {
 	return f.Epochs[r].Fence == health.Stamp{Generation: v.Generation, Epoch: v.Role(r).Epoch}
 }
 
-// checkLocks finds sessions that hold a role's lock for long although the role
-// is vacant or its fence is not the current one: the next owner waits for them.
+// checkLocks finds database sessions that have held a role's lock for a long time, although the role has no
+// owner or its fence row is outdated. Such a session blocks the role's next owner.
 func checkLocks(v fsm.View, f Facts) []Finding {
 	byRole := map[fsm.Role][]HeldLock{}
 	for _, l := range f.Locks {

@@ -1,4 +1,4 @@
-// This file tests each check, and how a sweep handles its findings.
+// This file tests each consistency check, and how a sweep (one run of all checks) handles its findings.
 
 package reconcile
 

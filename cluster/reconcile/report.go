@@ -1,4 +1,4 @@
-// This file defines the report of a sweep's findings.
+// This file defines the report of a sweep, which is one run of all consistency checks.
 
 // Package reconcile detects disagreements between the committed coordination state, the database and the fleet. It only
 // reports them, and other components repair them: the planner moves roles, the next holder inspects an abandoned
@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Check names one of the checks; the set is closed, so it may be a metric label.
+// Check names one of the consistency checks. The set of names is fixed, so they are safe to use as metric labels.
 type Check string
 
 // The consistency checks.
@@ -46,10 +46,10 @@ const (
 	CodeMaintenance = "FY-REC-005"
 )
 
-// Report is one sweep.
+// Report is the result of one sweep, which is one run of all consistency checks.
 type Report struct {
 	At       time.Time `json:"at"`
-	Term     uint64    `json:"term"` // the leadership under which it ran
+	Term     uint64    `json:"term"` // the Raft term in which the checks ran
 	Findings []Finding `json:"findings"`
 	// Skipped says why the checks against the database did not run; empty when they did.
 	Skipped string `json:"skipped,omitempty"`

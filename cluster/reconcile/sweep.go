@@ -38,10 +38,10 @@ type Config struct {
 	Now          func() time.Time
 }
 
-// Reconciler sweeps for one process. It is safe for concurrent use.
+// Reconciler runs the consistency checks in one process. It is safe for concurrent use.
 type Reconciler struct {
 	cfg  Config
-	turn sync.Mutex // one sweep at a time
+	turn sync.Mutex // ensures that only one sweep runs at a time
 	last atomic.Pointer[Report]
 }
 

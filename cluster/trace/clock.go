@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// anchor ties this process's monotonic clock to the machine's. It never changes.
+// anchor pairs a reading of Go's monotonic clock with the machine's CLOCK_MONOTONIC, so that
+// times from different processes can be compared. It never changes.
 var anchor = newAnchor()
 
 type clockAnchor struct {
@@ -20,7 +21,7 @@ func newAnchor() clockAnchor {
 	var ts unix.Timespec
 	at := time.Now()
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
-		return clockAnchor{at: at} // Events of this process are still ordered correctly.
+		return clockAnchor{at: at} // Without the machine's clock, at least the events of this process are ordered correctly.
 	}
 	return clockAnchor{at: at, mono: ts.Nano()}
 }

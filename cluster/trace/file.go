@@ -33,7 +33,7 @@ func Open(path string) (*File, error) {
 	return &File{f: f}, nil
 }
 
-// Trace appends one line by one write. A write error is kept for Close.
+// Trace appends one line with a single write call. If that fails, Close returns the error.
 func (t *File) Trace(e Event) {
 	if e.Mono == 0 {
 		e.Mono = Mono(time.Now())

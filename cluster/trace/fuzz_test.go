@@ -42,7 +42,7 @@ func FuzzRead(f *testing.F) {
 			out.Write(append(text, '\n'))
 		}
 		if out.Len() > maxLine/2 {
-			return // Invalid UTF-8 grows when it is encoded again.
+			return // Skip this input: invalid UTF-8 grows when it is encoded again, and could exceed the line limit.
 		}
 		again, err := read(&out)
 		require.NoError(t, err)

@@ -14,20 +14,20 @@ const (
 	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the database fence is raised, so the epoch may write
 	Active       Kind = "active"        // loops may run
-	CheckRefused Kind = "check_refused" // the first refusal of a guard, once per grant
-	Inactive     Kind = "inactive"      // revoking, step 1
-	Cancel       Kind = "cancel"        // revoking, step 2
-	Invalidate   Kind = "invalidate"    // revoking, step 3
+	CheckRefused Kind = "check_refused" // a guard failed a check; traced only the first time for each grant
+	Inactive     Kind = "inactive"      // first step of a revocation: the guard is marked inactive
+	Cancel       Kind = "cancel"        // second step of a revocation: the guard's context is cancelled
+	Invalidate   Kind = "invalidate"    // third step of a revocation: the guard's epoch is invalidated
 	Spent        Kind = "spent"         // a revocation that was not caused by a view change
-	Bump         Kind = "bump"          // a BumpEpoch for a spent epoch was committed
-	Release      Kind = "release"       // a ReleaseRole for a spent epoch was committed
+	Bump         Kind = "bump"          // a BumpEpoch that renews a revoked epoch was committed
+	Release      Kind = "release"       // a ReleaseRole that gives up a revoked epoch was committed
 	Poison       Kind = "poison"
 	Stop         Kind = "stop"
 	Terminated   Kind = "terminated"
 	LoopStart    Kind = "loop_start"
 	LoopEnd      Kind = "loop_end"
 	Exit         Kind = "exit"    // the process terminates itself
-	Applied      Kind = "applied" // a committed entry was applied: Index and Hash, and nothing else
+	Applied      Kind = "applied" // a committed log entry was applied; the event has only Index and Hash
 )
 
 // Event is one traced step.
@@ -41,7 +41,7 @@ type Event struct {
 	Role        fsm.Role          `json:"role,omitzero"`
 	Generation  fsm.Generation    `json:"generation,omitzero"`
 	Epoch       fsm.Epoch         `json:"epoch,omitzero"`
-	Detail      string            `json:"detail,omitempty"` // cause, loop name, actor path
+	Detail      string            `json:"detail,omitempty"` // a cause, a loop's name or an actor's path, depending on the kind
 	Index       uint64            `json:"index,omitzero"`   // the index of the applied entry
 	Hash        string            `json:"hash,omitempty"`   // the hash of the coordination state after the entry, in hexadecimal
 }

@@ -51,7 +51,7 @@ func TestConcurrentWritersKeepLinesWhole(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "trace")
 	f, err := Open(path)
 	require.NoError(t, err)
-	other, err := Open(path) // as a second process would
+	other, err := Open(path) // Open the file again, as a second process would.
 	require.NoError(t, err)
 	var wg sync.WaitGroup
 	for i := range 8 {

@@ -21,10 +21,10 @@ const (
 	MaxLifetime = 12 * time.Hour   // from iat to exp; enforced when granting and again when verifying
 	MinLifetime = time.Minute      // a shorter token would expire within the leeway
 	Leeway      = 30 * time.Second // how far the clocks of two machines may differ
-	MaxSubject  = 64               // characters
-	MaxSize     = 4096             // bytes of a token
+	MaxSubject  = 64               // the maximum length of the subject, in characters
+	MaxSize     = 4096             // the maximum size of a token, in bytes
 
-	maxPermissions = 2560 // bytes of the claim, so that the token stays within MaxSize
+	maxPermissions = 2560 // the maximum size in bytes of the permissions claim, so that the token stays within MaxSize
 )
 
 // The prefixes of the other kinds of bearer token. Secret scanners can look for them.
@@ -64,7 +64,7 @@ var ErrUnknownSigner = &access.Fault{
 // Check returns an error if the request is invalid.
 func (r Request) Check() error { return r.CheckWith(nil) }
 
-// CheckWith is Check for a daemon whose modules have these permissions of their own.
+// CheckWith is like Check, but also accepts the given custom permissions, which the daemon's modules define.
 func (r Request) CheckWith(custom []access.Permission) error {
 	choices := access.PermissionNames()
 	for _, p := range custom {

@@ -27,7 +27,7 @@ const (
 	PublicFile   = "token.pub"
 	PublicSuffix = ".pub"
 
-	maxKeyFile = 4096 // bytes
+	maxKeyFile = 4096 // the maximum size of a key file, in bytes
 )
 
 // KeyID is a key's thumbprint (RFC 7638): base64url of the SHA-256 of its canonical JWK. A token's kid names it.
@@ -101,7 +101,7 @@ func ReadSigner(path string) (Signer, error) {
 	return Signer{}, fmt.Errorf("signing key: %s holds no Ed25519 private key", path)
 }
 
-// KeyID is the id of the public half.
+// KeyID returns the id of the signer's public key.
 func (s Signer) KeyID() string { return KeyID(s.key.Public().(ed25519.PublicKey)) }
 
 // Sign returns the signed token for the claims of a grant.

@@ -17,7 +17,7 @@ import (
 // The limits of a key set.
 const (
 	MaxKeys    = 64
-	rereadTime = time.Second // the age at which the files are read again
+	rereadTime = time.Second // how often the key files are read again
 )
 
 // Keys is a set of trusted public keys. It is safe for concurrent use.
@@ -52,7 +52,7 @@ func (k *Keys) Count() int {
 	return len(k.keys)
 }
 
-// Find returns the key that a kid names.
+// Find returns the public key with the given key id (a token's kid header).
 func (k *Keys) Find(id string) (ed25519.PublicKey, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -61,8 +61,8 @@ func (k *Keys) Find(id string) (ed25519.PublicKey, bool) {
 	return key, ok
 }
 
-// refresh reloads the files. The caller must hold mu. Reading a few small files once a second, and only while tokens
-// arrive, needs no watcher.
+// refresh reloads the files. The caller must hold mu. The few small files are read at most once a
+// second, and only while tokens arrive, so no file watcher is needed.
 func (k *Keys) refresh() {
 	if k.now().Sub(k.looked) < rereadTime {
 		return

@@ -50,7 +50,7 @@ func newRig(t testing.TB) *rig {
 
 func (r *rig) now() time.Time { return r.clock }
 
-// key makes a key pair in a directory and returns its private half.
+// key generates a key pair in a directory and returns a signer for its private key.
 func (r *rig) key(t testing.TB, dir string) Signer {
 	t.Helper()
 	id, err := Generate(dir)
@@ -332,7 +332,7 @@ func TestGranterValidatesTokenRequests(t *testing.T) {
 		"far too long":         {body(id, "ci", `"run.read"`, "9223372036854775807"), "FY-API-001"},
 		"too short":            {body(id, "ci", `"run.read"`, "59"), "FY-API-001"},
 		"negative":             {body(id, "ci", `"run.read"`, "-3600"), "FY-API-001"},
-		"far below zero":       {body(id, "ci", `"run.read"`, "-9223372037"), "FY-API-001"}, // beyond the 292 years that a Duration holds
+		"far below zero":       {body(id, "ci", `"run.read"`, "-9223372037"), "FY-API-001"}, // more than the 292 years that fit in a time.Duration
 		"unknown key":          {body("x", "ci", `"run.read"`, "3600"), "FY-AUTH-008"},
 		"a field too many":     {`{"key":"x"}`, "FY-API-001"},
 	} {

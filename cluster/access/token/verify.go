@@ -54,7 +54,8 @@ func (v *Verifier) Verify(text string) (access.Caller, error) {
 	if len(text) > MaxSize {
 		return access.Caller{}, ErrMalformed.Because("the token is larger than %d bytes", MaxSize)
 	}
-	if strings.ContainsAny(text, "\r\n") { // Base64 ignores line breaks, so many texts would share one signature.
+	// The base64 decoder ignores line breaks, so reject them. Otherwise many different strings would be accepted as the same token.
+	if strings.ContainsAny(text, "\r\n") {
 		return access.Caller{}, ErrMalformed
 	}
 	var c Claims

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Unmarshaler decodes itself from a value; errors made with Value.Errorf point at it.
+// Unmarshaler is a type that decodes itself from a RON value. Errors made with Value.Errorf show that value's location.
 type Unmarshaler interface {
 	UnmarshalRON(v Value) error
 }
@@ -257,7 +257,7 @@ func (d *decoder) structure(v Value, dst reflect.Value, path string) error {
 			return f.Key.Errorf("%s", unknownField(name, path, names))
 		}
 		if isNone(f.Value) && dst.Field(i).Kind() != reflect.Pointer {
-			continue // None and null leave the default
+			continue // None and null leave the field at its default.
 		}
 		if err := d.value(f.Value, dst.Field(i), join(path, name), choices[name]); err != nil {
 			return err

@@ -17,7 +17,7 @@ type Error struct {
 	Span    Span
 	Message string
 	Source  string // the line of Span, cleaned for a terminal
-	Caret   string // what to print under Source
+	Caret   string // the line to print under Source, with carets that mark the error
 }
 
 // Error is the message in full: place, text, the source line and a caret under the fault.
@@ -67,7 +67,7 @@ func (d *Document) errorAt(s Span, format string, args ...any) error {
 	for i := range shown {
 		if shown[i] == '\t' {
 			if i < col-from {
-				pad = append(pad, '\t') // a tab under a tab keeps the caret in place
+				pad = append(pad, '\t') // Copy tabs, so that the caret stays aligned with the source line.
 			}
 			continue
 		}

@@ -53,7 +53,8 @@ func (p *parser) advance() (err error) {
 	return err
 }
 
-// extensions skips `#![…]` attributes: the extensions a configuration needs are always on, and the others are for editors.
+// extensions skips RON's `#![…]` attributes. The extensions that a configuration needs
+// are always enabled, and the others matter only to editors.
 func (p *parser) extensions() error {
 	for p.tok.is("#") {
 		for !p.tok.is("]") {
@@ -135,7 +136,7 @@ func (p *parser) parens(v Value, depth int) (Value, error) {
 		return v, err
 	}
 	if p.tok.is(")") {
-		v.Kind = Struct // Name() and () decode as a struct without fields, or as a unit
+		v.Kind = Struct // Treat Name() and () as a struct without fields, which can also be decoded as a unit.
 		return v, p.advance()
 	}
 	isStruct := false
@@ -270,14 +271,14 @@ func (p *parser) separator(open token, closing string) error {
 	return p.doc.errorAt(p.tok.span, "expected \",\" or %q, found %s", closing, p.tok.describe())
 }
 
-// unclosed names the open bracket if the file ends inside it. It returns any other error unchanged.
+// unclosed returns an error that names the open bracket if the file ended before it was closed. It returns any other error unchanged.
 func (p *parser) unclosed(open token, closing string, err error) error {
 	if atEnd := p.tok.kind == tokEnd && p.tok.off == len(p.src); !atEnd {
 		return err
 	}
 	var e *Error
 	if errors.As(err, &e) && e.Span != p.tok.span {
-		return err // The error points at an inner bracket.
+		return err // The error already points at an inner bracket, which is more precise.
 	}
 	return p.doc.errorAt(open.span, "this `%s` is never closed with `%s`", open.text, closing)
 }

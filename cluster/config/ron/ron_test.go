@@ -1,4 +1,4 @@
-// This file tests the syntax that the reader accepts, and of the exact text of its errors.
+// This file tests the syntax that the parser accepts, and the exact text of its errors.
 
 package ron
 
@@ -193,7 +193,7 @@ func TestDecodeText(t *testing.T) {
 		"MODE: unknown value `Distribute`; did you mean `Distributed`?")
 }
 
-// Whatever a document holds, an error points into it.
+// For any input, the location in an error must lie within the document.
 func TestErrorsPointIntoTheDocument(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		src := strings.Join(rapid.SliceOf(rapid.SampledFrom([]string{

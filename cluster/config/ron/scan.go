@@ -191,7 +191,7 @@ func (s *scanner) quoted(t token) (token, error) {
 	}
 }
 
-// lengthOnLine is how much of a token that just ended lies on its first line.
+// lengthOnLine returns the length of the token that was just scanned, counting only its first line.
 func lengthOnLine(start Span, s *scanner) int {
 	if s.line != start.Line {
 		return 1
@@ -272,12 +272,12 @@ func (s *scanner) escape(b *strings.Builder, at Span) error {
 	if err != nil {
 		return s.doc.errorAt(at, "this escape is not a character")
 	}
-	if c == 'x' { // a byte, so that "\xc3\xa9" is é
+	if c == 'x' { // \x gives a single byte, so that "\xc3\xa9" is é.
 		b.WriteByte(byte(n))
 		return nil
 	}
 	r := rune(n)
-	if r >= 0xD800 && r < 0xDC00 && strings.HasPrefix(s.src[s.off:], `\u`) { // JSON writes a high surrogate and its low half
+	if r >= 0xD800 && r < 0xDC00 && strings.HasPrefix(s.src[s.off:], `\u`) { // JSON escapes some characters as a UTF-16 surrogate pair.
 		s.step()
 		s.step()
 		low, err := strconv.ParseUint(s.take(4), 16, 32)

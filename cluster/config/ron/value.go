@@ -1,15 +1,15 @@
 // Package ron reads the subset of RON (Rusty Object Notation) that a
 // configuration needs, and JSON, which is nearly a subset of it.
 //
-// This file: the tree of values with their places in the source.
+// This file defines the tree of parsed values, each with its location in the source.
 package ron
 
 import "fmt"
 
 // Limits of a document. Both are checked before anything is allocated for it.
 const (
-	MaxSize  = 1 << 20 // bytes of a document
-	MaxDepth = 64      // nesting of values
+	MaxSize  = 1 << 20 // the maximum size of a document, in bytes
+	MaxDepth = 64      // the maximum nesting depth of values
 )
 
 // Kind is what a value looks like in the source.

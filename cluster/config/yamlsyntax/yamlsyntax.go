@@ -14,14 +14,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// QuoteAdvice says how to keep YAML from reading a command as syntax.
+// QuoteAdvice tells the user how to quote a shell command, so that YAML does not interpret its special characters.
 const QuoteAdvice = "put the whole command in single quotes, or write it below run: |"
 
 var (
 	errorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 	// This matches a value that starts with YAML syntax and continues with more text.
 	startsAsSyntax = regexp.MustCompile("^\\s*(- +)?([\\w-]+: +)?([@`%]|[>|] *[^\\s#+0-9-]|(\"[^\"]*\"|'[^']*'|\\[.*\\]|\\{.*\\}) *[^\\s#:,\\]}])")
-	// A query, a variable or a port without a host, which needs quotes only inside brackets.
+	// This matches a URL query, a ${variable} or a port without a host. YAML requires quotes around them only inside brackets.
 	syntaxInBrackets = regexp.MustCompile(`\?|\$\{|[\[, ]:\S`)
 )
 
@@ -71,8 +71,8 @@ func isBracketError(message string) bool {
 	return strings.Contains(message, "expected ',' or") || strings.Contains(message, "expected node content")
 }
 
-// firstBadLine finds the first line with which the text fails in this way. The library names the line where the
-// enclosing block begins, or the one before it.
+// firstBadLine finds the first line at which parsing fails with the same error. The YAML library's own line number
+// is less precise: it names the start of the enclosing block, or the line before that.
 func firstBadLine(lines [][]byte, named int, message string) int {
 	from := min(max(named, 1), len(lines))
 	return from + sort.Search(len(lines)-from, func(i int) bool {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// An End ends spans with the result of their proposal.
+// An End is a function that finishes a proposal's spans and records its result.
 type End func(cluster.Commit, error)
 
 func start(ctx context.Context, name string, attrs ...attribute.KeyValue) (context.Context, End) {
@@ -31,8 +31,8 @@ func start(ctx context.Context, name string, attrs ...attribute.KeyValue) (conte
 	}
 }
 
-// Propose starts coordination.propose, under coordination.membership or coordination.leader_change if the command is of
-// that kind.
+// Propose starts the span coordination.propose. For a change of members or of the leader, it first
+// starts a parent span, coordination.membership or coordination.leader_change.
 func Propose(ctx context.Context, c fsm.Command) (context.Context, End) {
 	kind, endParent := attribute.String("forgeyard.command", c.Kind().String()), End(func(cluster.Commit, error) {})
 	switch c := c.(type) {
@@ -50,7 +50,7 @@ func Propose(ctx context.Context, c fsm.Command) (context.Context, End) {
 	}
 }
 
-// Commit starts coordination.commit: on the leader, from the append until the entry is applied.
+// Commit starts the span coordination.commit. On the leader, it lasts from appending the entry until it is applied.
 func Commit(ctx context.Context) (context.Context, End) { return start(ctx, "coordination.commit") }
 
 const traceParent = "traceparent"
@@ -62,7 +62,7 @@ func Parent(ctx context.Context) string {
 	return carrier[traceParent]
 }
 
-// Under continues the trace that another node named. A malformed parent is ignored.
+// Under returns a context that continues the trace of another node, given its W3C traceparent. A malformed traceparent is ignored.
 func Under(ctx context.Context, parent string) context.Context {
 	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{traceParent: parent})
 }

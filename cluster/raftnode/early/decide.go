@@ -16,24 +16,24 @@ import (
 
 // These are the time limits of the rule.
 const (
-	// Silence is how long after the last append a voter suspects its leader. The leader sends heartbeats at least
-	// every fifth of the heartbeat timeout.
+	// Silence is how long a voter waits after the leader's last append before it suspects that the leader has
+	// died. The leader sends heartbeats at least every fifth of the heartbeat timeout.
 	Silence = 120 * time.Millisecond
-	// AskAfter is how long after the last append the leader's port is probed and a refusal counts. It is shorter than
-	// Silence for the reason given at refusalLife. An idle leader appends every 50 to 100 ms, so without a lifeline it
-	// is probed a few times a second.
+	// AskAfter is how long a voter waits after the last append before it probes the leader's port and counts a refused
+	// probe. It is shorter than Silence for the reason given at refusalLife. An idle leader appends every 50 to 100 ms, so
+	// without a TCP connection to it (the lifeline), it is probed a few times a second.
 	AskAfter = 75 * time.Millisecond
-	// EchoAge is the longest time between an echo and a refusal that counts. Without a recent echo on the same socket,
-	// a refusal does not prove that a process has died.
+	// EchoAge is how recently the leader must have answered a probe for a refused probe to count. Without a
+	// recent answer on the same socket, a refusal does not prove that the process has died.
 	EchoAge = 2 * time.Second
 	// Rest is the minimum time between two early campaigns, in any term.
 	Rest = 10 * time.Second
-	// refusalLife is how long a refusal stays valid while nothing arrives from that leader. A new probe may get no
-	// answer, because the kernel limits refusals to a burst of six for each host and then one a second. QUIC's
-	// retransmissions can use up that burst within Silence.
+	// refusalLife is how long a refused probe (ICMP port unreachable) counts as evidence while nothing arrives from that
+	// leader. A new probe may get no answer, because the kernel limits refusals to a burst of six for each host and then
+	// one a second. QUIC's retransmissions can use up that burst within Silence.
 	refusalLife = time.Second
-	// inFlight is how long after a lifeline closes a buffered append may still arrive. A later append proves that the
-	// leader is alive.
+	// inFlight is how long a buffered append may still arrive after the TCP connection to the
+	// leader has closed. A later append proves that the leader is alive.
 	inFlight = 10 * time.Millisecond
 )
 
@@ -54,7 +54,8 @@ type Position struct {
 	Index uint64 `cbor:"2,keyasint"`
 }
 
-// better reports whether node, at position p, is a better candidate than other, at q. The lower id breaks a tie.
+// better reports whether the given node, whose log ends at p, is a better candidate than
+// the other node, whose log ends at q. The lower id breaks a tie.
 func (p Position) better(q Position, node, other fsm.NodeID) bool {
 	switch {
 	case p.Term != q.Term:
@@ -67,16 +68,15 @@ func (p Position) better(q Position, node, other fsm.NodeID) bool {
 
 // Sight is the result of probing the leader's port from one socket.
 type Sight struct {
-	Echoed  time.Time         // send time of the newest probe that was echoed
-	EchoOf  fsm.IncarnationID // the process that echoed it
-	Refused time.Time         // send time of the newest refused probe; cleared by a later echo
+	Echoed  time.Time         // send time of the newest probe that the leader answered
+	EchoOf  fsm.IncarnationID // the process that answered that probe
+	Refused time.Time         // send time of the newest refused probe; cleared when a later probe is answered
 
-	Closed   time.Time         // when the lifeline was closed gracefully; cleared by a later echo
-	ClosedBy fsm.IncarnationID // the process at the other end of that lifeline
+	Closed   time.Time         // when the leader's end closed the TCP connection; cleared when a later probe is answered
+	ClosedBy fsm.IncarnationID // the process at the other end of that connection
 }
 
-// closedFor reports whether the lifeline to the leader's process has closed, and nothing has arrived from that process
-// since.
+// closedFor reports whether the TCP connection to the leader's process has closed, and nothing has arrived from that process since.
 func (e Sight) closedFor(s Standing) bool {
 	return !e.Closed.IsZero() && e.ClosedBy == s.Incarnation && s.Appended.Sub(e.Closed) <= inFlight
 }
@@ -92,14 +92,14 @@ func (s Standing) about() Case {
 	return Case{Term: s.Term, Leader: s.Leader, Incarnation: s.Incarnation}
 }
 
-// Testimony is a voter's suspicion vote, with its own log position.
+// Testimony is a voter's answer to whether it also believes that the leader has died, together with its own log position.
 type Testimony struct {
 	Case     Case     `cbor:"1,keyasint"`
-	Gone     bool     `cbor:"2,keyasint"` // whether this voter also got a refusal, and no append since
+	Gone     bool     `cbor:"2,keyasint"` // whether the leader's port refused this voter's probe too, and no append has arrived since
 	Position Position `cbor:"3,keyasint"`
 }
 
-// Finding is a result of the rule.
+// Finding is the result of checking whether the leader has died and whether this node should start an early election.
 type Finding string
 
 // These are the findings, in the order in which the rule checks them.
@@ -116,9 +116,9 @@ const (
 	Campaign     Finding = "a majority sees it"
 )
 
-// assess applies the rule to this node's own evidence.
+// assess decides from this node's own observations whether the leader has died.
 func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time) Finding {
-	// If the lifeline closed and a refusal followed, there is no need to wait for Silence.
+	// If the TCP connection to the leader closed and its port then refused a probe, there is no need to wait for Silence.
 	closed := sight.closedFor(s) && sight.Refused.After(sight.Closed) && sight.Refused.After(s.Appended)
 	switch {
 	case !s.Follows || s.Leader.IsZero() || s.Leader == self:
@@ -138,7 +138,8 @@ func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time
 	return Gone
 }
 
-// decide applies the rule to the votes of all voters. The votes must be only the replies to this node's latest request.
+// decide determines from all voters' opinions on the leader whether this node should start an
+// election. The votes must all be replies to this node's latest request.
 func decide(self fsm.NodeID, s Standing, sight Sight, votes map[fsm.NodeID]Testimony, rest Rested, now time.Time) Finding {
 	if own := assess(self, s, sight, rest, now); own != Gone {
 		return own
@@ -167,7 +168,7 @@ func decide(self fsm.NodeID, s Standing, sight Sight, votes map[fsm.NodeID]Testi
 // Rested records the last early election in which this node campaigned or voted.
 type Rested struct {
 	Campaigned time.Time // when this node campaigned
-	Testified  time.Time // when it first voted that the leader of Case is gone
+	Testified  time.Time // when this node first reported to another voter that the leader in Case had died
 	Case       Case
 }
 
@@ -175,8 +176,9 @@ func (r Rested) campaigned(now time.Time) bool {
 	return !r.Campaigned.IsZero() && now.Sub(r.Campaigned) < Rest
 }
 
-// forbids reports whether c follows a different case by less than Rest. The case on which this node has already voted
-// stays allowed, because other voters may not have detected it yet.
+// forbids reports whether it is too soon to suspect the leader in c, because this node acted against a
+// different leader less than Rest ago. The leader that this node has already reported dead may still be
+// suspected, because other voters may not have noticed its death yet.
 func (r Rested) forbids(c Case, now time.Time) bool {
 	return c != r.Case && (r.campaigned(now) || !r.Testified.IsZero() && now.Sub(r.Testified) < Rest)
 }

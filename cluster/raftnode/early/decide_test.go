@@ -1,4 +1,5 @@
-// This file tests the rule. A voter must campaign exactly when all conditions hold, and at most one voter may campaign.
+// This file tests the decision to start an early election. A voter must campaign exactly
+// when all conditions hold, and at most one voter may campaign.
 
 package early
 
@@ -24,8 +25,8 @@ func process(i int) fsm.IncarnationID { return fsm.IncarnationID(ulid.ULID{15: b
 
 var zero = time.Unix(1_000_000, 0)
 
-// scene holds the inputs of the rule. In the scene that gone returns, all conditions hold: node 1 follows node 3, whose
-// process has died, and the third voter, node 2, agrees.
+// scene holds the inputs of the decision to start an early election. In the scene that the function gone returns, all
+// conditions hold: node 1 follows node 3, whose process has died, and the third voter, node 2, agrees.
 type scene struct {
 	self  fsm.NodeID
 	s     Standing
@@ -168,7 +169,7 @@ func draw(t *rapid.T) scene {
 	return c
 }
 
-// This test compares the rule with an independent statement of its specification.
+// This test compares the decision to campaign with an independent implementation of its specification.
 func TestVoterCampaignsExactlyWhenAllConditionsHold(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := draw(t)
@@ -227,7 +228,7 @@ func TestExactlyOneVoterCampaigns(t *testing.T) {
 	})
 }
 
-// An echo counts only for its own socket, because another socket may reach the same leader by a different route.
+// A probe reply counts only for the socket that received it, because another socket may reach the same leader by a different route.
 func TestNewSocketDiscardsEarlierEchoes(t *testing.T) {
 	w := New(node(1), nil, Outside{Dial: func(string) (net.Conn, error) { return nil, errors.New("no way") }}, slog.New(slog.DiscardHandler), time.Now)
 	w.sight = Sight{Echoed: zero, EchoOf: process(3), Refused: zero}

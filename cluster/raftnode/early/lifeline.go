@@ -12,13 +12,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// These limit the backoff between connection attempts. A firewall or an older leader may never accept a lifeline.
+// These limit the backoff between connection attempts. A firewall or an older leader may never accept the connection.
 const (
 	redialMin = time.Second
 	redialMax = 30 * time.Second
 )
 
-// holdLifeline keeps a lifeline to a leader until the returned function is called.
+// holdLifeline keeps an idle TCP connection to the leader open, to detect its death, until the returned function is called.
 func (w *Watch) holdLifeline(to target) (release func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -37,7 +37,7 @@ func (w *Watch) holdLifeline(to target) (release func()) {
 	return func() { cancel(); <-ended }
 }
 
-// holdOnce connects a lifeline and blocks until it ends. It reports whether the connection was established.
+// holdOnce opens one TCP connection to the leader and blocks until it closes. It reports whether the connection was established.
 func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 	conn, err := w.out.Lifeline(ctx, to.addr)
 	if err == nil {
@@ -69,8 +69,8 @@ func (w *Watch) holdOnce(ctx context.Context, to target) bool {
 	return true
 }
 
-// lifeline reports whether a lifeline to the leader's process is open. It also returns when the lifeline closed, or
-// zero if it has not.
+// lifeline reports whether the idle TCP connection to the leader's process is open. It
+// also returns when the connection closed, or zero if it has not.
 func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,8 +80,8 @@ func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 	return !w.held.IsZero() && w.held == s.Incarnation, closed
 }
 
-// hurry applies the rule right after the lifeline has closed, and returns the delay until the next check. The other
-// voters notice the death at about the same time, so a Minority finding is retried soon.
+// hurry checks whether the leader has died right after the TCP connection to it has closed, and returns the delay until the next check. The
+// other voters notice the death at about the same time, so the check is repeated soon if only a minority agrees.
 func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Duration {
 	begun := w.now()
 	pace := max(hurryPause, begun.Sub(closed)/4) // Back off, to leave the CPU to the election.
@@ -89,11 +89,10 @@ func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Du
 	refused := w.sight.Refused
 	w.mu.Unlock()
 	if !refused.After(closed) || !refused.After(s.Appended) {
-		// Use a short timeout: the kernel may close the lifeline before the UDP port, and a probe in between gets no
-		// answer.
+		// Use a short timeout: the kernel may close the dead leader's TCP connection before the UDP port, and a probe in between gets no answer.
 		w.probePort(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
-	if w.judge(ctx) == Campaign { // Any other finding comes too early to be logged as the cause of a slow election.
+	if w.judge(ctx) == Campaign { // Ignore any other result. It is too early to log it as the reason why no early election took place.
 		w.doubt = doubt{s.about(), Campaign}
 	}
 	return pace - w.now().Sub(begun)

@@ -1,4 +1,4 @@
-// This file checks that a closed lifeline replaces the wait for silence, but no other condition of the rule.
+// This file checks that a closed TCP connection to the leader skips the wait for missing appends, but no other condition of an early election.
 
 package early
 
@@ -42,7 +42,7 @@ func TestClosedLifelineReplacesOnlyTheWaitForSilence(t *testing.T) {
 	}
 }
 
-// lifelines gives a watch in-memory lifelines, and can close the newest one.
+// lifelines provides in-memory replacements for the TCP connections to the leader, and can close the newest one.
 type lifelines struct{ far atomic.Pointer[net.Conn] }
 
 func (l *lifelines) attach(out *Outside) {
@@ -64,7 +64,7 @@ func TestLifelineDetectsADeadLeaderImmediately(t *testing.T) {
 				var l lifelines
 				sim, w, _, die := watch(t, l.attach)
 				<-time.After(alive)
-				if portLater > 0 { // The kernel closes the port after the lifeline.
+				if portLater > 0 { // The kernel closes a dead process's UDP port after its TCP connection.
 					sim.CutOneWay(watches, leads)
 				}
 				die()
@@ -101,7 +101,7 @@ func TestClosedLifelineDoesNotDeposeALiveLeader(t *testing.T) {
 	}
 }
 
-// A firewall, or a leader with an older build, may not accept a lifeline.
+// A firewall, or a leader with an older build, may not accept the TCP connection that detects its death.
 func TestEarlyElectionWorksWithoutALifeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int32

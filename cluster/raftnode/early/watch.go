@@ -17,7 +17,7 @@ import (
 // Engine is the part of a Raft node that a Watch uses. Package raftnode implements it.
 type Engine interface {
 	Standing() Standing
-	// Ask requests a voter's suspicion vote. An error counts as no vote.
+	// Ask asks another voter whether it also believes that the leader has died. An error counts as no answer.
 	Ask(ctx context.Context, voter fsm.NodeID) (Testimony, error)
 	// Campaign starts an election at once, unless the term or the leader has changed since s, or an append has
 	// arrived.
@@ -28,19 +28,20 @@ type Engine interface {
 type Outside struct {
 	Dial    echo.Dial
 	Resolve func(fsm.NodeID) (addr string, known bool)
-	// Lifeline connects by TCP to the leader's port number. If it is nil, only silence raises a suspicion.
+	// Lifeline opens a TCP connection to the leader's port number, whose closing reveals the leader's
+	// death. If it is nil, the leader is suspected only when its appends stop.
 	Lifeline echo.DialLifeline
 }
 
-// These are the intervals of a watch. One echo a second satisfies EchoAge even if one is lost. Probes are frequent only
-// while the leader is suspected.
+// These are the intervals and timeouts of a Watch. One probe a second satisfies EchoAge even if one
+// reply is lost. Probes are frequent only while the leader is suspected.
 const (
-	idlePause  = 500 * time.Millisecond // used when there is no leader to watch, and while a lifeline is open
+	idlePause  = 500 * time.Millisecond // used when there is no leader to watch, and while the TCP connection to it is open
 	echoEvery  = time.Second
 	echoAgain  = 200 * time.Millisecond // used after a probe that got no answer
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	hurryPause = 2 * time.Millisecond  // replaces doubtPause for the duration of Silence after a lifeline has closed
+	hurryPause = 2 * time.Millisecond  // replaces doubtPause for the duration of Silence after the TCP connection to the leader has closed
 	askWait    = 40 * time.Millisecond // the timeout for the other voters' votes
 	orderWait  = 10 * time.Millisecond // the timeout for the engine to accept the campaign request
 	orderTries = 3
@@ -57,8 +58,8 @@ type Watch struct {
 	mu    sync.Mutex
 	sight Sight
 	rest  Rested
-	held  fsm.IncarnationID // the process to which a lifeline is open, or zero
-	wake  chan struct{}     // signalled when a lifeline has closed
+	held  fsm.IncarnationID // the leader's process while a TCP connection to it is open, or zero
+	wake  chan struct{}     // signalled when the TCP connection to the leader has closed
 
 	// These fields are used only by Run's goroutine.
 	socket *echo.Socket
@@ -67,8 +68,8 @@ type Watch struct {
 	pause  time.Duration // the interval to the next probe, while the leader appends
 	doubt  doubt
 
-	roundTrip time.Duration // the round-trip time of the last echo
-	release   func()        // closes the lifeline to the current target; nil if there is none
+	roundTrip time.Duration // the round-trip time of the last answered probe
+	release   func()        // closes the TCP connection to the current leader; nil if there is none
 }
 
 // doubt is the latest finding about a silent leader. It is zero if no leader is suspected.
@@ -77,13 +78,13 @@ type doubt struct {
 	finding Finding
 }
 
-// target is what the socket is connected to.
+// target identifies the leader to which the probe socket is connected.
 type target struct {
 	node fsm.NodeID
 	addr string
 }
 
-// New returns a watch for a node.
+// New returns a Watch, which monitors the leader on behalf of one node.
 func New(self fsm.NodeID, engine Engine, out Outside, log *slog.Logger, now func() time.Time) *Watch {
 	return &Watch{self: self, engine: engine, out: out, log: log, now: now, wake: make(chan struct{}, 1)}
 }
@@ -166,7 +167,7 @@ func (w *Watch) connectToLeader(leader fsm.NodeID) bool {
 	return w.socket != nil
 }
 
-// switchTarget connects to a new target and discards the probe results, because an echo counts only for its own socket.
+// switchTarget connects to a new target and discards the probe results, because a probe reply counts only for the socket that received it.
 func (w *Watch) switchTarget(to target) {
 	if w.socket != nil {
 		_ = w.socket.Close()
@@ -217,7 +218,8 @@ func (w *Watch) probePort(wait time.Duration) {
 	}
 }
 
-// judge campaigns if a majority, including this node, finds the leader gone. It returns the finding.
+// judge starts an election if a majority of the voters, including this node, believes
+// that the leader has died. It returns the result of that check.
 func (w *Watch) judge(ctx context.Context) Finding {
 	s := w.engine.Standing()
 	if f, _ := w.finding(s); f != Gone {
@@ -257,7 +259,8 @@ func (w *Watch) requestCampaign(ctx context.Context, s Standing) (err error) {
 	return err
 }
 
-// finding applies the rule to this node's own evidence. After finding one leader gone, it suspects no other for Rest.
+// finding decides from this node's own observations whether the leader has died. After finding
+// one leader dead, this node suspects no other for the duration Rest.
 func (w *Watch) finding(s Standing) (Finding, Position) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -269,14 +272,14 @@ func (w *Watch) finding(s Standing) (Finding, Position) {
 	return f, s.Position
 }
 
-// Testify returns this node's suspicion vote for another voter.
+// Testify tells another voter whether this node also believes that the leader has died.
 func (w *Watch) Testify() Testimony {
 	s := w.engine.Standing()
 	f, position := w.finding(s)
 	return Testimony{Case: s.about(), Gone: f == Gone, Position: position}
 }
 
-// ask collects the suspicion votes of the other voters.
+// ask asks the other voters whether they also believe that the leader has died.
 func (w *Watch) ask(ctx context.Context, s Standing) map[fsm.NodeID]Testimony {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()

@@ -41,8 +41,8 @@ func (*lone) Campaign(context.Context, Standing) error           { return net.Er
 
 const leads, watches = "10.0.0.3:1", "10.0.0.1:1"
 
-// watch makes a voter watch a leader on a simulated network until the test ends. The last result ends the leader's
-// process.
+// watch makes a voter watch a leader on a simulated network until the test ends. The last
+// return value is a function that kills the leader's process.
 func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watch, engine *lone, die func()) {
 	sim = netsim.New(1)
 	sim.Delay(time.Millisecond, time.Millisecond)
@@ -77,7 +77,7 @@ func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watc
 	}
 }
 
-// One lost echo must not disable the rule. Refusals must still count, no matter when the leader dies afterwards.
+// One lost probe reply must not prevent an early election. Refused probes must still count, no matter when the leader dies afterwards.
 func TestOneLostEchoDoesNotDisableTheRule(t *testing.T) {
 	for later := 100 * time.Millisecond; later < 2*time.Second; later += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -95,8 +95,8 @@ func TestOneLostEchoDoesNotDisableTheRule(t *testing.T) {
 	}
 }
 
-// The kernel sends only a few refusals in a burst, and other senders use them up too. The watch must get a refusal
-// before that happens, and must not need a second one.
+// The kernel sends only a few ICMP "port unreachable" errors in a burst, and other senders use them up too.
+// The Watch must receive one before they run out, and must not need a second one.
 func TestFewRefusalsAreEnough(t *testing.T) {
 	for alive := time.Second; alive < 2*time.Second; alive += 70 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -112,8 +112,8 @@ func TestFewRefusalsAreEnough(t *testing.T) {
 	}
 }
 
-// A port may refuse datagrams briefly while its process is alive, for example while firewall rules are loaded. That
-// must prove nothing.
+// A port may refuse datagrams briefly while its process is alive, for example while
+// firewall rules are loaded. That must not count as its death.
 func TestAnEchoUndoesARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, w, engine, _ := watch(t)

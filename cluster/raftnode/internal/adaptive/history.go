@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// LapseMemory is how long a lapse is remembered.
+	// LapseMemory is how long a lapse, a brief loss of contact with the quorum, is remembered.
 	LapseMemory = 5 * time.Minute
-	// longestLapse distinguishes a pause, including the election that it causes, from an outage that longer timers
-	// would not help with.
+	// longestLapse is the longest loss of contact with the quorum that counts as a pause, including the election
+	// that it causes. Anything longer is an outage, which longer timers would not prevent.
 	longestLapse = 5 * time.Second
 	// electionMemory is how long a term must have had a leader before the failed elections are forgotten.
 	electionMemory = time.Minute
@@ -34,10 +34,10 @@ type History struct {
 	term      uint64
 	termBegan time.Time
 	electing  bool      // whether this term is not yet known to have had a leader
-	elected   time.Time // when electing last ended
+	elected   time.Time // when the last election ended
 	failed    int       // the number of earlier terms that ended without a leader
 
-	lapseBegan time.Time // the last confirmation before the current lapse; zero outside a lapse
+	lapseBegan time.Time // when the view was last confirmed before the current loss of contact; zero while in contact
 	lapses     []time.Time
 }
 
@@ -47,8 +47,8 @@ func (h *History) Observe(o Observation) {
 	h.observeLapse(o)
 }
 
-// observeTerm counts terms and not timeouts. A term begins only after a majority has answered a pre-vote, so a node
-// that is cut off does not become slow to campaign when it returns.
+// observeTerm counts terms and not timeouts. A term begins only after a majority has answered a pre-vote, so a
+// partitioned node does not lengthen its election timeout and become slow to campaign when it returns.
 func (h *History) observeTerm(o Observation) {
 	hadLeader := o.AppliedTerm >= h.term || o.Confirmed.After(h.termBegan)
 	if h.electing && hadLeader {
@@ -92,7 +92,7 @@ func (h *History) FailedElections() int {
 	return h.failed
 }
 
-// Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and soon
-// regained it. A process that has died reports none. Lapses that the longer timers made harmless count too, so the
-// fleet stays patient for as long as they keep occurring.
+// Lapses returns how often, within LapseMemory, this process has owned a role, lost contact with the quorum and
+// soon regained it. A process that has died reports none. Lapses that the longer timers made harmless count too,
+// so the fleet keeps its longer timers for as long as they keep occurring.
 func (h *History) Lapses() int { return len(h.lapses) }

@@ -1,4 +1,4 @@
-// This file tests when a leader becomes patient.
+// This file tests when a leader lengthens its timers.
 
 package adaptive
 

@@ -16,12 +16,12 @@ const (
 	// syncsPerCommit is an upper bound on the synced writes by which a follower can lag behind a commit: those of the
 	// entry and of the next one.
 	syncsPerCommit = 6
-	// syncStep is the resolution of a disk's latency. Disks that are faster than this change no timer.
+	// syncStep is the unit to which a disk's fsync latency is rounded. Disks that are faster than this change no timer.
 	syncStep = 25 * time.Millisecond
 
-	// troubleLimit is the number of lapses, or of failed elections, at which a node becomes patient.
+	// troubleLimit is the number of brief losses of quorum, or of failed elections, at which a node lengthens its timers.
 	troubleLimit = 3
-	// patientTimeout is the minimum heartbeat timeout and lease of a patient node.
+	// patientTimeout is the minimum heartbeat timeout and leader lease of a node that has lengthened its timers.
 	patientTimeout = 2 * time.Second
 
 	// These limit the growth of the timers. Timers that are configured to be longer are not shortened.
@@ -29,7 +29,7 @@ const (
 	maxDiskGrace = 4 * time.Second
 )
 
-// Timers are the timeouts that adapt.
+// Timers are the Raft timeouts that are lengthened when disks are slow or processes pause.
 type Timers struct {
 	Heartbeat time.Duration // how long a follower waits for the leader before it campaigns
 	Election  time.Duration // how long a campaign, and each of its votes, may take
@@ -42,13 +42,14 @@ type Timers struct {
 type Trouble struct {
 	Sync            time.Duration // the latency of an fsync on this node
 	FailedElections int           // the number of recent terms in which no leader confirmed this node's view
-	Lapses          int           // the number of lapses in the whole fleet; see History.Lapses
+	Lapses          int           // the number of brief losses of quorum in the whole fleet; see History.Lapses
 }
 
 // Patient reports whether live leaders are lost so often that the node must tolerate a longer silence.
 func (t Trouble) Patient() bool { return max(t.Lapses, t.FailedElections) >= troubleLimit }
 
-// Adapt returns the timers for a node with the given trouble. Without trouble, they equal the configured timers.
+// Adapt returns a node's timers, lengthened according to the measurements in Trouble.
+// If those show no problem, it returns the configured timers.
 func Adapt(configured Timers, trouble Trouble) Timers {
 	t := configured
 	if trouble.Patient() {
@@ -65,7 +66,7 @@ func Adapt(configured Timers, trouble Trouble) Timers {
 	return t
 }
 
-// Describe explains to an operator why a node is patient. It returns "" if the node is not.
+// Describe explains to an operator why a node has lengthened its timers. It returns "" if the node has not.
 func Describe(trouble Trouble, timers Timers) string {
 	if !trouble.Patient() {
 		return ""

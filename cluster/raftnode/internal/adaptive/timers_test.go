@@ -1,4 +1,4 @@
-// This file checks that the timers grow with trouble, and return to normal without it.
+// This file checks that the timers grow after slow writes, failed elections and pauses, and return to normal afterwards.
 
 package adaptive
 
@@ -36,7 +36,7 @@ func TestTimersAdaptToDiskLatency(t *testing.T) {
 	}
 }
 
-// observed feeds a history four observations a second.
+// observed is a History that receives four observations a second.
 type observed struct {
 	History
 	Observation

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// AssessmentLife is how long the leader's assessment stays valid. It outlasts an election.
+	// AssessmentLife is how long the leader's assessment of the members' health stays valid. It is longer than an election takes.
 	AssessmentLife = 10 * time.Second
-	// reportLife is how long the leader compares a daemon with the others after its last report.
+	// reportLife is how long after a daemon's last report the leader still includes it when comparing the daemons' speed.
 	reportLife = 2 * time.Second
 )
 
-// Measurements are what a follower adds to its pings.
+// Measurements are the health measurements that a follower sends with its pings.
 type Measurements struct {
 	Vitals vitals.Vitals `cbor:"1,keyasint"`
 	Lapses int           `cbor:"2,keyasint,omitempty"`
@@ -79,7 +79,7 @@ func (r *Store) List() []Report {
 	return out
 }
 
-// Assess sums the lapses of the running processes, and looks for a sick voter.
+// Assess adds up how often the running processes have briefly lost the quorum, and looks for a voter that is much slower than the others.
 func Assess(view fsm.View, reports []Report, now time.Time) (a Assessment) {
 	var voters []vitals.Daemon
 	for _, r := range reports {

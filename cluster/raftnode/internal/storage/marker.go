@@ -31,7 +31,7 @@ type marker struct {
 	Created time.Time     `json:"created"`
 }
 
-// Mark is a term and an applied index that the log store has held. It never exceeds what is on disk.
+// Mark is a term and an applied index that the log store is known to have reached. It is never ahead of what is on disk.
 type Mark struct {
 	Term    uint64 `json:"term"`
 	Applied uint64 `json:"applied_index"`
@@ -48,8 +48,9 @@ func writeMarker(dir string, self cluster.Identity, now time.Time) error {
 	return WriteSealed(filepath.Join(dir, MarkerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
 }
 
-// HighWater keeps the mark on disk. A new term is written at once, because it guards against voting twice. The applied
-// index is kept in memory until Flush. mu is never held during a write, so an apply never waits for the disk.
+// HighWater stores the highest term and applied index (the mark) on disk. A new term is written at
+// once, because it guards against voting twice. The applied index is kept in memory until Flush. mu is
+// never held during a write, so an apply never waits for the disk.
 type HighWater struct {
 	path    string
 	existed bool // whether the file existed when it was opened

@@ -26,8 +26,8 @@ var (
 	errUnsealed = errors.New("checksum mismatch")
 )
 
-// sealedLog adds a checksum to every entry and verifies it at every read. A checksum cannot show that the newest
-// entries are missing; the tail mark does.
+// sealedLog adds a checksum to every entry and verifies it at every read. Checksums cannot reveal that the newest
+// entries are missing. The tail mark, a separate record of the last index, does that.
 type sealedLog struct {
 	raft.LogStore
 	tail *tailMark
@@ -54,7 +54,7 @@ func (s sealedLog) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// ErrStoredUnmarked means that the entries were stored, but writing the tail mark failed.
+// ErrStoredUnmarked means that the entries were stored, but writing the tail mark (the record of the log's last index) failed.
 var ErrStoredUnmarked = errors.New("the Raft log was written, but its watermark was not")
 
 func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {
@@ -64,7 +64,7 @@ func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {
 	return unsealEntry(index, entry)
 }
 
-// DeleteRange lowers the tail mark before it deletes the newest entries, so that the mark never exceeds the log.
+// DeleteRange lowers the recorded last index (the tail mark) before it deletes the newest entries, so that the mark never exceeds the log.
 func (s sealedLog) DeleteRange(low, high uint64) error {
 	if last := s.tail.load(); low <= last && last <= high {
 		first, err := s.FirstIndex()
@@ -115,9 +115,9 @@ func entrySum(entry *raft.Log) uint32 {
 // keyStable is the one key under which sealedStable keeps everything.
 const keyStable = "stable"
 
-// keyOwner is the key in that record that names the node that cast the votes. If another node's store is copied under
-// this node's marker, it may pass the checks of the term and the entries. It lacks this node's vote, however, so this
-// node could vote twice in one term.
+// keyOwner is the key, within the stable store's record, whose value names the node that cast the votes. If
+// another node's store is copied under this node's marker, it may pass the checks of the term and the entries. It
+// lacks this node's vote, however, so this node could vote twice in one term.
 const keyOwner = "Owner"
 
 func ownerOf(self cluster.Identity) string {
@@ -223,7 +223,7 @@ func (s *sealedStable) Get(key []byte) ([]byte, error) {
 	defer s.mu.Unlock()
 	value, ok := s.values[string(key)]
 	if !ok {
-		return nil, raftboltdb.ErrKeyNotFound // The library compares this error's text.
+		return nil, raftboltdb.ErrKeyNotFound // Return exactly this error, because the Raft library compares its text.
 	}
 	return append([]byte(nil), value...), nil
 }

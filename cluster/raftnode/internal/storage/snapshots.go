@@ -54,7 +54,7 @@ type Snapshots struct {
 	// Completed is called with the configuration of each completed snapshot. The library does not call its
 	// StoreConfiguration hook for an installed one.
 	Completed func(index uint64, c raft.Configuration)
-	Sealing   func() error // called before a snapshot is sealed, so that a test can simulate a disk failure
+	Sealing   func() error // called before a snapshot's checksum is written, so that a test can simulate a disk failure
 }
 
 func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
@@ -108,7 +108,7 @@ func (s *Snapshots) examine(id string) foundSnapshot {
 	if err == nil {
 		state, err = s.checkSeal(&stored.SnapshotMeta)
 	}
-	// The seal does not cover the file store's own checksum, which must also match for the store to open the snapshot.
+	// This package's checksum does not cover the file store's own checksum, which must also match for the store to open the snapshot.
 	if err == nil && !bytes.Equal(stored.CRC, binary.BigEndian.AppendUint64(nil, crc64.Checksum(state, crcTable))) {
 		err = errUnsealed
 	}
@@ -161,7 +161,7 @@ func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, r, nil
 }
 
-// checkSeal returns the bytes of the state that the seal covers.
+// checkSeal verifies a snapshot's checksum, and returns the bytes of the state that it covers.
 func (s *Snapshots) checkSeal(meta *raft.SnapshotMeta) (state []byte, err error) {
 	dir := filepath.Join(s.dir, meta.ID)
 	sealed, err := os.ReadFile(filepath.Join(dir, SealFile))
@@ -200,7 +200,7 @@ func (s *Snapshots) Create(
 	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, t)
 	if err != nil {
 		// The file store leaves a partial directory after each attempt on a full disk. If another snapshot is being
-		// written, removing these fails it too, and it is retried.
+		// written, removing these directories makes that one fail too, and it is retried.
 		return nil, errors.Join(err, s.removeUnfinished())
 	}
 	return &snapshotSink{SnapshotSink: sink, store: s, sum: sha256.New(), meta: raft.SnapshotMeta{
@@ -234,9 +234,8 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return s.SnapshotSink.Write(b)
 }
 
-// Close completes the snapshot. It first writes the seal and syncs the directory, because the file store renames the
-// directory without syncing its contents. Both the state machine and the library call Close; the second call does
-// nothing.
+// Close completes the snapshot. It first writes the checksum file and syncs the directory, because the file store renames the directory
+// without syncing its contents. Both the state machine and the library call Close; the second call does nothing.
 func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Paths lists the store's directory and its marks, whether or not they exist.
+// Paths lists the store's directory and the files outside it that record its owner and position, whether or not they exist.
 func Paths(dir, identityDir string) []string {
 	return []string{dir, filepath.Join(identityDir, MarkerFile), filepath.Join(identityDir, MarkFile), tailPath(identityDir)}
 }

@@ -1,5 +1,5 @@
-// Package storage holds the durable state of one Raft node: the log, the term, the vote, the snapshots, and the marks
-// that guard them. If any check fails, [Open] returns a typed error and changes no file.
+// Package storage holds the durable state of one Raft node: the log, the term, the vote, the snapshots, and the marker files that
+// detect a lost or outdated store. If any check fails, [Open] returns a typed error and changes no file.
 package storage
 
 import (
@@ -54,7 +54,7 @@ type contents struct {
 	First, Last uint64
 	Snapshot    *raft.SnapshotMeta // the newest intact snapshot, or nil
 	overtaken   bool               // whether the log was replaced by the snapshot, whose installation was interrupted
-	State       *fsm.State         // the state as of the high-water mark
+	State       *fsm.State         // the state after replaying the log up to the recorded applied index (the high-water mark)
 
 	Configuration *Membership // the newest configuration that is known to be committed, or nil
 }
@@ -82,8 +82,8 @@ type Store struct {
 
 func (s *Store) Close() error { return errors.Join(s.Bolt.Close(), s.Log.tail.close()) }
 
-// Open checks the marker, the marks, the log store and the snapshots against each other. Only then does it open the log
-// store for writing.
+// Open checks the identity marker, the recorded log positions, the log store and the snapshots
+// against each other. Only then does it open the log store for writing.
 func Open(cfg Options) (*Store, error) {
 	for _, dir := range []string{cfg.Dir, cfg.IdentityDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -100,7 +100,7 @@ func Open(cfg Options) (*Store, error) {
 	}
 	high, err := openHighWater(cfg.IdentityDir)
 	if err == nil && marked && !high.existed {
-		err = fs.ErrNotExist // It is written before the marker, so it must exist.
+		err = fs.ErrNotExist // This file is written before the identity marker, so its absence is an error.
 	}
 	if err != nil {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the high-water mark in %s cannot be read", cfg.IdentityDir)
@@ -133,7 +133,7 @@ func Open(cfg Options) (*Store, error) {
 		return nil, ErrStoreUnmarked.Because("%s holds state, but %s has no marker", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
 		return nil, ErrBootstrapTwice.Because("%s holds state of term %d", cfg.Dir, found.Term)
-	case found.Held() < tail: // After an installed snapshot, the log may be empty.
+	case found.Held() < tail: // Count the snapshot too, because the log may be empty after one was installed.
 		return nil, ErrStoreBackwards.Because("%s ends at entry %d; it had reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
@@ -343,7 +343,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 				applied = 0 // Stop replaying. The state machine will reach the same entry and report it.
 				continue
 			}
-			_, _ = state.Apply(entry.Index, entry.Term, p) // A rejection is deterministic and changes nothing.
+			_, _ = state.Apply(entry.Index, entry.Term, p) // Ignore a rejection, because it is deterministic and changes nothing.
 		}
 	}
 	return nil

@@ -90,7 +90,7 @@ func FuzzSnapshotMeta(f *testing.F) {
 	require.NoError(f, err)
 	text, err := os.ReadFile(filepath.Join(store.dir, sink.ID(), MetaFile))
 	require.NoError(f, err)
-	meta := bytes.ReplaceAll(text, []byte(sink.ID()), []byte(id)) // The original ID contains a timestamp.
+	meta := bytes.ReplaceAll(text, []byte(sink.ID()), []byte(id)) // Replace the snapshot's ID, which contains a timestamp, with a fixed one.
 	original.ID = id
 	sealed := func(t require.TestingT, m raft.SnapshotMeta, state []byte) string {
 		sum := sha256.Sum256(state)

@@ -17,7 +17,7 @@ import (
 
 const (
 	TailFile   = "raft-tail"
-	tailFormat = "%020d %08x\n" // shorter than a disk sector, so it is written completely or not at all
+	tailFormat = "%020d %08x\n" // a record is shorter than a disk sector, so it is written completely or not at all
 )
 
 // tailMark holds an index that never exceeds the log's last index. It is raised after the entries are durable, and
@@ -77,14 +77,14 @@ func (t *tailMark) load() uint64 {
 	return t.last
 }
 
-// follow records that the entry at index last is durable.
+// follow raises the recorded last index of the log. The entry at that index must already be durable.
 func (t *tailMark) follow(last uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.writeLocked(last)
 }
 
-// lower durably records that the entries after last may be gone.
+// lower durably lowers the recorded last index of the log, before the entries after that index are deleted.
 func (t *tailMark) lower(last uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

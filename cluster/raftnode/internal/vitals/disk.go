@@ -1,4 +1,4 @@
-// This file decides from a disk's probes whether its daemon could store a vote.
+// This file decides from test writes to a disk whether the disk is healthy enough to store a Raft vote.
 
 package vitals
 
@@ -66,7 +66,7 @@ func (h DiskHealth) Describe() string {
 	case DiskFailed:
 		cause := h.Cause
 		if path, ok := errors.AsType[*fs.PathError](cause); ok {
-			cause = path.Err // The file's name differs from probe to probe.
+			cause = path.Err // Leave out the file's name, which differs from probe to probe.
 		}
 		return "a write to its disk has failed: " + cause.Error()
 	}

@@ -10,14 +10,15 @@ import (
 // Permille is a share of packets, in thousandths.
 type Permille uint16
 
-// lossy is the share of lost packets from which a daemon can be sick. docs/reference/elections.md lists it.
+// lossy is the packet loss rate from which a daemon can be declared sick, so that it gives
+// up leadership and roles. docs/reference/elections.md lists it.
 const lossy Permille = 50
 
 // Loss is the share of packets that a daemon has lost on its best link to another voter. If even that link is bad, the
 // cause lies with this daemon.
 type Loss struct {
-	Least  Permille `cbor:"1,keyasint,omitempty"` // the minimum during the last Period; 0 until a whole one has been measured
-	Median Permille `cbor:"2,keyasint,omitempty"` // at least 1, or 0 if nothing has been measured
+	Least  Permille `cbor:"1,keyasint,omitempty"` // the lowest loss rate during the last Period; 0 until a whole Period has been measured
+	Median Permille `cbor:"2,keyasint,omitempty"` // the median loss rate; at least 1, or 0 if nothing has been measured
 }
 
 // LossSeries holds the samples of one Period. The zero value is empty.

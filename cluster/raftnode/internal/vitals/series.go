@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// Period is how long a daemon must be slow before it is sick.
+	// Period is how long a daemon must be slow before it is declared sick, so that it gives up leadership and roles.
 	Period = 30 * time.Second
 	// Interval is the time between two samples.
 	Interval = time.Second
@@ -19,7 +19,7 @@ const (
 	smoothing = 5
 )
 
-// Range is the span of a smoothed latency during the last Period.
+// Range holds the best, worst and median values of a smoothed latency during the last Period.
 type Range struct {
 	Best  time.Duration `cbor:"1,keyasint"` // 0 until a whole Period has been measured
 	Worst time.Duration `cbor:"2,keyasint"` // 0 if nothing has been measured
@@ -27,8 +27,8 @@ type Range struct {
 	Median time.Duration `cbor:"3,keyasint,omitempty"`
 }
 
-// usual returns the latency with which another daemon's is compared. It is not the worst one, because a busy daemon has
-// short peaks far above its normal latency.
+// usual returns this daemon's normal latency, against which the other daemons are compared. It avoids the
+// worst value, because a busy daemon has short peaks far above its normal latency.
 func (r Range) usual() time.Duration { return cmp.Or(r.Median, r.Worst) }
 
 // Series holds the samples of one Period. The zero value is empty.
@@ -68,7 +68,7 @@ func (s *Series) Typical() time.Duration {
 	return s.smoothed[len(s.smoothed)-1]
 }
 
-// Range returns the span of the series.
+// Range returns the best, worst and median latency of the series.
 func (s *Series) Range() (r Range) {
 	if len(s.smoothed) > 0 {
 		sorted := slices.Sorted(slices.Values(s.smoothed))

@@ -1,4 +1,5 @@
-// Package vitals decides which daemon is sick, from the latencies and the packet loss that all daemons have measured. It is pure.
+// Package vitals decides which daemon is sick, meaning much slower than the others, from the
+// latencies and the packet loss that all daemons have measured. It is pure.
 package vitals
 
 import (
@@ -8,12 +9,13 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// These are the latencies above which a daemon can be sick. docs/reference/elections.md lists them.
+// A daemon can be declared sick (too slow to lead or own roles) only if a latency exceeds
+// one of these limits. docs/reference/elections.md lists them.
 const (
 	slowDisk     = 250 * time.Millisecond
 	slowPostgres = 50 * time.Millisecond
 	slowLinks    = 100 * time.Millisecond
-	// muchWorse is the minimum ratio of a sick daemon's best latency to the median latency of the others.
+	// muchWorse is the factor by which a daemon's best latency must exceed the others' median latency before it is declared sick.
 	muchWorse = 5
 )
 

@@ -1,4 +1,4 @@
-// This file tests which daemon is sick, given the latencies that each one has measured second by second.
+// This file tests which daemon is declared too slow, given the latencies that each one has measured second by second.
 
 package vitals
 

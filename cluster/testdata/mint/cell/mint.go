@@ -1,4 +1,4 @@
-// Package cell makes the state that guards share.
+// Package cell tries to create the private state that guards share. It must not compile.
 package cell
 
 import "github.com/forgeyard/forgeyard/cluster"

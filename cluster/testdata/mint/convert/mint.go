@@ -1,4 +1,4 @@
-// Package convert converts a look-alike into a guard.
+// Package convert tries to convert a struct with the same fields into a guard. It must not compile.
 package convert
 
 import "github.com/forgeyard/forgeyard/cluster"

@@ -1,4 +1,4 @@
-// Package keyed fills a guard by field name.
+// Package keyed tries to create a guard with a keyed struct literal. It must not compile.
 package keyed
 
 import "github.com/forgeyard/forgeyard/cluster"

@@ -1,4 +1,4 @@
-// Package literal fills a guard by hand.
+// Package literal tries to create a guard with an unkeyed struct literal. It must not compile.
 package literal
 
 import "github.com/forgeyard/forgeyard/cluster"

@@ -1,4 +1,4 @@
-// Package maintenance fills a maintenance guard by hand.
+// Package maintenance tries to create a maintenance guard with a struct literal. It must not compile.
 package maintenance
 
 import "github.com/forgeyard/forgeyard/cluster"

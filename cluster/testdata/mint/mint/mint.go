@@ -1,9 +1,9 @@
-// Package mint calls what mints guards inside the Service.
+// Package mint tries to call the Service's private code that creates guards. It must not compile.
 package mint
 
 import "github.com/forgeyard/forgeyard/cluster"
 
-// Guard asks a Service for a guard that no view gives.
+// Guard tries to get a guard for a role that no view has assigned.
 func Guard(s *cluster.Service) {
 	s.seat(1).mint() // want: s.seat undefined
 }
