@@ -161,8 +161,8 @@ func (b *body) onlyVoter(n NodeID) bool {
 	return !slices.ContainsFunc(b.Config.Members, func(m Member) bool { return m.Role == Voter && m.Node != n })
 }
 
-// process returns the member entry of node n, provided that inc is its committed incarnation. A process with any other
-// incarnation may not change the state.
+// process returns the member entry of node n, provided that inc is its committed incarnation (the id of its
+// current process). A process with any other incarnation may not change the state.
 func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	i, known := b.member(n)
 	if !known {

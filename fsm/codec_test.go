@@ -188,7 +188,7 @@ func TestNonCanonicalCBORIsRejected(t *testing.T) {
 	body := func(raw string) []byte {
 		b, err := hex.DecodeString(raw)
 		require.NoError(t, err)
-		head := good[:3+1+16] // version, array, kind, request
+		head := good[:3+1+16] // the version byte, the array header, the kind and the request id
 		return append(append([]byte{}, head...), b...)
 	}
 	require.Equal(t, good, body("a201010202"), "the body is not canonical")

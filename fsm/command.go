@@ -47,7 +47,7 @@ type Command interface {
 type InitCluster struct {
 	ClusterID ClusterID `cbor:"1,keyasint"`
 	Name      string    `cbor:"2,keyasint"`
-	Founder   Member    `cbor:"3,keyasint"` // becomes an Active Voter
+	Founder   Member    `cbor:"3,keyasint"` // the first member, which becomes an Active Voter
 }
 
 // AddLearner admits a new node as a Learner or an Observer, in the state Joining. It is rejected if the node is a

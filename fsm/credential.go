@@ -35,7 +35,7 @@ func (id *CredentialID) UnmarshalText(b []byte) error { return (*CertificateID)(
 
 // ServiceToken holds what is needed to verify one long-lived bearer token.
 type ServiceToken struct {
-	ID          CredentialID `json:"id" cbor:"1,keyasint"`          // derived from the token's text
+	ID          CredentialID `json:"id" cbor:"1,keyasint"`          // a hash of the token's text
 	Name        string       `json:"name" cbor:"2,keyasint"`        // at most MaxName bytes; several tokens may share it
 	Permissions string       `json:"permissions" cbor:"3,keyasint"` // separated by spaces
 	By          string       `json:"by" cbor:"4,keyasint"`          // who created it; at most MaxBy bytes

@@ -106,8 +106,8 @@ func (v View) Unsupporting(f FeatureVersion) []Member {
 	return out
 }
 
-// FoundedGeneration returns the generation at which this Raft history began. Only the recovery of a lost quorum raises
-// it. It is 0 before InitCluster.
+// FoundedGeneration returns the recovery generation in which the current Raft log was created. Only
+// the recovery from a lost quorum raises it. It is 0 before InitCluster.
 func (v View) FoundedGeneration() Generation {
 	return max(v.Founded, min(v.Generation, FirstGeneration))
 }

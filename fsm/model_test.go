@@ -241,7 +241,7 @@ func (r *reference) strip(n NodeID, code string) {
 	}
 }
 
-// orphaned reports whether nobody may complete the operation any more.
+// orphaned reports whether an exclusive operation is abandoned, so that nobody may complete it.
 func (r *reference) orphaned(x ExclusiveLease) bool {
 	role, coordinated := x.Scope.Coordinator()
 	still := !coordinated || r.owns(role, x.Owner, x.Incarnation) && r.epochs[role] < x.Epoch

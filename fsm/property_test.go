@@ -125,7 +125,7 @@ func founded(t *rapid.T) *State {
 		l.found().voter(2).voter(3)
 		l.elect(1)
 	}
-	l.s.body.Recent = l.s.body.Recent[:0] // run numbers its request ids from the start again.
+	l.s.body.Recent = l.s.body.Recent[:0] // Forget the earlier requests, because the function run numbers its request ids from the start again.
 	return l.s
 }
 

@@ -1,4 +1,4 @@
-// This file builds the state with which a cluster that has lost its quorum begins a new Raft history.
+// This file builds the initial state for a cluster that restarts with a new Raft log after losing its quorum.
 
 package fsm
 
@@ -19,9 +19,9 @@ type Refounding struct {
 	Index, Term uint64
 }
 
-// Refound returns the first state of a new history. It does not change s, which may be empty. In the new state every
-// member except the founder is removed, and every role is vacant. The maintenance state, revocations and service tokens
-// are kept, and exclusive operations remain recorded, but as abandoned by their owners.
+// Refound returns the initial state for a new Raft log, after the quorum was lost. It does not change s, which may be empty. In the
+// new state every member except the founder is removed, and every role is vacant. The maintenance state, revocations and service
+// tokens are kept, and exclusive operations remain recorded, but as abandoned by their owners.
 func (s *State) Refound(r Refounding) (*State, error) {
 	b := s.body.clone()
 	if b.ClusterID.IsZero() {

@@ -31,8 +31,8 @@ func schemaOf(f FeatureVersion) uint32 {
 // entries owns it, and publishes Views for the others.
 type State struct {
 	body body
-	// at is the position of the last entry that was passed to Apply. It is not part of the hashed state, because a
-	// rejected entry advances it without changing the state.
+	// The field at is the log position of the last entry that was passed to Apply. It is not part of the
+	// hashed state, because a rejected entry advances it without changing the state.
 	at entry
 }
 
